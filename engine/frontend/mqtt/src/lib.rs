@@ -20,7 +20,7 @@
 //! | `share` | shared subscriptions: their dispatchers and members |
 //! | `retained` | the copy of retained messages, its index and its queries |
 //! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
-//! | `rules`, `routes`, `source` | mapping rules: their activation, and their use for writing and for reading |
+//! | `rules`, `routes`, `source` | mapping rules: activation, routing of publishes, reading |
 //! | `sys` | the counters and values of the `$SYS` topics |
 //! | `websocket` | the upgrade handshake, and frames as a byte stream |
 //!

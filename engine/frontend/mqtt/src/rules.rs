@@ -29,7 +29,7 @@ pub(crate) async fn keep_active<R: Runtime>(frontend: Arc<MqttFrontend<R>>, rout
         drop(frontend.rules_changed.take());
         let changed = frontend.rules_changed.notified();
         match activate(&router).await {
-            true => drop(changed.await),
+            true => changed.await,
             false => drop(timeout(broker.runtime(), RETRY_INTERVAL, changed).await),
         }
     }

@@ -38,9 +38,9 @@ impl RecordMapper {
     }
 
     /// The messages among `frames`, with their offsets.
-    pub(crate) fn messages<'a>(
+    pub(crate) fn messages<'a, 'f: 'a>(
         &'a mut self,
-        frames: impl Iterator<Item = FrameView<'a>>,
+        frames: impl Iterator<Item = FrameView<'f>>,
     ) -> impl Iterator<Item = (Offset, Message<'a>)> {
         // The messages borrow their names, so all names are built before the first is returned.
         let (mut frames, mut named) = (frames.fuse(), Vec::new());

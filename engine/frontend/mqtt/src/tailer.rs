@@ -156,7 +156,7 @@ pub(crate) fn deliver<'a, R: Runtime>(
 ) -> (Offset, u32) {
     let frames = frames.take_while(|frame| frame.offset < end);
     let mut mapper = RecordMapper::new(&hub.frontend.broker, partition);
-    let messages = mapper.messages(frames.map(|frame| -> FrameView<'_> { frame }));
+    let messages = mapper.messages(frames);
     let dispatched = dispatch((partition, messages), trie, reader, &hub.memory);
     stats::add(
         &hub.frontend.stats.dropped_headers,

@@ -43,7 +43,8 @@ pub struct Rule {
 pub enum RuleError {
     /// The text is not a rule.
     #[error(
-        "{0:?} is not a rule such as \"sensors/# -> sensors\", \"a/+/# -> a hash 2\" or \"kafka <- orders\""
+        "{0:?} is not a rule such as \"sensors/# -> sensors\", \"a/+/# -> a hash 2\" or \
+         \"kafka <- orders\""
     )]
     Syntax(String),
     /// The filter is invalid.
@@ -57,7 +58,8 @@ pub enum RuleError {
     Reserved(String),
     /// The Kafka topic name is invalid.
     #[error(
-        "{0:?} is not a Kafka topic name: use 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-', and do not start with __"
+        "{0:?} is not a Kafka topic name: use 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-', and \
+         do not start with __"
     )]
     Topic(String),
     /// A hashed level is out of range.

@@ -256,13 +256,13 @@ pub static BROKER_KEYS: &[Key] = &[
         "The addresses to listen on for MQTT clients. Port 0 picks a free port. If neither this nor `listeners` is set, the broker serves MQTT on 127.0.0.1:1883 when that port is free.",
     )
     .at_start(),
-    key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key(
         "mqtt.mapping.rules",
         Kind::MappingRules,
         Some(""),
         "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
     ),
+    key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key(
         "mqtt.max.packet.bytes",
         Kind::Int { min: 1024, max: 48 << 20 },

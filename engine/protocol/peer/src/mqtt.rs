@@ -66,6 +66,6 @@ pub struct RetainedQuery {
     /// The subscription's start offset in each partition, sorted. The response omits the messages
     /// from these offsets on.
     pub starts: Vec<((TopicId, u32), Offset)>,
-    /// The topics that the filter can match. The response reflects all their records below `starts`.
+    /// The topics that the filter can match. The response reflects their records below `starts`.
     pub awaited: Vec<TopicId>,
 }

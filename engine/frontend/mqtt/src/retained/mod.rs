@@ -130,7 +130,7 @@ impl<R: Runtime> RetainedStore<R> {
     }
 }
 
-/// The partitions whose retained records are copied: all but those of topics that were only exposed.
+/// The partitions whose retained records are copied. Topics that were only exposed have none.
 pub(crate) fn sources<R: Runtime>(broker: &Broker<R>) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
     let mut partitions = topics::mapped_partitions(broker);
     partitions.retain(|(_, history)| history.is_target());
