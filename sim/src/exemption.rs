@@ -68,8 +68,20 @@ pub enum Exemption {
     LateGroupRequest,
     /// A response was not compared with the broker's state, which changed during the request.
     StateChanged,
-    /// A will is missing or late, because a broker died, shut down or gave up on it.
-    WillLost,
+    /// A QoS 1 message was repeated or a discarded will was published, because a fault may have
+    /// kept a broker from saving the session or the shared subscription group.
+    SessionNotSaved,
+    /// A client discarded a resumed session, because a CONNECT of its own that got no CONNACK may
+    /// have replaced it.
+    AmbiguousSession,
+    /// A will was published while its connection still worked, on a broker that the coordinator or
+    /// a takeover could not reach, or before the last messages of a broker that died.
+    OwnerUnreachable,
+    /// The simulator saw the commit of a will only after the next CONNACK, because a broker died.
+    CommitNotSeen,
+    /// No member of a shared subscription group has a message that may have been sent to a member
+    /// that left, or that had QoS 0 during a fault.
+    SharedMemberGone,
     /// An MQTT connection was closed during a fault, without a newer one for its client id.
     ClosedDuringFault,
 }
@@ -103,7 +115,11 @@ impl Exemption {
             Self::CoordinatorLoading => "coordinator-loading",
             Self::LateGroupRequest => "late-group-request",
             Self::StateChanged => "state-changed",
-            Self::WillLost => "will-lost",
+            Self::SessionNotSaved => "session-not-saved",
+            Self::AmbiguousSession => "ambiguous-session",
+            Self::OwnerUnreachable => "owner-unreachable",
+            Self::CommitNotSeen => "commit-not-seen",
+            Self::SharedMemberGone => "shared-member-gone",
             Self::ClosedDuringFault => "closed-during-fault",
         }
     }

@@ -116,6 +116,16 @@ async fn while_down<T>(
     changed
 }
 
+/// Powers off the machine or, without `tear`, kills the process, and restarts it after `down`.
+async fn crash(workload: &Workload, node: &Node, tear: Option<Tear>, down: Duration) {
+    let Some(tear) = tear else {
+        return while_down(workload, node, down, || ()).await;
+    };
+    lose_power(workload, node, tear);
+    exec::sleep(down).await;
+    restart(workload, node);
+}
+
 /// Like [`inject`], and counts the fault.
 async fn inject_and_count(workload: &Workload, node: &Node, fault: &Fault) {
     let faults = &workload.faults;
@@ -134,12 +144,10 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) -> Option<&'sta
     let trace = &workload.trace;
     trace.record(|recording| recording.add_machine_fault(node.number(), fault));
     match fault {
-        Fault::Kill { down } => while_down(workload, node, *down, || ()).await,
+        Fault::Kill { down } => crash(workload, node, None, *down).await,
         Fault::Power { down, tear } => {
             has_effect = true;
-            lose_power(workload, node, *tear);
-            exec::sleep(*down).await;
-            restart(workload, node);
+            crash(workload, node, Some(*tear), *down).await;
         }
         Fault::PowerAt {
             trap,
@@ -155,11 +163,21 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) -> Option<&'sta
             has_effect = node.disk().is_crash_point_reached();
             if has_effect {
                 workload.marks.add("workload.power-lost-at-step");
-                lose_power(workload, node, *tear);
-                exec::sleep(*down).await;
-                restart(workload, node);
+                crash(workload, node, Some(*tear), *down).await;
             } else {
                 node.disk().set_crash_point(None);
+            }
+        }
+        Fault::CrashInQos2 {
+            step,
+            limit,
+            down,
+            tear,
+        } => {
+            has_effect = (workload.qos2_traps.wait_for(node.number(), *step, *limit)).await;
+            if has_effect {
+                workload.marks.add(step.event());
+                crash(workload, node, *tear, *down).await;
             }
         }
         Fault::Stop { down } => {

@@ -7,6 +7,8 @@ mod describe;
 mod fault;
 mod keyed;
 mod mqtt;
+mod mqtt_sessions;
+mod qos2_step;
 mod rare;
 mod single_node;
 mod staged;
@@ -31,6 +33,8 @@ pub use keyed::{
     WriterPlan,
 };
 pub use mqtt::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
+pub use mqtt_sessions::{SessionPlan, SharePlan};
+pub use qos2_step::Qos2Step;
 pub use step::{
     Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
     TRANSACTION_REQUESTS, Target,
@@ -222,6 +226,7 @@ impl Plan {
         };
         plan.add_mqtt();
         plan.add_keyed();
+        plan.add_mqtt_sessions();
         plan.add_client_behaviour();
         plan.add_staged();
         plan

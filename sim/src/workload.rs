@@ -92,6 +92,8 @@ pub struct Workload {
     pub recreated: RefCell<recreate::Recreated>,
     /// How far the replicas of `mqtt.messages` have been read into the history.
     pub(crate) mqtt_cursors: RefCell<mqtt_log::Cursors>,
+    /// The steps of the QoS 2 exchange that faults wait for.
+    pub(crate) qos2_traps: mqtt::Qos2Traps,
     /// The coverage counters of the run.
     pub marks: Marks,
     /// Clients that have not finished, by name.
@@ -118,6 +120,7 @@ impl Workload {
             reassignments_stopped: Cell::new(false),
             recreated: RefCell::default(),
             mqtt_cursors: RefCell::default(),
+            qos2_traps: mqtt::Qos2Traps::default(),
             marks,
             busy: RefCell::default(),
             faults: FaultActivity::default(),

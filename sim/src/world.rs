@@ -35,6 +35,9 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic of the transaction coordinators.
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
+/// The topic of the MQTT session coordinators.
+pub const SESSIONS_TOPIC: &str = "__mqtt_sessions";
+
 /// All broker machines of a run.
 pub struct SimCluster {
     nodes: Vec<Node>,
@@ -55,6 +58,8 @@ pub struct SimCluster {
     default_min_in_sync: u8,
     /// Partitions with `durability=fsync`, whose sealed segments are durable.
     synced: Vec<TopicPartition>,
+    /// The id of the first MQTT client.
+    mqtt_client_id: Option<String>,
     corruptions: RefCell<CorruptionTracker>,
     /// Brokers that have failed permanently.
     gone: RefCell<BTreeSet<u8>>,
@@ -83,6 +88,8 @@ impl SimCluster {
                 .partitions()
                 .filter(|place| plan.topic(*place).durability == Durability::Fsync)
                 .collect(),
+            mqtt_client_id: (plan.mqtt.as_ref())
+                .and_then(|mqtt| Some(mqtt.clients.first()?.client_id.clone())),
             corruptions: RefCell::default(),
             gone: RefCell::default(),
         }
@@ -228,6 +235,12 @@ impl SimCluster {
         Some(self.replica(node, place)?.offsets().high_watermark.wire())
     }
 
+    /// The log end offset of the leader of `place` in the newest metadata, if it acts as the leader.
+    pub fn leader_log_end(&self, place: TopicPartition) -> Option<i64> {
+        let leader = self.replica(self.resolve(Target::Leader(place))?, place)?;
+        leader.is_leader().then(|| leader.offsets().end.wire())
+    }
+
     /// Whether broker `node` believes that it leads `place`.
     pub fn acts_as_leader(&self, node: u8, place: TopicPartition) -> bool {
         self.replica(node, place).is_some_and(|one| one.is_leader())
@@ -303,6 +316,9 @@ impl SimCluster {
                 self.coordinator(TRANSACTIONS_TOPIC, TRANSACTIONAL_IDS[0].0)
             }
             Target::GroupCoordinator => self.coordinator(OFFSETS_TOPIC, TRANSACTIONAL_IDS[0].1),
+            Target::SessionCoordinator => {
+                self.coordinator(SESSIONS_TOPIC, self.mqtt_client_id.as_ref()?)
+            }
             Target::Leader(place) => {
                 let state = self.partition(&place.topic_name(), place.partition)?;
                 state.leader.map(number)

@@ -2,27 +2,69 @@
 //! `mqtt.messages`, which `watch/mqtt_log.rs` records.
 
 mod cross_protocol;
-pub mod delivery;
+mod delivery;
+pub mod presence;
+mod resends;
 mod retained;
+mod shared;
 pub(super) mod stored;
 pub mod takeover;
 pub mod wills;
 
+use std::time::Duration;
+
 use super::CheckInput;
 use crate::history::{Failure, History, TopicPartition};
+use crate::workload::Workload;
 
 /// Runs all MQTT checkers and returns the first violation.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let history = evidence.history;
     stored::check(evidence)?;
     cross_protocol::check(evidence)?;
+    for session in &history.mqtt.sessions {
+        // After a loss, an offset of the in-flight list may belong to another record.
+        if is_all_exact(history) {
+            resends::check(history, evidence.exemptions, session)?;
+        }
+        let first_live = delivery::check(history, session)?;
+        retained::check(history, evidence.exemptions, session, &first_live)?;
+    }
+    shared::check(history, evidence.exemptions)?;
     for connection in 0..history.mqtt.connections.len() {
-        let first_live = delivery::check(history, connection)?;
-        retained::check(history, connection, &first_live)?;
         takeover::check(history, evidence.exemptions, connection)?;
-        wills::check(history, evidence.exemptions, connection)?;
+        wills::check(evidence, connection)?;
     }
     Ok(())
+}
+
+/// Checks that every connected session and shared subscription group has received all that it
+/// must. Of a partition that may have lost records, that is what was sent after `since`.
+///
+/// # Errors
+/// A liveness failure that names the first missing message, or a violation in the deliveries.
+pub fn check_caught_up(workload: &Workload, since: Duration) -> Result<(), Failure> {
+    let history = workload.history.borrow();
+    for session in &history.mqtt.sessions {
+        if history.mqtt.connections[session.last_connection()]
+            .end
+            .is_none()
+        {
+            delivery::check_caught_up(workload, session, since)?;
+            if is_all_exact(&history) {
+                resends::check_completed(&history, session)?;
+            }
+        }
+    }
+    shared::check_caught_up(&history)
+}
+
+fn is_all_exact(history: &History) -> bool {
+    history
+        .mqtt
+        .logs
+        .keys()
+        .all(|place| is_exact(history, *place))
 }
 
 /// Whether the recorded log of `place` is all that was ever committed in it, and no fault may

@@ -1,15 +1,23 @@
 //! The history of the MQTT clients, and the committed content of `mqtt.messages`.
 
+mod connection;
+mod disturbances;
+mod session;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions, Version};
+use highwater_protocol_mqtt::QoS;
 
 use super::{MQTT_TOPIC, ReadRecord, TopicPartition};
 
-/// Everything that the MQTT clients of one run sent and observed. Messages and connections are
-/// identified by their index.
+pub use connection::{Connection, End, KEEP_ALIVE};
+pub use disturbances::Disturbances;
+pub use session::{Delivery, Request, Session, Subscription};
+
+/// Everything that the MQTT clients of one run sent and observed. Messages, connections and
+/// sessions are identified by their index.
 #[derive(Debug, Default)]
 pub struct MqttHistory {
     /// Every message that subscribers may receive. Those of one connection are in publish order,
@@ -17,6 +25,14 @@ pub struct MqttHistory {
     pub messages: Vec<Message>,
     /// Every connection, in the order of the CONNECT packets.
     pub connections: Vec<Connection>,
+    /// Every session, in the order of the first CONNACK packets.
+    pub sessions: Vec<Session>,
+    /// When faults were active.
+    pub disturbances: Disturbances,
+    /// An upper bound of the error with which the brokers' wall clocks measure an interval.
+    pub clock_error: Duration,
+    /// Whether the run has a single broker.
+    pub is_single_node: bool,
     /// The committed messages of each partition.
     pub logs: BTreeMap<TopicPartition, CommittedLog>,
     by_identity: BTreeMap<Bytes, usize>,
@@ -43,6 +59,8 @@ pub struct Message {
     pub sent: Duration,
     /// Whether a broker told the MQTT publisher that the message is committed.
     pub is_acked: bool,
+    /// Whether a later connection of the session sent the message again, which only QoS 2 does.
+    pub is_resent: bool,
     /// The offset, and when the simulator first saw it below a high watermark.
     pub committed: Option<(i64, Duration)>,
 }
@@ -73,93 +91,6 @@ pub enum Origin {
     Will(usize),
     /// A Kafka producer.
     Kafka,
-}
-
-/// One MQTT connection, as its client saw it.
-#[derive(Clone, Debug)]
-pub struct Connection {
-    /// The client id.
-    pub client_id: String,
-    /// The protocol version.
-    pub version: Version,
-    /// The broker's number.
-    pub node: u8,
-    /// The broker's incarnation.
-    pub incarnation: u64,
-    /// When CONNECT was sent.
-    pub opened: Duration,
-    /// When a successful CONNACK arrived.
-    pub accepted: Option<Duration>,
-    /// Whether a broker got no response to a takeover between CONNECT and CONNACK.
-    pub may_have_missed_peer: bool,
-    /// When the last request was sent that got a response. The broker still served the connection
-    /// after that time.
-    pub served: Duration,
-    /// How and when the connection ended.
-    pub end: Option<(End, Duration)>,
-    /// The will.
-    pub will: Option<usize>,
-    /// Whether the client sent a DISCONNECT that discards the will.
-    pub sent_disconnect: bool,
-    /// The subscriptions, each with a different filter.
-    pub subscriptions: Vec<Subscription>,
-    /// The PUBLISH packets that the client received, in order.
-    pub deliveries: Vec<Delivery>,
-}
-
-/// The end of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
-    /// The client closed the connection, or provoked the broker to.
-    Client,
-    /// The broker closed the connection right after the client's DISCONNECT, and had no other
-    /// reason to.
-    Disconnected,
-    /// The broker or the network closed the connection, with this reason in a CONNACK or
-    /// DISCONNECT.
-    Broker(Option<ReasonCode>),
-}
-
-/// One filter of a SUBSCRIBE.
-#[derive(Clone, Debug)]
-pub struct Subscription {
-    /// The topic filter.
-    pub filter: &'static str,
-    /// The options.
-    pub options: SubscriptionOptions,
-    /// The subscription identifier.
-    pub id: Option<u32>,
-    /// The SUBSCRIBE request.
-    pub subscribe: Request,
-    /// The UNSUBSCRIBE request.
-    pub unsubscribe: Option<Request>,
-    /// Whether a deposed leader may have determined where the subscription starts. After a suspend,
-    /// a broker considers itself the leader until its next heartbeat, or until its lease expires.
-    pub may_start_early: bool,
-}
-
-/// The times of a request and its response.
-#[derive(Clone, Copy, Debug)]
-pub struct Request {
-    /// When the request was sent.
-    pub sent: Duration,
-    /// When the response arrived.
-    pub acked: Option<Duration>,
-}
-
-/// A PUBLISH that a subscriber received. Its topic, payload and properties are those of `message`.
-#[derive(Clone, Debug)]
-pub struct Delivery {
-    /// The message.
-    pub message: usize,
-    /// When the packet was read.
-    pub at: Duration,
-    /// The QoS of the packet.
-    pub qos: QoS,
-    /// The retain flag of the packet.
-    pub retain: bool,
-    /// The subscription identifiers.
-    pub ids: Vec<u32>,
 }
 
 /// Everything that was ever committed in a partition, including records that were deleted since.
@@ -208,19 +139,18 @@ impl MqttHistory {
         (place.topic == MQTT_TOPIC && is_published).then_some(index)
     }
 
+    /// Whether `message` was below a log start offset at the time `at`.
+    pub fn is_deleted(&self, message: &Message, at: Duration) -> bool {
+        let start = self.logs.get(&message.place).map(|log| log.start_at(at));
+        (message.committed).is_some_and(|(offset, _)| Some(offset) < start)
+    }
+
     /// The connection that sent `message`, unless a Kafka producer did.
     pub fn sender(&self, message: &Message) -> Option<&Connection> {
         match message.origin {
             Origin::Publish(index) | Origin::Will(index) => Some(&self.connections[index]),
             Origin::Kafka => None,
         }
-    }
-
-    /// The other connections that have the client id of connection `index`, with their indexes.
-    pub fn rivals(&self, index: usize) -> impl Iterator<Item = (usize, &Connection)> {
-        let client_id = &self.connections[index].client_id;
-        let all = self.connections.iter().enumerate();
-        all.filter(move |(other, one)| *other != index && one.client_id == *client_id)
     }
 }
 

@@ -110,6 +110,7 @@ impl fmt::Display for Target {
             Self::Controller => f.write_str("controller"),
             Self::TransactionCoordinator => f.write_str("transaction-coordinator"),
             Self::GroupCoordinator => f.write_str("group-coordinator"),
+            Self::SessionCoordinator => f.write_str("session-coordinator"),
         }
     }
 }
@@ -146,6 +147,12 @@ impl fmt::Display for Fault {
             Self::PowerAt { trap, down, .. } => {
                 let (op, file) = (&trap.op, &trap.file);
                 down_for(&format!("power loss after the next {op} of *{file}*"), down)
+            }
+            Self::CrashInQos2 {
+                step, down, tear, ..
+            } => {
+                let crash = tear.map_or("killed", |_| "power loss");
+                down_for(&format!("{crash} at QoS 2 step {}", step.name()), down)
             }
             Self::FailSyncs { count } => failing(count, "fsync"),
             Self::FailDirSyncs { count } => failing(count, "directory fsync"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_sim_disk::{CrashPoint, Tear, chance};
 use rand_chacha::ChaCha8Rng;
 
-use super::{pick, pick_ms};
+use super::{Qos2Step, pick, pick_ms};
 use crate::corruption::{Corruption, Files};
 
 /// A fault of one machine.
@@ -33,6 +33,17 @@ pub enum Fault {
         down: Duration,
         /// Which unsynced data survives.
         tear: Tear,
+    },
+    /// A crash when a stored MQTT session on this broker reaches a step of the QoS 2 exchange.
+    CrashInQos2 {
+        /// The step to wait for.
+        step: Qos2Step,
+        /// How long to wait for that step.
+        limit: Duration,
+        /// The downtime.
+        down: Duration,
+        /// Which unsynced data survives a power loss. With `None`, the process is killed instead.
+        tear: Option<Tear>,
     },
     /// The next `count` fsyncs fail.
     FailSyncs {
@@ -192,6 +203,7 @@ impl Fault {
             Self::Kill { .. } => "kill",
             Self::Power { .. } => "power-loss",
             Self::PowerAt { .. } => "power-loss-at-step",
+            Self::CrashInQos2 { .. } => "crash-in-qos2",
             Self::FailSyncs { .. } => "failed-sync",
             Self::Stall { .. } => "stall",
             Self::Slow { .. } => "slow-sync",

@@ -8,10 +8,13 @@ use highwater_sim_disk::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::{draw_message, draw_target};
-use super::{Action, Plan, Step, Target, TopicPlan, pick, pick_ms};
+use super::{Action, Plan, SessionPlan, SharePlan, Step, Target, TopicPlan, pick, pick_ms};
 
 /// The share of seeds that have MQTT clients, in permille.
 const MQTT_PERMILLE: u32 = 300;
+
+/// The client id that several clients use.
+pub(super) const CONTESTED_ID: &str = "shared";
 
 /// The kinds of peer messages that carry MQTT traffic.
 const MESSAGE_KINDS: [&str; 10] = [
@@ -43,7 +46,8 @@ pub struct MqttPlan {
 pub struct MqttClientPlan {
     /// The client id. Clients with the same id take over each other's connections.
     pub client_id: String,
-    /// The protocol version; `None` draws one for each connection.
+    /// The protocol version; `None` draws one for each connection, or once if the client has a
+    /// stored session.
     pub version: Option<Version>,
     /// The broker to connect to while faults are injected; `None` draws one for each connection.
     pub node: Option<Target>,
@@ -53,6 +57,10 @@ pub struct MqttClientPlan {
     pub reconnect_max: Duration,
     /// Whether each connection has a will.
     pub has_will: bool,
+    /// The will delay interval of MQTT 5, in whole seconds.
+    pub will_delay: Duration,
+    /// How the client uses a stored session, if it has one. No other client may then have its id.
+    pub session: Option<SessionPlan>,
     /// How the client publishes, if it does.
     pub publish: Option<PublishPlan>,
     /// How the client subscribes, if it does.
@@ -77,9 +85,11 @@ pub struct PublishPlan {
 /// How an MQTT client subscribes.
 #[derive(Clone, Copy, Debug)]
 pub struct SubscribePlan {
-    /// Whether each connection has the single filter `#`, at QoS 2. Otherwise it subscribes to and
-    /// unsubscribes from random filters at random times.
+    /// Whether each session has a single filter: that of `share`, or else `#` at QoS 2. Otherwise
+    /// it subscribes to and unsubscribes from random filters at random times.
     pub to_all: bool,
+    /// The shared subscription group that each session joins.
+    pub share: Option<SharePlan>,
     /// The receive maximum, which only MQTT 5 has.
     pub receive_max: u16,
     /// Maximum pause after each read from the connection while faults are injected.
@@ -109,7 +119,7 @@ impl Plan {
         let mut clients: Vec<_> = (0..count).map(client).collect();
         if chance(rng, 500) {
             for number in 0..pick(rng, 2, 3) {
-                let client_id = "shared".to_owned();
+                let client_id = CONTESTED_ID.to_owned();
                 let client = MqttClientPlan::draw(number, rng);
                 clients.push(MqttClientPlan {
                     client_id,
@@ -136,7 +146,7 @@ impl Plan {
 
 impl MqttClientPlan {
     /// Draws the client `number`. Even numbers always publish, odd numbers always subscribe.
-    fn draw(number: u64, rng: &mut ChaCha8Rng) -> Self {
+    pub(super) fn draw(number: u64, rng: &mut ChaCha8Rng) -> Self {
         let does_both = chance(rng, 400);
         let publish = PublishPlan {
             qos: QoS::from_level(pick(rng, 0, 2) as u8).filter(|_| chance(rng, 300)),
@@ -147,6 +157,7 @@ impl MqttClientPlan {
         };
         let subscribe = SubscribePlan {
             to_all: chance(rng, 250),
+            share: None,
             receive_max: [1, 2, 10, u16::MAX][pick(rng, 0, 3) as usize],
             read_pause_max: match chance(rng, 300) {
                 true => pick_ms(rng, 20, 1_000),
@@ -160,6 +171,8 @@ impl MqttClientPlan {
             lifetime_max: chance(rng, 600).then(|| pick_ms(rng, 500, 10_000)),
             reconnect_max: pick_ms(rng, 200, 3_000),
             has_will: chance(rng, 500),
+            will_delay: Duration::ZERO,
+            session: None,
             publish: (does_both || number % 2 == 0).then_some(publish),
             subscribe: (does_both || number % 2 == 1).then_some(subscribe),
         }

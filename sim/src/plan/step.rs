@@ -34,6 +34,8 @@ pub enum Target {
     TransactionCoordinator,
     /// The coordinator of the group for which the first transactional id commits offsets.
     GroupCoordinator,
+    /// The session coordinator of the first MQTT client.
+    SessionCoordinator,
 }
 
 /// The remote ends of the links that a network fault affects.

@@ -6,7 +6,9 @@ use highwater_protocol_mqtt::{QoS, Version};
 
 use super::fields::Fields;
 use super::steps::parse_target;
-use crate::plan::{MqttClientPlan, MqttPlan, Plan, PublishPlan, SubscribePlan, TopicPlan};
+use crate::plan::{
+    MqttClientPlan, MqttPlan, Plan, PublishPlan, SessionPlan, SharePlan, SubscribePlan, TopicPlan,
+};
 
 /// Number of hubs on each broker.
 const HUBS: u16 = 2;
@@ -27,6 +29,8 @@ pub(super) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
         lifetime_max: client.time("lifetime")?,
         reconnect_max: (client.time("reconnect")?).unwrap_or(Duration::from_millis(200)),
         has_will: client.flag("will")?.unwrap_or(false),
+        will_delay: seconds(client, "will_delay_s")?.unwrap_or_default(),
+        session: client.table("session")?.map(session).transpose()?,
         publish: client.table("publish")?.map(publish).transpose()?,
         subscribe: client.table("subscribe")?.map(subscribe).transpose()?,
     };
@@ -39,6 +43,12 @@ pub(super) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
     for _ in 0..client.number("count")?.unwrap_or(1) {
         let unique = || format!("device{}", mqtt.clients.len());
         let client_id = client_id.clone().unwrap_or_else(unique);
+        let mut rivals = mqtt.clients.iter().filter(|one| one.client_id == client_id);
+        if rivals.any(|one| one.session.or(template.session).is_some()) {
+            return Err(format!(
+                "{client_id:?} has a session, so no other client may use that id"
+            ));
+        }
         mqtt.clients.push(MqttClientPlan {
             client_id,
             ..template.clone()
@@ -72,11 +82,27 @@ pub(super) fn configure(
     fields.done()
 }
 
-fn publish(fields: Fields<'_>) -> Result<PublishPlan, String> {
-    let qos = |level: u64| {
-        let qos = u8::try_from(level).ok().and_then(QoS::from_level);
-        qos.ok_or_else(|| format!("qos = {level}: expected 0, 1 or 2"))
+fn qos(level: u64) -> Result<QoS, String> {
+    let qos = u8::try_from(level).ok().and_then(QoS::from_level);
+    qos.ok_or_else(|| format!("qos = {level}: expected 0, 1 or 2"))
+}
+
+/// An interval that MQTT counts in seconds.
+fn seconds(fields: &Fields<'_>, key: &'static str) -> Result<Option<Duration>, String> {
+    Ok(fields
+        .number_in(key, 0..=u64::from(u32::MAX) - 1)?
+        .map(Duration::from_secs))
+}
+
+fn session(fields: Fields<'_>) -> Result<SessionPlan, String> {
+    let plan = SessionPlan {
+        expiry: seconds(&fields, "expiry_s")?,
+        discard_permille: 10 * fields.number_in("discards", 0..=100)?.unwrap_or(0) as u32,
     };
+    fields.done().map(|()| plan)
+}
+
+fn publish(fields: Fields<'_>) -> Result<PublishPlan, String> {
     let plan = PublishPlan {
         qos: fields.number("qos")?.map(qos).transpose()?,
         window: fields.number("window")?.unwrap_or(3).max(1),
@@ -89,7 +115,13 @@ fn publish(fields: Fields<'_>) -> Result<PublishPlan, String> {
 
 fn subscribe(fields: Fields<'_>) -> Result<SubscribePlan, String> {
     let receive_max = fields.number("receive_max")?.unwrap_or(u64::MAX);
+    let qos = qos(fields.number("group_qos")?.unwrap_or(1))?;
+    let group = fields.number_in("group", 0..=1)?;
     let plan = SubscribePlan {
+        share: group.map(|group| SharePlan {
+            group: group as usize,
+            qos,
+        }),
         to_all: fields.flag("all")?.unwrap_or(false),
         receive_max: receive_max.clamp(1, u16::MAX.into()) as u16,
         read_pause_max: fields.time("pause")?.unwrap_or_default(),

@@ -8,15 +8,16 @@ use super::fields::{Fields, unknown};
 use super::{TEAR, parse_partition};
 use crate::corruption::{Corruption, Files};
 use crate::plan::{
-    Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS,
-    SequentialFault, Step, TRANSACTION_REQUESTS, Target, kind,
+    Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, Qos2Step,
+    REQUESTS, SequentialFault, Step, TRANSACTION_REQUESTS, Target, kind,
 };
 
 /// The valid values of `do`.
-const ACTIONS: [&str; 40] = [
+const ACTIONS: [&str; 41] = [
     "kill",
     "power-loss",
     "power-loss-at",
+    "crash-in-qos2",
     "stop",
     "wipe",
     "stale-disk",
@@ -145,10 +146,7 @@ fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
             count: fields.number("count")?.unwrap_or(1) as u32,
             lasts: lasts(2_000)?,
             down: fields.time("down")?.unwrap_or(Duration::from_millis(20)),
-            tear: match fields.flag("power_loss")? {
-                Some(true) => Some(parse_tear(fields)?),
-                _ => None,
-            },
+            tear: optional_tear(fields)?,
         },
         "rolling-restart" => Action::Roll {
             down: fields.time("down")?.unwrap_or(Duration::from_millis(100)),
@@ -197,6 +195,12 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             limit: time("for", 2_000)?,
             down: time("down", 300)?,
             tear: parse_tear(fields)?,
+        },
+        "crash-in-qos2" => Fault::CrashInQos2 {
+            step: qos2_step(&fields.text("step")?.ok_or("crash-in-qos2 needs a step")?)?,
+            limit: time("for", 2_000)?,
+            down: time("down", 300)?,
+            tear: optional_tear(fields)?,
         },
         "stop" => Fault::Stop {
             down: time("down", 300)?,
@@ -367,6 +371,7 @@ pub(super) fn parse_target(text: &str) -> Result<Target, String> {
     match text {
         "controller" => return Ok(Target::Controller),
         "transaction-coordinator" => return Ok(Target::TransactionCoordinator),
+        "session-coordinator" => return Ok(Target::SessionCoordinator),
         "group-coordinator" => return Ok(Target::GroupCoordinator),
         _ => {}
     }
@@ -399,4 +404,18 @@ fn parse_peers(text: &str) -> Result<Peers, String> {
         "all" => Ok(Peers::All),
         text => parse_target(text).map(Peers::One),
     }
+}
+
+/// The tear of a crash that has `power_loss = true`.
+fn optional_tear(fields: &Fields<'_>) -> Result<Option<Tear>, String> {
+    match fields.flag("power_loss")? {
+        Some(true) => parse_tear(fields).map(Some),
+        _ => Ok(None),
+    }
+}
+
+fn qos2_step(name: &str) -> Result<Qos2Step, String> {
+    let step = Qos2Step::ALL.into_iter().find(|step| step.name() == name);
+    let names = Qos2Step::ALL.map(Qos2Step::name);
+    step.ok_or_else(|| format!("step = {name:?}: expected one of {}", names.join(", ")))
 }

@@ -183,7 +183,14 @@ fn mqtt_client(plan: &MqttClientPlan) -> Table {
         .optional("node", plan.node, Table::text)
         .optional("lifetime", plan.lifetime_max, Table::time)
         .time("reconnect", plan.reconnect_max)
-        .plain("will", plan.has_will);
+        .plain("will", plan.has_will)
+        .plain("will_delay_s", plan.will_delay.as_secs());
+    if let Some(session) = plan.session {
+        let expiry_s = session.expiry.map(|expiry| expiry.as_secs());
+        table = table
+            .optional("session.expiry_s", expiry_s, Table::plain)
+            .plain("session.discards", session.discard_permille / 10);
+    }
     if let Some(publish) = plan.publish {
         table = table
             .optional(
@@ -201,6 +208,11 @@ fn mqtt_client(plan: &MqttClientPlan) -> Table {
             .plain("subscribe.receive_max", subscribe.receive_max)
             .time("subscribe.pause", subscribe.read_pause_max)
             .plain("subscribe.all", subscribe.to_all);
+        if let Some(share) = subscribe.share {
+            table = table
+                .plain("subscribe.group_qos", share.qos.level())
+                .plain("subscribe.group", share.group);
+        }
     }
     table
 }

@@ -90,6 +90,7 @@ fn machine_label(fault: &Fault) -> String {
         Fault::Kill { .. } => "killed".into(),
         Fault::Stop { .. } => "clean shutdown".into(),
         Fault::PowerAt { .. } => "power loss at a chosen disk operation".into(),
+        Fault::CrashInQos2 { step, .. } => format!("crash at QoS 2 step {}", step.name()),
         Fault::Pause { .. } => "paused".into(),
         Fault::Suspend { .. } => "suspended".into(),
         Fault::Stall { .. } => "disk stalls".into(),

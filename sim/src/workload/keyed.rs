@@ -20,6 +20,7 @@ use super::route::Router;
 use super::{Phase, Workload, rules};
 use crate::exec;
 use crate::plan::KeyedPlan;
+use crate::world::SESSIONS_TOPIC;
 
 pub use finals::KeyedFinals;
 pub(crate) use finals::{await_settled, finish};
@@ -56,23 +57,20 @@ pub(super) fn start(workload: &Rc<Workload>) {
         exec::spawn(subscriber::run(Rc::clone(workload), format!("sub{number}")));
     }
     if workload.plan.mqtt.is_some() {
-        exec::spawn(roll_retained_messages(Rc::clone(workload)));
+        for topic in ["__mqtt_retained", SESSIONS_TOPIC] {
+            exec::spawn(roll_every_second(Rc::clone(workload), topic));
+        }
     }
 }
 
-/// Makes `__mqtt_retained` roll every second, as soon as it exists, so that it is compacted.
-async fn roll_retained_messages(workload: Rc<Workload>) {
-    let mut route = Router::new(&workload, "retained");
+/// Makes the internal `topic` roll every second, as soon as it exists, so that it is compacted.
+async fn roll_every_second(workload: Rc<Workload>, topic: &'static str) {
+    let mut route = Router::new(&workload, topic);
     while workload.phase.get() == Phase::Faults {
         exec::sleep(5 * RETRY_BACKOFF).await;
-        let altered = rules::alter(
-            &mut route,
-            "__mqtt_retained",
-            "segment.ms",
-            "1000".to_owned(),
-        );
+        let altered = rules::alter(&mut route, topic, "segment.ms", "1000".to_owned());
         if altered.await == Ok(0) {
-            workload.marks.add("workload.retained-topic-rolls");
+            workload.marks.add("workload.mqtt-topic-rolls");
             return;
         }
     }

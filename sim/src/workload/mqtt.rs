@@ -1,11 +1,12 @@
 //! The MQTT workload: starts the clients, and checks that they make progress after the faults end.
 
 mod client;
+mod connection;
 mod message;
 mod publisher;
-mod session;
 mod socket;
 mod subscriber;
+mod traps;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,8 +22,9 @@ use crate::watch::mqtt_log;
 
 use client::MqttClient;
 pub(super) use message::address_record;
-pub(crate) use message::{TOPICS, kafka_headers};
+pub(crate) use message::{SHARED_FILTERS, SHARED_TOPICS, TOPICS, kafka_headers};
 pub(super) use socket::Socket;
+pub(crate) use traps::Qos2Traps;
 
 /// The time between two reads of the committed logs.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(20);
@@ -35,6 +37,11 @@ pub(super) fn start(workload: &Rc<Workload>) {
     let Some(plan) = &workload.plan.mqtt else {
         return;
     };
+    {
+        let history = &mut workload.history.borrow_mut().mqtt;
+        history.clock_error = workload.plan.clock_difference_max();
+        history.is_single_node = workload.cluster.is_single_node();
+    }
     for (number, client) in plan.clients.iter().enumerate() {
         MqttClient::spawn(workload, format!("mqtt{number}"), client.clone());
     }
@@ -42,9 +49,20 @@ pub(super) fn start(workload: &Rc<Workload>) {
     exec::spawn(async move {
         while workload.phase.get() != Phase::Done {
             mqtt_log::observe(&workload);
+            observe_faults(&workload);
             exec::sleep(OBSERVE_INTERVAL).await;
         }
     });
+}
+
+/// Brings the history's disturbances up to date.
+fn observe_faults(workload: &Workload) {
+    let previous_call = exec::now().saturating_sub(2 * OBSERVE_INTERVAL);
+    let active = workload.faults.last_active(&workload.cluster, |_| true);
+    if let Some(until) = active.filter(|until| *until >= previous_call) {
+        let disturbances = &mut workload.history.borrow_mut().mqtt.disturbances;
+        disturbances.record(previous_call..until);
+    }
 }
 
 /// Waits for takeovers and wills to complete. A new client then reads the retained messages and
@@ -61,7 +79,7 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
         failure.map_or(Ok(()), Err)
     };
     wait(&|| check::takeover::check_settled(&workload.history.borrow())).await?;
-    wait(&|| check::wills::check_published(workload)).await?;
+    wait(&|| check::wills::check_published(&workload.history.borrow())).await?;
     let last_client_began = exec::now();
     MqttClient::spawn(workload, "mqtt-last".to_owned(), last_client());
     let property = "MQTT progress: a new client can subscribe and publish after the faults end";
@@ -76,7 +94,7 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
     // With a receive maximum of 1, a long backlog takes longer than any fixed limit.
     loop {
         let before = workload.history.borrow().records_read;
-        let result = wait(&|| check::delivery::check_caught_up(workload, last_client_began)).await;
+        let result = wait(&|| check::check_caught_up(workload, last_client_began)).await;
         let is_progressing = workload.history.borrow().records_read > before;
         if !(is_progressing && result.as_ref().is_err_and(|failure| failure.liveness)) {
             return result;
@@ -92,6 +110,8 @@ fn last_client() -> MqttClientPlan {
         lifetime_max: None,
         reconnect_max: Duration::from_millis(200),
         has_will: false,
+        will_delay: Duration::ZERO,
+        session: None,
         publish: Some(PublishPlan {
             qos: Some(QoS::AtLeastOnce),
             window: 1,
@@ -101,6 +121,7 @@ fn last_client() -> MqttClientPlan {
         }),
         subscribe: Some(SubscribePlan {
             to_all: true,
+            share: None,
             receive_max: u16::MAX,
             read_pause_max: Duration::ZERO,
         }),

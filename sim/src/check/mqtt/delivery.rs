@@ -1,123 +1,126 @@
 //! MQTT delivery: a subscriber receives exactly the committed records that match its
-//! subscriptions, once and in partition order.
+//! subscriptions, in partition order and once on each connection. A resumed session continues where
+//! it was, without the QoS 0 messages of the meantime; `resends.rs` checks what it may get again.
 //!
 //! A subscription starts somewhere between its SUBSCRIBE and its SUBACK. It therefore *may* cover a
 //! record that was not yet committed at the SUBSCRIBE, and *must* cover one that was sent after the
 //! SUBACK, or that follows a record that it covered.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_protocol_mqtt::topic;
+use highwater_protocol_mqtt::{QoS, topic};
 
 use super::is_exact;
 use crate::exec;
-use crate::history::mqtt::{CommittedLog, Connection, Delivery, Message, Subscription};
+use crate::history::mqtt::{CommittedLog, Connection, Delivery, Message, Session, Subscription};
 use crate::history::{Failure, History, TopicPartition};
 use crate::workload::Workload;
 
-/// Checks the live deliveries of connection `index`. Returns, for each subscription, the position
-/// of the first delivery that was certainly made for it.
-pub fn check(history: &History, index: usize) -> Result<Vec<usize>, Failure> {
-    let connection = &history.mqtt.connections[index];
-    let mut first_live = vec![usize::MAX; connection.subscriptions.len()];
+const ORDER: &str = "MQTT delivery order: messages arrive once and in partition order";
+
+/// Checks the live deliveries of `session`. Returns, for each subscription, the position of the
+/// first delivery that was certainly made for it.
+pub fn check(history: &History, session: &Session) -> Result<Vec<usize>, Failure> {
+    let mut first_live = vec![usize::MAX; session.subscriptions.len()];
     for place in history.mqtt.logs.keys() {
         if is_exact(history, *place) {
-            Reader::new(history, index, *place).replay(&mut first_live)?;
+            Reader::new(history, session, *place).replay(&mut first_live)?;
         }
     }
     Ok(first_live)
 }
 
-/// Checks that every open connection has received all that it must. Of a partition that may have
-/// lost records, that is what was sent after `since`.
-///
-/// # Errors
-/// A liveness failure that names the first missing message, or a violation in the deliveries.
-pub fn check_caught_up(workload: &Workload, since: Duration) -> Result<(), Failure> {
-    let history = workload.history.borrow();
-    let connections = history.mqtt.connections.iter().enumerate();
-    for (index, connection) in connections.filter(|(_, one)| one.end.is_none()) {
-        for place in history.mqtt.logs.keys() {
-            let mut reader = Reader::new(&history, index, *place);
-            let missing = if is_exact(&history, *place) {
-                reader.replay(&mut vec![usize::MAX; connection.subscriptions.len()])?;
-                reader.skip_to(i64::MAX, exec::now()).err()
-            } else if workload.may_advance_log_start(*place) {
-                None
-            } else {
-                reader.missing_since(since)
-            };
-            if let Some(message) = missing {
-                return Err(Failure::liveness(
-                    "MQTT progress: subscribers catch up after the faults end",
-                    format!("connection {index} has not received {message}"),
-                ));
-            }
+/// Does the work of [`super::check_caught_up`] for the subscriptions of one connected session.
+pub fn check_caught_up(
+    workload: &Workload,
+    session: &Session,
+    since: Duration,
+) -> Result<(), Failure> {
+    let (history, index) = (workload.history.borrow(), session.last_connection());
+    for place in history.mqtt.logs.keys() {
+        let mut reader = Reader::new(&history, session, *place);
+        let missing = if is_exact(&history, *place) {
+            reader.replay(&mut vec![usize::MAX; session.subscriptions.len()])?;
+            reader.skip_to(i64::MAX, index, exec::now()).err()
+        } else if workload.may_advance_log_start(*place) {
+            None
+        } else {
+            reader.missing_since(since)
+        };
+        if let Some(message) = missing {
+            return Err(Failure::liveness(
+                "MQTT progress: subscribers catch up after the faults end",
+                format!("connection {index} has not received {message}"),
+            ));
         }
     }
     Ok(())
 }
 
-/// Whether `delivery` is a retained message that a SUBSCRIBE asked for.
-pub fn is_retained(connection: &Connection, delivery: &Delivery) -> bool {
-    let mut all = connection.subscriptions.iter();
-    delivery.retain && !all.any(|one| one.options.retain_as_published)
-}
-
 /// Whether the no-local option of `subscription` excludes `message`.
 pub fn is_local(
     history: &History,
-    connection: &Connection,
+    session: &Session,
     subscription: &Subscription,
     message: &Message,
 ) -> bool {
+    let client_id = &history.mqtt.connections[session.last_connection()].client_id;
     let sender = history.mqtt.sender(message);
-    subscription.options.no_local && sender.is_some_and(|one| one.client_id == connection.client_id)
+    subscription.options.no_local && sender.is_some_and(|one| one.client_id == *client_id)
 }
 
-/// Follows one connection through one partition.
+/// Follows one session through one partition.
 struct Reader<'a> {
     history: &'a History,
-    index: usize,
-    connection: &'a Connection,
+    session: &'a Session,
     place: TopicPartition,
     log: &'a CommittedLog,
     /// The position in `log.messages` after the last delivered or skipped message.
     next: usize,
+    /// The connection and the offset of the previous delivery.
+    previous: Option<(usize, i64)>,
+    /// The messages that were delivered.
+    received: BTreeSet<usize>,
     /// Whether each subscription certainly starts at or before `next`.
     has_started: Vec<bool>,
 }
 
 impl<'a> Reader<'a> {
-    fn new(history: &'a History, index: usize, place: TopicPartition) -> Self {
-        let connection = &history.mqtt.connections[index];
+    fn new(history: &'a History, session: &'a Session, place: TopicPartition) -> Self {
         Self {
             history,
-            index,
-            connection,
+            session,
             place,
             log: &history.mqtt.logs[&place],
             next: 0,
-            has_started: vec![false; connection.subscriptions.len()],
+            previous: None,
+            received: BTreeSet::new(),
+            has_started: vec![false; session.subscriptions.len()],
         }
     }
 
     /// Checks the live deliveries from the partition, and lowers `first_live` to them.
     fn replay(&mut self, first_live: &mut [usize]) -> Result<(), Failure> {
-        for (position, delivery) in self.connection.deliveries.iter().enumerate() {
+        for (position, delivery) in self.session.deliveries.iter().enumerate() {
             let message = &self.history.mqtt.messages[delivery.message];
-            if message.place != self.place || is_retained(self.connection, delivery) {
+            if message.place != self.place
+                || delivery.is_shared
+                || self.session.is_retained(delivery)
+            {
                 continue;
             }
             let covering = self
                 .deliver(delivery, message)
                 .map_err(|(property, what)| {
-                    let (index, at) = (self.index, delivery.at);
+                    let (index, at) = (delivery.connection, delivery.at);
                     let what = format!("connection {index} received {message} at {at:?}{what}");
-                    Failure::safety(property, what)
+                    Failure::safety(property, what).since(at)
                 })?;
             for subscription in covering {
-                self.has_started[subscription] = true;
+                // Without a SUBACK, a subscription may be lost with its broker and start again.
+                self.has_started[subscription] |=
+                    self.session.subscriptions[subscription].subscribe.attempts == 1;
                 first_live[subscription] = first_live[subscription].min(position);
             }
         }
@@ -134,17 +137,35 @@ impl<'a> Reader<'a> {
             let property = "MQTT read stability: a subscriber receives only committed messages";
             return Err((property, String::new()));
         };
-        if let Err(missing) = self.skip_to(offset, delivery.at) {
+        if self.previous.replace((delivery.connection, offset))
+            >= Some((delivery.connection, offset))
+        {
+            return Err((ORDER, String::new()));
+        }
+        if !self.received.insert(delivery.message) {
+            return Ok(Vec::new());
+        }
+        if self.is_of_offline_time(delivery, message) {
+            let property =
+                "MQTT offline QoS 0: a resumed session skips the QoS 0 messages of the meantime";
+            return Err((property, String::new()));
+        }
+        if let Err(missing) = self.skip_to(offset, delivery.connection, delivery.at) {
             let property = "no MQTT gaps: a subscriber receives every matching message";
             return Err((property, format!(", but not {missing}")));
         }
         if self.log.messages.get(self.next) != Some(&(offset, delivery.message)) {
-            let property = "MQTT delivery order: messages arrive once and in partition order";
-            return Err((property, String::new()));
+            // An UNSUBSCRIBE without an UNSUBACK may be lost, after it made the broker skip this.
+            let mut all = self.session.subscriptions.iter();
+            let is_restored = all.any(|one| {
+                one.unsubscribe.is_some_and(|request| request.attempts > 1)
+                    && self.may_cover(one, message, delivery.at)
+            });
+            return is_restored.then(Vec::new).ok_or((ORDER, String::new()));
         }
         let must = self.must_cover(message, delivery.at);
         self.next += 1;
-        let all = &self.connection.subscriptions;
+        let all = &self.session.subscriptions;
         let may = (0..all.len()).filter(|at| self.may_cover(&all[*at], message, delivery.at));
         let may: Vec<usize> = may.collect();
         let qos = |set: &[usize]| {
@@ -167,11 +188,26 @@ impl<'a> Reader<'a> {
         Err((property, format!(": {delivery:?}, {all:?}")))
     }
 
-    /// Passes the messages below `offset`, which the subscriber had not received at `at`.
+    /// The history of connection `index`, if it resumed the session.
+    fn resuming(&self, index: usize) -> Option<&'a Connection> {
+        (self.session.connections[0] != index).then(|| &self.history.mqtt.connections[index])
+    }
+
+    /// Whether `delivery` has QoS 0, and its `message` was committed before the session's resume.
+    fn is_of_offline_time(&self, delivery: &Delivery, message: &Message) -> bool {
+        let resumed = self.resuming(delivery.connection).map(|one| one.opened);
+        delivery.qos == QoS::AtMostOnce
+            && message
+                .committed
+                .is_some_and(|(_, seen)| Some(seen) < resumed)
+    }
+
+    /// Passes the messages below `offset`, which `connection` had not received at `at`.
     ///
     /// # Errors
     /// The first of them that the subscriber had to receive.
-    fn skip_to(&mut self, offset: i64, at: Duration) -> Result<(), &'a Message> {
+    fn skip_to(&mut self, offset: i64, connection: usize, at: Duration) -> Result<(), &'a Message> {
+        let resumed = self.resuming(connection).and_then(|one| one.accepted);
         let log_start = self.log.start_at(at);
         while let Some((skipped, index)) = self
             .log
@@ -180,7 +216,12 @@ impl<'a> Reader<'a> {
             .filter(|one| one.0 < offset)
         {
             let message = &self.history.mqtt.messages[*index];
-            if !self.must_cover(message, at).is_empty() && *skipped >= log_start {
+            let mut must = self.must_cover(message, at).into_iter();
+            let is_due = must.any(|at| {
+                let qos = self.session.subscriptions[at].options.qos.min(message.qos);
+                qos != QoS::AtMostOnce || resumed < Some(message.sent)
+            });
+            if is_due && *skipped >= log_start {
                 return Err(message);
             }
             self.next += 1;
@@ -190,7 +231,7 @@ impl<'a> Reader<'a> {
 
     /// An acknowledged message that was sent after `since`, and that the subscriber lacks.
     fn missing_since(&mut self, since: Duration) -> Option<&'a Message> {
-        let (place, deliveries) = (self.place, &self.connection.deliveries);
+        let (place, deliveries) = (self.place, &self.session.deliveries);
         let messages = self.history.mqtt.messages.iter().enumerate();
         let mut missing = messages.filter(|(index, message)| {
             let is_recent = message.is_acked && message.sent >= since && message.place == place;
@@ -202,13 +243,13 @@ impl<'a> Reader<'a> {
 
     fn matches(&self, subscription: &Subscription, message: &Message) -> bool {
         topic::matches(subscription.filter, message.topic)
-            && !is_local(self.history, self.connection, subscription, message)
+            && !is_local(self.history, self.session, subscription, message)
     }
 
     /// The subscriptions that must cover `message`, the next one in the log, at the time `at`.
     fn must_cover(&mut self, message: &Message, at: Duration) -> Vec<usize> {
         let mut covering = Vec::new();
-        for (index, one) in self.connection.subscriptions.iter().enumerate() {
+        for (index, one) in self.session.subscriptions.iter().enumerate() {
             self.has_started[index] |= one
                 .subscribe
                 .acked

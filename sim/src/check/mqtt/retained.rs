@@ -3,33 +3,45 @@
 //!
 //! Partitions have no common order, so the last message of any partition may be the retained one.
 
-use std::time::Duration;
+use highwater_protocol_mqtt::{QoS, RetainHandling, topic};
 
-use highwater_protocol_mqtt::{RetainHandling, topic};
-
-use super::delivery::{is_local, is_retained};
+use super::delivery::is_local;
 use super::is_exact;
-use crate::history::mqtt::{Connection, Delivery, Message, Subscription};
+use super::resends::may_be_rolled_back;
+use crate::exemption::{Exemption, Exemptions};
+use crate::history::mqtt::{Delivery, Message, Session, Subscription};
 use crate::history::{Failure, History};
 use crate::workload::mqtt::TOPICS;
 
-/// Checks the retained messages that connection `index` received. `first_live` has the position of
+/// Checks the retained messages that `session` received. `first_live` has the position of
 /// each subscription's first live delivery.
-pub fn check(history: &History, index: usize, first_live: &[usize]) -> Result<(), Failure> {
-    let connection = &history.mqtt.connections[index];
+pub fn check(
+    history: &History,
+    exemptions: &Exemptions,
+    session: &Session,
+    first_live: &[usize],
+) -> Result<(), Failure> {
+    let (first, last) = (session.connections[0], session.last_connection());
     for name in TOPICS {
         let asks = |(one, _): &(&Subscription, &usize)| {
             topic::matches(one.filter, name) && one.options.retain_handling != RetainHandling::Never
         };
-        let asking: Vec<_> = connection
+        let asking: Vec<_> = session
             .subscriptions
             .iter()
             .zip(first_live)
             .filter(asks)
             .collect();
-        let deliveries = connection.deliveries.iter().enumerate().filter(|(_, one)| {
-            is_retained(connection, one) && history.mqtt.messages[one.message].topic == name
-        });
+        let deliveries = session
+            .deliveries
+            .iter()
+            .enumerate()
+            .filter(|(position, one)| {
+                session.is_retained(one)
+                    && !one.is_shared
+                    && history.mqtt.messages[one.message].topic == name
+                    && !session.is_resend(*position)
+            });
         let deliveries: Vec<_> = deliveries.collect();
         if asking.is_empty() && deliveries.is_empty() {
             continue;
@@ -37,16 +49,30 @@ pub fn check(history: &History, index: usize, first_live: &[usize]) -> Result<()
         let messages = history.mqtt.messages.iter();
         let topic = RetainedTopic {
             history,
-            connection,
+            session,
             messages: messages
                 .filter(|one| one.retain && one.topic == name)
                 .collect(),
         };
         let fail = |property, what| {
-            let what = format!("connection {index}, {name}: {what}; {asking:?}");
+            let what = format!("session of connection {first}, {name}: {what}; {asking:?}");
             Err(Failure::safety(property, what))
         };
-        if deliveries.len() > asking.len() || topic.is_also_live(&deliveries) {
+        let asked_count: usize = asking.iter().map(|(one, _)| one.subscribe.attempts).sum();
+        let qos2_count = deliveries
+            .iter()
+            .filter(|(_, one)| one.qos == QoS::ExactlyOnce)
+            .count();
+        let is_rollback = || {
+            exemptions.excuses(
+                Exemption::SessionNotSaved,
+                may_be_rolled_back(history, session, first, last),
+            )
+        };
+        if qos2_count > asked_count
+            || deliveries.len() > asked_count && !is_rollback()
+            || topic.is_also_live(&deliveries)
+        {
             let property = "no retained duplicates: a subscription gets a retained message once";
             return fail(property, format!("{deliveries:?}"));
         }
@@ -66,8 +92,8 @@ pub fn check(history: &History, index: usize, first_live: &[usize]) -> Result<()
         }
         let mut due_count = 0;
         for (subscription, first_live) in &asking {
-            let live = connection.deliveries.get(**first_live);
-            let Some(due) = live.and_then(|live| topic.due(subscription, live.at)) else {
+            let live = session.deliveries.get(**first_live);
+            let Some(due) = live.and_then(|live| topic.due(subscription, live)) else {
                 continue;
             };
             due_count += 1;
@@ -86,10 +112,10 @@ pub fn check(history: &History, index: usize, first_live: &[usize]) -> Result<()
     Ok(())
 }
 
-/// The messages with the retain flag on one topic, as they concern one connection.
+/// The messages with the retain flag on one topic, as they concern one session.
 struct RetainedTopic<'a> {
     history: &'a History,
-    connection: &'a Connection,
+    session: &'a Session,
     messages: Vec<&'a Message>,
 }
 
@@ -113,12 +139,18 @@ impl<'a> RetainedTopic<'a> {
             && !self.is_replaced(message, subscription)
             && subscription.subscribe.sent <= delivery.at
             && delivery.qos == message.qos.min(subscription.options.qos)
-            && delivery.ids == subscription.id.as_slice()
+            // A resend may come after the subscription and its identifier are gone.
+            && (delivery.ids == subscription.id.as_slice() || delivery.dup && subscription.unsubscribe.is_some())
     }
 
-    /// A message that `subscription`, which was live at `live`, had to receive as retained. There
-    /// is none if the topic may have been cleared, or a newer message may have come as a live one.
-    fn due(&self, subscription: &Subscription, live: Duration) -> Option<&'a Message> {
+    /// A message that `subscription`, which was live at `delivery`, had to receive as retained.
+    /// There is none if the topic may have been cleared, a newer message may have come as a live
+    /// one, or it may have been lost at QoS 0 with an earlier connection.
+    fn due(&self, subscription: &Subscription, delivery: &Delivery) -> Option<&'a Message> {
+        let (live, is_resumed) = (
+            delivery.at,
+            delivery.connection != subscription.subscribe.connection,
+        );
         if subscription
             .unsubscribe
             .is_some_and(|request| request.sent <= live)
@@ -131,8 +163,14 @@ impl<'a> RetainedTopic<'a> {
             if !is_candidate || self.is_replaced(message, subscription) {
                 continue;
             }
-            let is_local = is_local(self.history, self.connection, subscription, message);
-            if message.payload.is_empty() || is_local || !precedes(message, subscription) {
+            let is_local = is_local(self.history, self.session, subscription, message);
+            let may_be_lost =
+                is_resumed && message.qos.min(subscription.options.qos) == QoS::AtMostOnce;
+            if message.payload.is_empty()
+                || is_local
+                || may_be_lost
+                || !precedes(message, subscription)
+            {
                 return None;
             }
             due = Some(message);
@@ -144,12 +182,11 @@ impl<'a> RetainedTopic<'a> {
     fn is_also_live(&self, retained: &[(usize, &Delivery)]) -> bool {
         retained.iter().any(|(_, delivery)| {
             let name = self.history.mqtt.messages[delivery.message].topic;
-            let subscriptions = self.connection.subscriptions.iter();
-            let mut all = self.connection.deliveries.iter();
-            subscriptions
-                .filter(|one| topic::matches(one.filter, name))
-                .count()
-                == 1
+            let subscriptions = self.session.subscriptions.iter();
+            let mut all = self.session.deliveries.iter();
+            // A repeated SUBSCRIBE asks for the retained message again.
+            let matching = subscriptions.filter(|one| topic::matches(one.filter, name));
+            matching.map(|one| one.subscribe.attempts).sum::<usize>() == 1
                 && all.any(|one| !one.retain && one.message == delivery.message)
         })
     }

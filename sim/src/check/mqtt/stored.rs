@@ -1,11 +1,14 @@
 //! MQTT durability: an acknowledged message is stored, once, and in the order of its connection.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::is_exact;
+use highwater_protocol_mqtt::QoS;
+
+use super::{is_exact, wills};
 use crate::check::CheckInput;
 use crate::exemption::Exemption;
-use crate::history::mqtt::{MqttHistory, Origin};
+use crate::history::mqtt::{Message, Origin};
 use crate::history::{Failure, MQTT_TOPIC, TopicPartition};
 
 /// Checks every partition of `mqtt.messages`.
@@ -21,7 +24,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         let kept =
             records.filter_map(|read| Some((read.offset, history.published_as(*place, read)?)));
         let stored: Vec<(i64, usize)> = deleted.chain(kept).collect();
-        check_order(history, *place, &stored)?;
+        check_order(evidence, *place, &stored)?;
         let is_skipped = !is_judged(evidence, *place);
         if (evidence.exemptions).excuses(Exemption::LossyPartitionSkipped, is_skipped) {
             continue;
@@ -36,7 +39,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             let property = match message.is_acked {
                 _ if message.place != *place => continue,
                 _ if stored.contains(&index) => {
-                    continued.insert(connection);
+                    // A resent message may have been stored by a later connection.
+                    continued.extend((!message.is_resent).then_some(connection));
                     continue;
                 }
                 true => "MQTT durability: an acknowledged message is never lost",
@@ -61,29 +65,57 @@ pub fn is_judged(evidence: &CheckInput<'_>, place: TopicPartition) -> bool {
 
 /// Checks the offsets and messages in `stored`, which are in offset order.
 fn check_order(
-    history: &MqttHistory,
+    evidence: &CheckInput<'_>,
     place: TopicPartition,
     stored: &[(i64, usize)],
 ) -> Result<(), Failure> {
-    let (mut offsets, mut last) = (BTreeMap::new(), BTreeMap::new());
+    let history = &evidence.history.mqtt;
+    // The last stored message of each connection, and the last QoS 2 message of each session.
+    let (mut last, mut last_qos2) = (BTreeMap::new(), BTreeMap::new());
+    let (mut seen, mut wills) = (BTreeSet::new(), BTreeMap::new());
     for (offset, index) in stored {
         let message = &history.messages[*index];
-        let (connection, position) = match message.origin {
-            Origin::Publish(connection) => (connection, *index),
-            Origin::Will(connection) => (connection, usize::MAX),
-            Origin::Kafka => continue,
+        let (Origin::Publish(connection) | Origin::Will(connection)) = message.origin else {
+            continue;
         };
+        let session = history.connections[connection].session;
         let property = if message.place != place {
             "MQTT partitioning: a message is in the partition of its topic's murmur2 hash"
-        } else if offsets.insert(*index, *offset).is_some() {
+        } else if !seen.insert(*index) {
             "no MQTT duplicates: a message is stored once"
-        } else if last.insert(connection, position) > Some(position) {
-            "MQTT ordering: messages are stored in publish order, and the will after them"
+        } else if message.origin == Origin::Will(connection) {
+            wills.insert(connection, message);
+            continue;
+        } else if last.get(&connection) > Some(index)
+            || message.qos == QoS::ExactlyOnce && last_qos2.insert(session, *index) > Some(*index)
+        {
+            "MQTT ordering: messages are stored in publish order"
+        } else if message.is_resent {
+            // A broker that still has the first connection may store its older messages later.
+            continue;
+        } else if wills
+            .get(&connection)
+            .is_some_and(|will| !may_overtake(evidence, connection, will))
+        {
+            "MQTT will order: a will is stored after the messages of its connection"
         } else {
+            last.insert(connection, *index);
             continue;
         };
         let what = format!("{place} offset {offset}: {message}");
-        return Err(Failure::safety(property, what));
+        return Err(Failure::safety(property, what).since(message.sent));
     }
     Ok(())
+}
+
+/// Whether the coordinator may have published the `will` of connection `index` without waiting for
+/// the connection's broker.
+fn may_overtake(evidence: &CheckInput<'_>, index: usize, will: &Message) -> bool {
+    let history = evidence.history;
+    let published = will.committed.map_or(Duration::MAX, |(_, seen)| seen);
+    let applies = history.died_since(history.mqtt.connections[index].opened)
+        || wills::may_be_fenced(history, index, published);
+    evidence
+        .exemptions
+        .excuses(Exemption::OwnerUnreachable, applies)
 }

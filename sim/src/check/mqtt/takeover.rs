@@ -77,7 +77,7 @@ pub fn check_settled(history: &History) -> Result<(), Failure> {
 }
 
 /// When the CONNACK of `newer` arrived, if `older` had to be closed by then.
-pub fn took_over_at(history: &History, older: &Connection, newer: &Connection) -> Option<Duration> {
+fn took_over_at(history: &History, older: &Connection, newer: &Connection) -> Option<Duration> {
     let accepted = newer.accepted.filter(|_| is_before(older, newer))?;
     let is_reachable = older.node == newer.node
         || !newer.may_have_missed_peer
@@ -105,7 +105,7 @@ pub fn successors(history: &History, index: usize) -> impl Iterator<Item = usize
 }
 
 /// Whether `older` was accepted before `newer` sent its CONNECT.
-fn is_before(older: &Connection, newer: &Connection) -> bool {
+pub fn is_before(older: &Connection, newer: &Connection) -> bool {
     older
         .accepted
         .is_some_and(|accepted| accepted < newer.opened)

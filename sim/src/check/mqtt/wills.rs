@@ -1,114 +1,155 @@
-//! Will rules: a will is published when its connection ends, unless it ends with a normal
-//! DISCONNECT. `stored.rs` checks that it is stored once, after the connection's other messages.
+//! Will rules: a will is published when its connection has ended and its delay has passed or its
+//! session has ended, unless a normal DISCONNECT or a resume came first. That holds whatever
+//! happens to the connection's broker. `stored.rs` checks that a will is stored once, after the
+//! connection's other messages. Source: MQTT 5, 3.1.2.5 and 3.1.3.2.2.
 
 use std::time::Duration;
 
-use highwater_protocol_mqtt::ReasonCode;
-
 use super::{is_exact, takeover};
-use crate::exemption::{Exemption, Exemptions};
-use crate::history::mqtt::End;
+use crate::check::CheckInput;
+use crate::exemption::Exemption;
+use crate::history::mqtt::{Connection, End, Message};
 use crate::history::{Failure, History, RECOVERY_TIME};
-use crate::workload::Workload;
-
-/// The marks of the two cases in which a running broker gives up wills: its lease has been expired
-/// for long, or a partition has been unavailable for long.
-const GIVES_UP: [&str; 2] = ["mqtt.isolated", "writer.failed"];
-
-/// How long a will may take to commit while there is no fault.
-const COMMIT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Checks when the will of connection `index` was published, if at all.
-pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result<(), Failure> {
+pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
+    let (history, exemptions) = (evidence.history, evidence.exemptions);
     let connection = &history.mqtt.connections[index];
-    let Some(will) = connection.will.map(|will| &history.mqtt.messages[will]) else {
-        return Ok(());
-    };
-    let published = will.committed.map(|(_, seen)| seen);
-    let fail = |property| {
-        Err(Failure::safety(
-            property,
-            format!("{will} at {published:?}"),
-        ))
-    };
-    if published.is_some_and(|published| published < connection.served) {
-        return fail("no early will: a will is not published while its connection is served");
-    }
-    if published.is_some_and(|published| is_late(history, exemptions, index, published))
-        && is_exact(history, will.place)
-    {
-        return fail("will before takeover: the old will is committed before the new CONNACK");
-    }
-    let Some((end, ended)) = connection.end else {
+    let will = connection.will.map(|will| &history.mqtt.messages[will]);
+    let Some((will, (_, published))) = will.and_then(|will| Some((will, will.committed?))) else {
         return Ok(());
     };
     // A takeover can overtake the DISCONNECT.
-    let is_undisturbed = takeover::successors(history, index).next().is_none();
-    if end == End::Disconnected && is_undisturbed && published.is_some() {
-        return fail("discarded will: a will is not published after a normal DISCONNECT");
-    }
-    // The one fault is the shutdown itself.
-    if end == End::Broker(Some(ReasonCode::SERVER_SHUTTING_DOWN))
-        && history.fault_count(ended..ended + COMMIT_TIME_MAX) == 1
-        && !connection.sent_disconnect
-        && is_exact(history, will.place)
-        && published.is_none()
-    {
-        return fail("will at shutdown: a broker that shuts down publishes its clients' wills");
-    }
-    Ok(())
-}
-
-/// Whether a successor of connection `index` was accepted before the will was `published`.
-fn is_late(history: &History, exemptions: &Exemptions, index: usize, published: Duration) -> bool {
-    let connection = &history.mqtt.connections[index];
-    let rivals = history.mqtt.rivals(index);
-    let accepted =
-        rivals.filter_map(|(_, newer)| takeover::took_over_at(history, connection, newer));
-    // No CONNACK waits for the uncommitted will of a broker that has died, and the death of a
-    // leader hides its last commits from the simulator for a while. A death is recorded at the
-    // restart.
-    let mut deaths = history.deaths.iter().chain(&history.power_losses);
-    let window = connection.opened..published + RECOVERY_TIME;
-    accepted.min().is_some_and(|accepted| accepted < published)
+    let is_discarded = matches!(connection.end, Some((End::Disconnected, _)))
+        && takeover::successors(history, index).next().is_none();
+    let is_unsaved = history.mqtt.closed_by(connection).is_none();
+    let property = if published < connection.served
         && !exemptions.excuses(
-            Exemption::WillLost,
-            deaths.any(|death| window.contains(death)),
-        )
+            Exemption::OwnerUnreachable,
+            may_be_fenced(history, index, published),
+        ) {
+        "no early will: a will is not published while its connection is served"
+    } else if is_early(history, index, published) {
+        "will delay: a will is not published before its delay has passed or its session has ended"
+    } else if is_discarded && !exemptions.excuses(Exemption::SessionNotSaved, is_unsaved) {
+        "discarded will: a will is not published after a normal DISCONNECT"
+    } else if !is_exact(history, will.place) {
+        return Ok(());
+    } else if follows_successor(evidence, index, will) {
+        "will before takeover: a will is committed before the next CONNACK, or never"
+    } else if is_overdue(evidence, connection, published) {
+        "timely will: a will is published when its delay has passed or its session has ended"
+    } else {
+        return Ok(());
+    };
+    let what = format!("{will} of connection {index} was published at {published:.3?}");
+    Err(Failure::safety(property, what).since(published))
 }
 
-/// Checks that the will of every connection that ended without a normal DISCONNECT is committed.
-/// Wills are held in memory, so that is required only if the connection's broker is still running.
+/// Checks that every will that is due is committed.
 ///
 /// # Errors
 /// A liveness failure that names the will.
-pub fn check_published(workload: &Workload) -> Result<(), Failure> {
-    let has_given_up = GIVES_UP.iter().any(|mark| workload.marks.count(mark) > 0);
-    let history = workload.history.borrow();
-    let mut excused_count = 0;
-    for connection in &history.mqtt.connections {
-        let Some(will) = connection.will.map(|will| &history.mqtt.messages[will]) else {
+pub fn check_published(history: &History) -> Result<(), Failure> {
+    for (index, connection) in history.mqtt.connections.iter().enumerate() {
+        let will = connection.will.map(|will| &history.mqtt.messages[will]);
+        let (Some(will), Some((end, ended))) = (will, connection.end) else {
             continue;
         };
-        let node = workload.cluster.node(connection.node);
-        let is_missing = connection.accepted.is_some()
-            && connection.end.is_some()
+        if connection.accepted.is_some()
             && !connection.sent_disconnect
-            && will.committed.is_none();
-        let is_excused = has_given_up
-            || !node.is_serving(connection.incarnation)
-            || !is_exact(&history, will.place);
-        excused_count += u32::from(is_missing && is_excused);
-        if is_missing && !is_excused {
-            return Err(Failure::liveness(
+            && will.committed.is_none()
+            && is_exact(history, will.place)
+            && !may_be_cancelled(history, index)
+        {
+            let failure = Failure::liveness(
                 "will delivery: a connection that ends without DISCONNECT has its will published",
-                format!("{will}, connection ended with {:?}", connection.end),
-            ));
+                format!("{will} is missing; connection {index} ended at {ended:.3?} with {end:?}"),
+            );
+            return Err(failure.since(ended));
         }
     }
-    // The caller repeats this check until it passes, so count only now.
-    for _ in 0..excused_count {
-        workload.exemptions.excuses(Exemption::WillLost, true);
-    }
     Ok(())
+}
+
+/// Whether the coordinator may have ended connection `index` by the time `at` without the consent
+/// of its broker, which the takeover by another connection did not reach.
+pub fn may_be_fenced(history: &History, index: usize, at: Duration) -> bool {
+    let opened = history.mqtt.connections[index].opened;
+    history.mqtt.rivals(index).any(|(_, rival)| {
+        rival.may_have_missed_peer
+            && rival.opened < at
+            && history.mqtt.may_connect_after(rival, opened)
+            && !history.is_fault_free(rival.opened..at)
+    })
+}
+
+/// The connections that may have taken the session of connection `index` over.
+fn later_rivals(history: &History, index: usize) -> impl Iterator<Item = &Connection> {
+    let opened = history.mqtt.connections[index].opened;
+    let rivals = history.mqtt.rivals(index).map(|(_, rival)| rival);
+    rivals.filter(move |rival| history.mqtt.may_connect_after(rival, opened))
+}
+
+fn is_early(history: &History, index: usize, published: Duration) -> bool {
+    let connection = &history.mqtt.connections[index];
+    let delay = connection.will_delay.min(connection.expiry_min());
+    // Only a clean start that finds the will still waiting publishes it: a resume has cancelled it.
+    let resumes = later_rivals(history, index).filter(|rival| !rival.clean_start);
+    let resumed = resumes.filter_map(|rival| rival.accepted).min();
+    let resumed = resumed.filter(|_| connection.accepted.is_some());
+    let by = published.min(resumed.unwrap_or(published));
+    !delay.is_zero()
+        && published + history.mqtt.clock_error < connection.last_served() + delay
+        && !later_rivals(history, index).any(|rival| rival.clean_start && rival.opened < by)
+}
+
+/// When the will of `connection` is certainly due, unless it is cancelled.
+fn due_by(history: &History, connection: &Connection) -> Option<Duration> {
+    let delay = connection.will_delay.min(connection.expiry_max());
+    history.mqtt.fired_by(connection, delay)
+}
+
+fn is_overdue(evidence: &CheckInput<'_>, connection: &Connection, published: Duration) -> bool {
+    let history = evidence.history;
+    let limit = due_by(history, connection).map(|due| due + evidence.plan.commit_time_max());
+    // A higher `min.insync.replicas` can block the partition without any fault.
+    !evidence.plan.alters_min_isr
+        && limit.is_some_and(|limit| {
+            limit < published && history.is_fault_free(connection.opened..limit)
+        })
+}
+
+/// Whether a resume may have come before the will of connection `index` was due.
+fn may_be_cancelled(history: &History, index: usize) -> bool {
+    let connection = &history.mqtt.connections[index];
+    let clean_starts = later_rivals(history, index).filter(|rival| rival.clean_start);
+    let ended = clean_starts.filter_map(|rival| rival.accepted).min();
+    let limit = ended.into_iter().chain(due_by(history, connection)).min();
+    let is_in_time =
+        |rival: &Connection| !rival.clean_start && limit.is_none_or(|limit| rival.opened < limit);
+    !connection.will_delay.min(connection.expiry_max()).is_zero()
+        && later_rivals(history, index).any(is_in_time)
+}
+
+/// Whether a successor of connection `index` was accepted before its `will` was committed.
+fn follows_successor(evidence: &CheckInput<'_>, index: usize, will: &Message) -> bool {
+    let (history, (offset, published)) =
+        (evidence.history, will.committed.expect("it was published"));
+    let connection = &history.mqtt.connections[index];
+    // The death of a leader hides its last commits from the simulator for a while. A death is
+    // recorded at the restart.
+    let mut deaths = history.deaths.iter().chain(&history.power_losses);
+    let has_death =
+        deaths.any(|death| (connection.opened..published + RECOVERY_TIME).contains(death));
+    history.mqtt.rivals(index).any(|(_, newer)| {
+        let may_be_appended = newer
+            .log_ends
+            .get(&will.place)
+            .is_none_or(|end| offset < *end);
+        takeover::is_before(connection, newer)
+            && newer.accepted.is_some_and(|accepted| accepted < published)
+            && !(evidence.exemptions)
+                .excuses(Exemption::CommitNotSeen, has_death && may_be_appended)
+    })
 }

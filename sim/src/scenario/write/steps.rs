@@ -58,11 +58,7 @@ pub(super) fn step(step: &Step) -> Table {
         } => {
             let table = table.text("do", "crash-voters").plain("skip", skip);
             let table = table.plain("count", count).time("for", *lasts);
-            let table = table.time("down", *down);
-            match tear {
-                Some(tear) => torn(table.plain("power_loss", true), tear),
-                None => table,
-            }
+            optionally_torn(table.time("down", *down), tear)
         }
         Action::Roll { down } => table.text("do", "rolling-restart").time("down", *down),
         Action::Outage {
@@ -107,6 +103,15 @@ fn fault(table: Table, target: Option<Target>, fault: &Fault) -> Table {
                 .text("file", &trap.file);
             torn(table.time("for", *limit).time("down", *down), tear)
         }
+        Fault::CrashInQos2 {
+            step,
+            limit,
+            down,
+            tear,
+        } => {
+            let table = named("crash-in-qos2").text("step", step.name());
+            optionally_torn(table.time("for", *limit).time("down", *down), tear)
+        }
         Fault::FailSyncs { count } => named("fail-syncs").plain("count", count),
         Fault::NoSpaceOnSync { count } => named("fail-syncs-disk-full").plain("count", count),
         Fault::FailDirSyncs { count } => named("fail-dir-syncs").plain("count", count),
@@ -146,6 +151,13 @@ fn fault(table: Table, target: Option<Target>, fault: &Fault) -> Table {
             let key = if *by_ms < 0 { "back" } else { "ahead" };
             named("clock").time(key, Duration::from_millis(by_ms.unsigned_abs()))
         }
+    }
+}
+
+fn optionally_torn(table: Table, tear: &Option<Tear>) -> Table {
+    match tear {
+        Some(tear) => torn(table.plain("power_loss", true), tear),
+        None => table,
     }
 }
 

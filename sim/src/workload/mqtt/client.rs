@@ -1,5 +1,6 @@
 //! An MQTT client, which opens one connection after the other until the run ends.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,12 +9,14 @@ use highwater_sim_disk::stream;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
+use super::connection::ClientConnection;
 use super::message::one_of;
-use super::session::Session;
+use super::publisher::Publisher;
 use super::socket::Socket;
+use super::subscriber::Subscriber;
 use crate::client::ClientError;
 use crate::exec;
-use crate::history::mqtt::Connection;
+use crate::history::mqtt::{Connection, Session};
 use crate::plan::MqttClientPlan;
 use crate::process::MQTT_PORT;
 use crate::workload::{Phase, Workload};
@@ -24,9 +27,21 @@ pub(super) struct MqttClient {
     name: String,
     plan: MqttClientPlan,
     rng: ChaCha8Rng,
+    state: ClientState,
 }
 
-/// What the parts of a session share.
+/// What a client keeps from one connection to the next. Source: MQTT 5, 4.1.
+#[derive(Default)]
+pub(super) struct ClientState {
+    /// The session that the next connection tries to resume.
+    pub session: Option<usize>,
+    /// Whether the client has discarded a session that the broker may still have.
+    pub needs_clean_start: bool,
+    pub publisher: Publisher,
+    pub subscriber: Subscriber,
+}
+
+/// What the parts of a connection share.
 pub(super) struct Context<'a> {
     pub workload: &'a Workload,
     /// The client's name in the trace and in [`Workload::busy`].
@@ -40,11 +55,17 @@ pub(super) struct Context<'a> {
 impl MqttClient {
     /// Starts a client. It is busy until it has completed its work on a connection after the
     /// faults, and keeps that connection open until the run ends.
-    pub fn spawn(workload: &Rc<Workload>, name: String, plan: MqttClientPlan) {
+    pub fn spawn(workload: &Rc<Workload>, name: String, mut plan: MqttClientPlan) {
         workload.busy.borrow_mut().insert(name.clone());
+        let mut rng = stream(workload.plan.seed, &name);
+        if plan.session.is_some() {
+            // The options of a session's subscriptions depend on the version.
+            plan.version = plan.version.or(Some(draw_version(&mut rng)));
+        }
         let client = Self {
             workload: Rc::clone(workload),
-            rng: stream(workload.plan.seed, &name),
+            rng,
+            state: ClientState::default(),
             name,
             plan,
         };
@@ -81,7 +102,7 @@ impl MqttClient {
         }
     }
 
-    /// Connects to a random hub and runs the session until the connection ends.
+    /// Connects to a random hub and runs the connection until it ends.
     async fn connect(&mut self) -> Result<(), ClientError> {
         let (workload, rng) = (&*self.workload, &mut self.rng);
         let target = self
@@ -93,7 +114,7 @@ impl MqttClient {
         let node = node.unwrap_or(any);
         let hubs = workload.plan.mqtt.as_ref().map_or(1, |mqtt| mqtt.hubs);
         let port = MQTT_PORT + (rng.next_u64() % u64::from(hubs)) as u16;
-        let version = one_of(rng, &[Version::V311, Version::V5, Version::V5]);
+        let version = draw_version(rng);
         let version = self.plan.version.unwrap_or(version);
         let incarnation = workload.cluster.node(node).disk().incarnation();
         let address = format!("10.0.0.{node}:{port}");
@@ -107,14 +128,18 @@ impl MqttClient {
                 node,
                 incarnation,
                 opened: exec::now(),
+                clean_start: true,
+                expiry: Duration::ZERO,
+                disconnect_expiry: None,
                 accepted: None,
+                session: None,
+                log_ends: BTreeMap::new(),
                 may_have_missed_peer: true,
                 served: Duration::ZERO,
                 end: None,
                 will: None,
+                will_delay: Duration::ZERO,
                 sent_disconnect: false,
-                subscriptions: Vec::new(),
-                deliveries: Vec::new(),
             });
             connections.len() - 1
         };
@@ -129,7 +154,9 @@ impl MqttClient {
             "connects to {address} as {}, {version:?}",
             self.plan.client_id
         ));
-        Session::new(&self.plan, cx).run().await;
+        ClientConnection::new(&self.plan, &mut self.state, cx)
+            .run()
+            .await;
         Ok(())
     }
 }
@@ -147,10 +174,21 @@ impl Context<'_> {
         change(&mut self.workload.history.borrow_mut().mqtt.connections[self.connection])
     }
 
+    /// Calls `change` with the history of the connection's session, which exists after CONNACK.
+    pub fn with_session<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
+        let history = &mut self.workload.history.borrow_mut().mqtt;
+        let session = history.connections[self.connection].session;
+        change(&mut history.sessions[session.expect("the connection was accepted")])
+    }
+
     /// Draws a duration of at most `max`.
     pub fn pause(&mut self, max: Duration) -> Duration {
         pause(self.rng, max)
     }
+}
+
+fn draw_version(rng: &mut ChaCha8Rng) -> Version {
+    one_of(rng, &[Version::V311, Version::V5, Version::V5])
 }
 
 fn pause(rng: &mut ChaCha8Rng, max: Duration) -> Duration {

@@ -20,6 +20,16 @@ pub(super) const FILTERS: [&str; 12] = [
     "#", "a/#", "a/+", "+/x", "a/+/1", "+/+/1", "b/#", "+/+", "a/x", "b/y", "/a", "$own/#",
 ];
 
+/// The filter of each shared subscription group.
+pub(crate) const SHARED_FILTERS: [&str; 2] = ["$share/g0/a/#", "$share/g1/a/#"];
+
+/// The topics of the shared subscription groups.
+pub(crate) const SHARED_TOPICS: &str = "a/#";
+
+/// The filters that match none of [`SHARED_TOPICS`]. Members of a group use no others, so a
+/// message's topic shows whether it came through the group.
+pub(super) const UNSHARED_FILTERS: [&str; 4] = ["b/#", "b/y", "/a", "$own/#"];
+
 /// The message expiry interval in seconds, which is longer than any clock step.
 const EXPIRY_S: u32 = 1_000_000;
 
@@ -53,6 +63,7 @@ impl Message {
             place: TopicPartition::mqtt(hash as i32 % partitions),
             sent: exec::now(),
             is_acked: false,
+            is_resent: false,
             committed: None,
         }
     }

@@ -1,4 +1,4 @@
-//! The publishing side of an MQTT connection: pipelined messages and their acknowledgements.
+//! The publishing side of an MQTT client: pipelined messages, their acknowledgements and resends.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -20,17 +20,19 @@ use crate::plan::PublishPlan;
 use crate::timeline::ProduceResult;
 use crate::workload::Phase;
 
-/// The state of a connection's publishes.
+/// The state of a session's publishes.
 #[derive(Default)]
 pub(super) struct Publisher {
     /// When the next burst is due.
     next_burst: Duration,
-    /// Every message that was sent, in order.
+    /// Every message that was sent on the current connection, in order.
     sent: Vec<usize>,
     /// The packet id and message of each PUBLISH that awaits its PUBACK or PUBREC, in order.
     unacked: VecDeque<(u16, usize)>,
-    /// The packet ids whose PUBREL awaits its PUBCOMP.
-    released: BTreeSet<u16>,
+    /// The packet ids whose PUBREL awaits its PUBCOMP, in order.
+    released: Vec<u16>,
+    /// Those of them whose PUBREL was resent. The broker may have handled the first one.
+    released_again: BTreeSet<u16>,
     /// The topics that have an alias, which is their position plus one.
     aliases: Vec<&'static str>,
     /// Whether the messages after the faults were sent.
@@ -50,14 +52,71 @@ impl Publisher {
             return Duration::MAX;
         }
         if exec::now() >= self.next_burst {
-            for _ in 0..=cx.rng.next_u64() % plan.window {
-                if ((self.unacked.len() + self.released.len()) as u64) < plan.window {
-                    self.publish(one_of(cx.rng, &TOPICS), plan, cx);
-                }
-            }
+            self.send_burst(plan, cx);
             self.next_burst = exec::now() + cx.pause(plan.pause_max);
         }
         self.next_burst
+    }
+
+    /// Sends some messages, as far as the window allows.
+    pub fn send_burst(&mut self, plan: PublishPlan, cx: &mut Context<'_>) {
+        for _ in 0..=cx.rng.next_u64() % plan.window {
+            if ((self.unacked.len() + self.released.len()) as u64) < plan.window {
+                self.publish(one_of(cx.rng, &TOPICS), plan, cx);
+            }
+        }
+    }
+
+    /// Resends the unacknowledged PUBREL and PUBLISH packets on a connection that has resumed the
+    /// session. Source: MQTT 5, 4.4.
+    pub fn resume(&mut self, cx: &mut Context<'_>) {
+        let old = std::mem::take(self);
+        for id in old.released {
+            cx.workload.marks.add("workload.mqtt-pubrel-resent");
+            self.released_again.insert(id);
+            self.release(id, cx);
+        }
+        for (id, mut index) in old.unacked {
+            if self.unacked.iter().any(|(other, _)| *other == id) {
+                continue;
+            }
+            let mut history = cx.workload.history.borrow_mut();
+            let message = &mut history.mqtt.messages[index];
+            cx.log(format!("resends {message} with packet id {id}"));
+            if message.qos == QoS::ExactlyOnce {
+                cx.workload.marks.add("workload.mqtt-qos2-resent");
+                message.is_resent = true;
+            } else {
+                // A broker stores a QoS 1 resend as a new message. Its own payload lets the
+                // checkers tell it from the original.
+                let payload = Bytes::from(format!("{}:", self.next_name(cx)));
+                let copy = Message {
+                    payload,
+                    origin: Origin::Publish(cx.connection),
+                    sent: exec::now(),
+                    is_acked: false,
+                    committed: None,
+                    ..message.clone()
+                };
+                index = history.mqtt.add(copy);
+            }
+            drop(history);
+            self.sent.push(index);
+            self.send(id, index, true, cx);
+        }
+    }
+
+    /// Whether the client has sent PUBREL for `id`, and has no PUBCOMP yet.
+    pub fn is_released(&self, id: u16) -> bool {
+        self.released.contains(&id)
+    }
+
+    /// Whether the oldest QoS 2 message without a PUBREC is committed, if there is one.
+    pub fn is_next_qos2_committed(&self, cx: &Context<'_>) -> Option<bool> {
+        let messages = &cx.workload.history.borrow().mqtt.messages;
+        let mut unacked = self.unacked.iter().map(|(_, index)| &messages[*index]);
+        let next = unacked.find(|one| one.qos == QoS::ExactlyOnce && !one.is_acked);
+        next.map(|message| message.committed.is_some())
     }
 
     /// Number of messages sent so far.
@@ -84,8 +143,12 @@ impl Publisher {
         }
     }
 
+    fn next_name(&self, cx: &Context<'_>) -> String {
+        format!("m{}.{}", cx.connection, self.sent.len())
+    }
+
     fn publish(&mut self, topic: &'static str, plan: PublishPlan, cx: &mut Context<'_>) {
-        let name = format!("m{}.{}", cx.connection, self.sent.len());
+        let name = self.next_name(cx);
         let origin = Origin::Publish(cx.connection);
         let mut message = draw_message(topic, &name, origin, plan.payload_max, cx);
         message.qos = plan.qos.unwrap_or(message.qos);
@@ -114,7 +177,7 @@ impl Publisher {
         };
         self.send(packet_id, index, false, cx);
         if qos == QoS::ExactlyOnce && chance(cx.rng, 100) {
-            self.send(packet_id, index, true, cx);
+            self.replay(packet_id, index, cx);
         }
     }
 
@@ -144,12 +207,36 @@ impl Publisher {
         if message.qos != QoS::AtMostOnce {
             self.unacked.push_back((packet_id, index));
         }
-        if dup {
-            cx.workload.marks.add("workload.mqtt-qos2-replayed");
-        }
     }
 
-    /// Handles a PUBACK, PUBREC or PUBCOMP.
+    /// Repeats a QoS 2 PUBLISH on the same connection.
+    fn replay(&mut self, packet_id: u16, index: usize, cx: &mut Context<'_>) {
+        cx.workload.marks.add("workload.mqtt-qos2-replayed");
+        self.send(packet_id, index, true, cx);
+    }
+
+    fn release(&mut self, packet_id: u16, cx: &mut Context<'_>) {
+        self.released.push(packet_id);
+        let release = Ack::new(packet_id, ReasonCode::SUCCESS);
+        cx.socket.send(Packet::PubRel(release));
+    }
+
+    /// Handles a PUBCOMP.
+    ///
+    /// # Errors
+    /// The packet is an error, or no PUBREL has its packet id.
+    pub fn on_complete(&mut self, ack: Ack<'_>) -> Result<(), Failure> {
+        let id = ack.packet_id;
+        let may_be_unknown = self.released_again.remove(&id);
+        let is_unknown = ack.reason == ReasonCode::PACKET_IDENTIFIER_NOT_FOUND;
+        if !self.is_released(id) || ack.reason.is_error() && !(is_unknown && may_be_unknown) {
+            return Err(protocol_violation(format!("PUBCOMP {id}, {}", ack.reason)));
+        }
+        self.released.retain(|other| *other != id);
+        Ok(())
+    }
+
+    /// Handles a PUBACK or PUBREC.
     ///
     /// # Errors
     /// The packet is an error, or not the next one in publish order.
@@ -160,11 +247,8 @@ impl Publisher {
         cx: &mut Context<'_>,
     ) -> Result<(), Failure> {
         let id = ack.packet_id;
-        if ack.reason.is_error() || kind == PacketType::PubComp && !self.released.remove(&id) {
+        if ack.reason.is_error() {
             return Err(protocol_violation(format!("{kind} {id}, {}", ack.reason)));
-        }
-        if kind == PacketType::PubComp {
-            return Ok(());
         }
         let mut history = cx.workload.history.borrow_mut();
         let due = self.unacked.pop_front();
@@ -198,11 +282,9 @@ impl Publisher {
             return Ok(());
         }
         if chance(cx.rng, 100) {
-            self.send(id, index, true, cx);
+            self.replay(id, index, cx);
         } else {
-            self.released.insert(id);
-            let release = Ack::new(id, ReasonCode::SUCCESS);
-            cx.socket.send(Packet::PubRel(release));
+            self.release(id, cx);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The subscribing side of an MQTT connection: subscriptions, deliveries and flow control.
+//! The subscribing side of an MQTT client: subscriptions, deliveries and flow control.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{
     Ack, Packet, Properties, Property, Publish, QoS, ReasonCode, RetainHandling, SubAck, Subscribe,
-    SubscribeFilters, SubscriptionOptions, Unsubscribe, UnsubscribeFilters, Version,
+    SubscribeFilters, SubscriptionOptions, Unsubscribe, UnsubscribeFilters, Version, topic,
 };
 use highwater_sim_disk::chance;
 use rand_chacha::rand_core::RngCore;
 
 use super::client::Context;
-use super::message::{FILTERS, any_qos, one_of};
+use super::message::{FILTERS, SHARED_FILTERS, SHARED_TOPICS, UNSHARED_FILTERS, any_qos, one_of};
 use super::protocol_violation;
 use crate::exec;
 use crate::history::Failure;
@@ -24,20 +24,27 @@ use crate::workload::Phase;
 /// The topic alias maximum that subscribers announce. It is below the number of topics.
 pub(super) const TOPIC_ALIAS_MAX: u16 = 4;
 
-/// Maximum time between two changes of a connection's subscriptions.
+/// Maximum time between two changes of a session's subscriptions.
 const CHANGE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// The packet id of SUBSCRIBE and UNSUBSCRIBE, above those of the publisher.
 const PACKET_ID: u16 = 1_000;
 
-/// The state of a connection's subscriptions.
+/// The reason code "no subscription existed" of UNSUBACK.
+const NO_SUBSCRIPTION: u8 = 0x11;
+
+/// The state of a session's subscriptions.
 #[derive(Default)]
 pub(super) struct Subscriber {
+    /// The receive maximum of the current connection.
+    pub receive_max: u16,
+    /// Whether the client has stopped acknowledging deliveries on the current connection.
+    pub withholds_acks: bool,
     /// When the subscriptions change next.
     next_change: Duration,
     /// The indexes of the subscriptions in the pending SUBSCRIBE or UNSUBSCRIBE.
     pending: Vec<usize>,
-    /// The packet ids of the deliveries that the broker must still count as in flight.
+    /// The packet ids of the current connection's deliveries that the broker must count as in flight.
     in_flight: BTreeSet<u16>,
     /// The packet ids whose last acknowledgement is queued but not written.
     completing: Vec<u16>,
@@ -47,7 +54,7 @@ pub(super) struct Subscriber {
 impl Subscriber {
     /// Changes the subscriptions if that is due. Returns whether it sent a request.
     pub fn poll(&mut self, plan: SubscribePlan, cx: &mut Context<'_>) -> bool {
-        let count = cx.with_connection(|connection| connection.subscriptions.len());
+        let count = cx.with_session(|session| session.subscriptions.len());
         let changes = !plan.to_all && cx.workload.phase.get() == Phase::Faults;
         let is_due = count == 0 || changes && exec::now() >= self.next_change;
         if !is_due || !self.pending.is_empty() {
@@ -58,7 +65,54 @@ impl Subscriber {
             true => self.unsubscribe((cx.rng.next_u64() % count as u64) as usize, cx),
             false => self.subscribe(plan, cx),
         }
-        !self.pending.is_empty()
+        self.send_pending(cx);
+        self.is_pending()
+    }
+
+    /// Prepares for a new connection, whose CONNECT announces `receive_max`.
+    pub fn on_connect(&mut self, receive_max: u16) {
+        *self = Self {
+            receive_max,
+            next_change: self.next_change,
+            pending: std::mem::take(&mut self.pending),
+            ..Self::default()
+        };
+    }
+
+    /// Sends the pending SUBSCRIBE or UNSUBSCRIBE, if there is one. After a resume, that repeats it.
+    pub fn send_pending(&self, cx: &mut Context<'_>) {
+        let (mut filters, mut properties) = (BytesMut::new(), BytesMut::new());
+        let (mut id, mut is_unsubscribe) = (None, false);
+        cx.with_session(|session| {
+            for index in &self.pending {
+                let one = &mut session.subscriptions[*index];
+                (id, is_unsubscribe) = (one.id, one.unsubscribe.is_some());
+                one.unsubscribe
+                    .as_mut()
+                    .unwrap_or(&mut one.subscribe)
+                    .attempts += 1;
+                match is_unsubscribe {
+                    true => UnsubscribeFilters::put(one.filter, &mut filters),
+                    false => SubscribeFilters::put(one.filter, one.options, &mut filters),
+                }
+            }
+        });
+        if let Some(id) = id {
+            Property::SubscriptionIdentifier(id).encode(&mut properties);
+        }
+        match is_unsubscribe {
+            _ if filters.is_empty() => {}
+            true => cx.socket.send(Packet::Unsubscribe(Unsubscribe {
+                packet_id: PACKET_ID,
+                properties: Properties::EMPTY,
+                filters: UnsubscribeFilters::from_encoded(&filters),
+            })),
+            false => cx.socket.send(Packet::Subscribe(Subscribe {
+                packet_id: PACKET_ID,
+                properties: Properties::from_encoded(&properties),
+                filters: SubscribeFilters::from_encoded(&filters),
+            })),
+        }
     }
 
     /// Whether a SUBSCRIBE or UNSUBSCRIBE awaits its response.
@@ -76,11 +130,11 @@ impl Subscriber {
     fn subscribe(&mut self, plan: SubscribePlan, cx: &mut Context<'_>) {
         // Determines which records were certainly committed before the subscription.
         mqtt_log::observe(cx.workload);
-        let mut all = cx.with_connection(|connection| connection.subscriptions.clone());
+        let mut all = cx.with_session(|session| session.subscriptions.clone());
         let is_v5 = cx.socket.version == Version::V5;
         let varies = is_v5 && !plan.to_all;
         let id = (is_v5 && chance(cx.rng, 700)).then_some(all.len() as u32 + 1);
-        // A connection either keeps the retain flag of live messages or asks for retained messages.
+        // A session either keeps the retain flag of live messages or asks for retained messages.
         // With both, it could not tell the two kinds apart.
         let first = all.first().map(|first| first.options.retain_as_published);
         let retain_as_published = first.unwrap_or_else(|| varies && chance(cx.rng, 200));
@@ -89,18 +143,21 @@ impl Subscriber {
             RetainHandling::IfNew,
             RetainHandling::Never,
         ];
-        let mut filters = BytesMut::new();
         for _ in 0..=cx.rng.next_u64() % 3 {
-            let (filter, qos) = match plan.to_all {
-                true => ("#", QoS::ExactlyOnce),
-                false => (one_of(cx.rng, &FILTERS), any_qos(cx.rng)),
+            let (filter, qos) = match plan.share {
+                Some(share) if plan.to_all || all.is_empty() => {
+                    (SHARED_FILTERS[share.group], share.qos)
+                }
+                Some(_) => (one_of(cx.rng, &UNSHARED_FILTERS), any_qos(cx.rng)),
+                None if plan.to_all => ("#", QoS::ExactlyOnce),
+                None => (one_of(cx.rng, &FILTERS), any_qos(cx.rng)),
             };
             if all.iter().any(|other| other.filter == filter) {
                 continue;
             }
             let options = SubscriptionOptions {
                 qos,
-                no_local: varies && chance(cx.rng, 300),
+                no_local: varies && !topic::is_shared(filter) && chance(cx.rng, 300),
                 retain_as_published,
                 retain_handling: match varies {
                     _ if retain_as_published => RetainHandling::Never,
@@ -108,7 +165,6 @@ impl Subscriber {
                     false => RetainHandling::Always,
                 },
             };
-            SubscribeFilters::put(filter, options, &mut filters);
             cx.log(format!("subscribes to {filter}, id {id:?}, {options:?}"));
             self.pending.push(all.len());
             let has_faults = cx.workload.phase.get() == Phase::Faults;
@@ -116,7 +172,7 @@ impl Subscriber {
                 filter,
                 options,
                 id,
-                subscribe: request(),
+                subscribe: request(cx.connection),
                 unsubscribe: None,
                 may_start_early: has_faults
                     && cx.workload.plan.suspends()
@@ -126,38 +182,21 @@ impl Subscriber {
                     ),
             });
         }
-        if filters.is_empty() {
-            return;
-        }
-        cx.with_connection(|connection| connection.subscriptions = all);
-        let mut properties = BytesMut::new();
-        if let Some(id) = id {
-            Property::SubscriptionIdentifier(id).encode(&mut properties);
-        }
-        cx.socket.send(Packet::Subscribe(Subscribe {
-            packet_id: PACKET_ID,
-            properties: Properties::from_encoded(&properties),
-            filters: SubscribeFilters::from_encoded(&filters),
-        }));
+        cx.with_session(|session| session.subscriptions = all);
     }
 
     fn unsubscribe(&mut self, index: usize, cx: &mut Context<'_>) {
-        let filter = cx.with_connection(|connection| {
-            let subscription = &mut connection.subscriptions[index];
+        let filter = cx.with_session(|session| {
+            let subscription = &mut session.subscriptions[index];
             let is_active = subscription.unsubscribe.is_none();
-            subscription.unsubscribe.get_or_insert_with(request);
+            subscription
+                .unsubscribe
+                .get_or_insert(request(cx.connection));
             is_active.then_some(subscription.filter)
         });
         let Some(filter) = filter else { return };
         cx.log(format!("unsubscribes from {filter}"));
         self.pending.push(index);
-        let mut filters = BytesMut::new();
-        UnsubscribeFilters::put(filter, &mut filters);
-        cx.socket.send(Packet::Unsubscribe(Unsubscribe {
-            packet_id: PACKET_ID,
-            properties: Properties::EMPTY,
-            filters: UnsubscribeFilters::from_encoded(&filters),
-        }));
     }
 
     /// Handles a SUBACK or an UNSUBACK.
@@ -167,13 +206,16 @@ impl Subscriber {
     pub fn on_ack(&mut self, ack: SubAck<'_>, cx: &mut Context<'_>) -> Result<(), Failure> {
         let pending = std::mem::take(&mut self.pending);
         let mut expected = Vec::new();
-        cx.with_connection(|connection| {
+        cx.with_session(|session| {
             for index in &pending {
-                let subscription = &mut connection.subscriptions[*index];
+                let subscription = &mut session.subscriptions[*index];
                 match &mut subscription.unsubscribe {
                     Some(request) => {
                         request.acked = Some(exec::now());
-                        expected.extend((connection.version == Version::V5).then_some(0));
+                        // The first attempt may have removed the subscription.
+                        let is_gone = request.attempts > 1 && ack.reasons == [NO_SUBSCRIPTION];
+                        let reason = if is_gone { NO_SUBSCRIPTION } else { 0 };
+                        expected.extend((cx.socket.version == Version::V5).then_some(reason));
                     }
                     None => {
                         subscription.subscribe.acked = Some(exec::now());
@@ -198,7 +240,6 @@ impl Subscriber {
     pub fn on_publish(
         &mut self,
         publish: Publish<'_>,
-        receive_max: u16,
         cx: &mut Context<'_>,
     ) -> Result<(), Failure> {
         let (mut topic, mut ids) = (publish.topic.to_owned(), Vec::new());
@@ -230,8 +271,9 @@ impl Subscriber {
         };
         let (qos, retain, id) = (publish.qos, publish.retain, publish.packet_id);
         let qos_level = qos.level();
+        let dup = publish.dup;
         cx.log(format!(
-            "receives {message} with QoS {qos_level}, retain {retain}"
+            "receives {message} with QoS {qos_level}, retain {retain}, packet id {id}, DUP {dup}"
         ));
         cx.workload.marks.add(match message.origin {
             Origin::Kafka => "workload.mqtt-kafka-record-received",
@@ -239,26 +281,55 @@ impl Subscriber {
             Origin::Will(_) => "workload.mqtt-will-received",
         });
         history.records_read += 1;
-        history.mqtt.connections[cx.connection]
-            .deliveries
-            .push(Delivery {
+        drop(history);
+        let is_acked = qos != QoS::AtMostOnce && !self.withholds_acks;
+        let is_shared = cx.with_session(|session| {
+            let is_member = session.shared_subscription().is_some();
+            let is_shared = is_member && topic::matches(SHARED_TOPICS, &topic);
+            let repeats = session.unreleased.get(&id).copied();
+            if qos == QoS::ExactlyOnce {
+                session.unreleased.insert(id, session.deliveries.len());
+            }
+            session.deliveries.push(Delivery {
                 message: index,
+                connection: cx.connection,
                 at: exec::now(),
                 qos,
                 retain,
+                dup,
+                packet_id: id,
                 ids,
+                is_acked,
+                is_shared,
+                repeats,
             });
+            is_shared
+        });
+        if is_shared {
+            cx.workload.marks.add("workload.mqtt-shared-received");
+        }
+        if dup {
+            cx.workload.marks.add("workload.mqtt-resend-received");
+        }
+        match qos {
+            QoS::AtMostOnce => Ok(()),
+            _ => self.acknowledge(id, qos, cx),
+        }
+    }
+
+    fn acknowledge(&mut self, id: u16, qos: QoS, cx: &mut Context<'_>) -> Result<(), Failure> {
         let ack = Ack::new(id, ReasonCode::SUCCESS);
         match qos {
-            QoS::AtMostOnce => return Ok(()),
-            QoS::AtLeastOnce => {
+            _ if self.withholds_acks => {}
+            QoS::ExactlyOnce => cx.socket.send(Packet::PubRec(ack)),
+            _ => {
                 cx.socket.send(Packet::PubAck(ack));
                 self.completing.push(id);
             }
-            QoS::ExactlyOnce => cx.socket.send(Packet::PubRec(ack)),
         }
-        let is_new = self.in_flight.insert(id);
-        if publish.dup || !is_new || is_v5 && self.in_flight.len() > usize::from(receive_max) {
+        let (is_new, receive_max) = (self.in_flight.insert(id), self.receive_max);
+        let is_v5 = cx.socket.version == Version::V5;
+        if !is_new || is_v5 && self.in_flight.len() > usize::from(receive_max) {
             return Err(Failure::safety(
                 "MQTT flow control: deliveries in flight are distinct and within receive maximum",
                 format!("packet id {id}, {:?} of {receive_max}", self.in_flight),
@@ -270,22 +341,40 @@ impl Subscriber {
     /// Handles a PUBREL.
     ///
     /// # Errors
-    /// No delivery has its packet id.
+    /// No delivery of the session has its packet id.
     pub fn on_release(&mut self, release: Ack<'_>, cx: &mut Context<'_>) -> Result<(), Failure> {
         let id = release.packet_id;
-        if release.reason.is_error() || !self.in_flight.contains(&id) {
+        let (is_known, is_resumed) = cx.with_session(|session| {
+            (
+                session.unreleased.remove(&id).is_some(),
+                session.connections.len() > 1,
+            )
+        });
+        // After a resume, the broker repeats a PUBREL whose PUBCOMP it has not seen or not saved.
+        if release.reason.is_error() || !is_known && !is_resumed {
             return Err(protocol_violation(format!("PUBREL {release:?}")));
         }
-        cx.socket
-            .send(Packet::PubComp(Ack::new(id, ReasonCode::SUCCESS)));
-        self.completing.push(id);
+        if !self.in_flight.contains(&id) {
+            cx.log(format!("receives PUBREL {id} for an earlier connection"));
+            cx.workload.marks.add("workload.mqtt-pubrel-resumed");
+        }
+        if !self.withholds_acks {
+            let reason = match is_known {
+                true => ReasonCode::SUCCESS,
+                false => ReasonCode::PACKET_IDENTIFIER_NOT_FOUND,
+            };
+            cx.socket.send(Packet::PubComp(Ack::new(id, reason)));
+            self.completing.push(id);
+        }
         Ok(())
     }
 }
 
-fn request() -> Request {
+fn request(connection: usize) -> Request {
     Request {
         sent: exec::now(),
+        connection,
+        attempts: 0,
         acked: None,
     }
 }

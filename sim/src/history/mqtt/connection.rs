@@ -1,0 +1,149 @@
+//! One MQTT connection as its client saw it, and what that implies about the broker's side of it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::{ReasonCode, Version};
+
+use super::MqttHistory;
+use crate::history::{RECOVERY_TIME, TopicPartition};
+
+/// The keep alive of all clients. It is not 0, so that a broker notices every lost connection.
+pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
+
+/// How long a healthy broker may take to notice that a connection has ended and save its session.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How late a healthy coordinator may expire a session or publish a delayed will.
+const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// One MQTT connection.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    /// The client id.
+    pub client_id: String,
+    /// The protocol version.
+    pub version: Version,
+    /// The broker's number.
+    pub node: u8,
+    /// The broker's incarnation.
+    pub incarnation: u64,
+    /// When CONNECT was sent.
+    pub opened: Duration,
+    /// The clean start or clean session flag.
+    pub clean_start: bool,
+    /// How long CONNECT asked the session to outlive the connection; `Duration::MAX` for ever.
+    pub expiry: Duration,
+    /// The session expiry in the client's DISCONNECT.
+    pub disconnect_expiry: Option<Duration>,
+    /// When a successful CONNACK arrived.
+    pub accepted: Option<Duration>,
+    /// The session that the connection began or resumed.
+    pub session: Option<usize>,
+    /// The log end offsets of the leaders of `mqtt.messages` that were up at the CONNACK.
+    pub log_ends: BTreeMap<TopicPartition, i64>,
+    /// Whether a broker got no response to a takeover between CONNECT and CONNACK.
+    pub may_have_missed_peer: bool,
+    /// When the last request was sent that got a response. The broker still served the connection
+    /// after that time, and had handled all earlier packets.
+    pub served: Duration,
+    /// How and when the connection ended.
+    pub end: Option<(End, Duration)>,
+    /// The will.
+    pub will: Option<usize>,
+    /// The will delay interval.
+    pub will_delay: Duration,
+    /// Whether the client sent a DISCONNECT that discards the will.
+    pub sent_disconnect: bool,
+}
+
+/// The end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The client closed the connection, or provoked the broker to.
+    Client,
+    /// The client stopped using the connection and left it open.
+    Abandoned,
+    /// The broker closed the connection right after the client's DISCONNECT, and had no other
+    /// reason to.
+    Disconnected,
+    /// The broker or the network closed the connection, with this reason in a CONNACK or
+    /// DISCONNECT.
+    Broker(Option<ReasonCode>),
+}
+
+impl Connection {
+    /// A time at which the connection had not ended for its broker.
+    pub fn last_served(&self) -> Duration {
+        self.served.max(self.opened)
+    }
+
+    /// The shortest session expiry that may be in effect: a DISCONNECT can get lost.
+    pub fn expiry_min(&self) -> Duration {
+        self.expiry
+            .min(self.disconnect_expiry.unwrap_or(self.expiry))
+    }
+
+    /// The longest session expiry that may be in effect.
+    pub fn expiry_max(&self) -> Duration {
+        self.expiry
+            .max(self.disconnect_expiry.unwrap_or(self.expiry))
+    }
+}
+
+impl MqttHistory {
+    /// The other connections that have the client id of connection `index`, with their indexes.
+    pub fn rivals(&self, index: usize) -> impl Iterator<Item = (usize, &Connection)> {
+        let client_id = &self.connections[index].client_id;
+        let all = self.connections.iter().enumerate();
+        all.filter(move |(other, one)| *other != index && one.client_id == *client_id)
+    }
+
+    /// The time by which the broker has noticed the end of `connection` and saved its session.
+    /// `None` if the connection is open, or a fault may have prevented that.
+    pub fn closed_by(&self, connection: &Connection) -> Option<Duration> {
+        let closed = match connection.end? {
+            (End::Abandoned, at) => at + KEEP_ALIVE * 3 / 2 + CLOSE_TIME_MAX,
+            (_, at) => at + CLOSE_TIME_MAX,
+        };
+        let time = connection.last_served()..closed;
+        self.disturbances.is_undisturbed(time).then_some(closed)
+    }
+
+    /// The time by which a timer of `interval` that starts at the end of `connection` has fired, as
+    /// for [`MqttHistory::closed_by`].
+    pub fn fired_by(&self, connection: &Connection, interval: Duration) -> Option<Duration> {
+        let error = match interval.is_zero() {
+            true => Duration::ZERO,
+            false => self.clock_error + TIMER_DELAY_MAX,
+        };
+        Some((self.closed_by(connection)? + error).saturating_add(interval))
+    }
+
+    /// Whether the CONNECT of `connection` may take effect after `at`. One without a successful
+    /// CONNACK may wait in a paused broker or on its way to the coordinator, and then take the
+    /// session over from a later connection.
+    pub fn may_connect_after(&self, connection: &Connection, at: Duration) -> bool {
+        match (connection.accepted, connection.end) {
+            (Some(accepted), _) => accepted > at,
+            (None, None) => true,
+            (None, Some((End::Broker(_), ended))) if self.is_single_node => ended > at,
+            (None, Some((_, ended))) => {
+                let time = ended + CLOSE_TIME_MAX..at;
+                !self.disturbances.has_pause(time, RECOVERY_TIME)
+            }
+        }
+    }
+
+    /// Whether the broker of connection `older` may have failed to save the session before
+    /// connection `newer` resumed it.
+    pub fn may_be_unsaved(&self, older: &Connection, newer: &Connection) -> bool {
+        match (self.closed_by(older), newer.accepted) {
+            (Some(closed), _) => newer.may_have_missed_peer && newer.opened < closed,
+            (None, accepted) => {
+                let time = older.last_served()..accepted.unwrap_or(Duration::MAX);
+                newer.may_have_missed_peer || !self.disturbances.is_undisturbed(time)
+            }
+        }
+    }
+}

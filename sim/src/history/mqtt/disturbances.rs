@@ -1,0 +1,56 @@
+//! When faults affected the cluster, as `FaultActivity::last_active` reported it over time.
+
+use std::ops::Range;
+use std::time::Duration;
+
+/// How long after a fault a session coordinator may still be unavailable.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// Disjoint intervals in ascending order.
+#[derive(Debug, Default)]
+pub struct Disturbances(Vec<Range<Duration>>);
+
+impl Disturbances {
+    /// Records that faults were active during `time`. No interval may start before an earlier one.
+    pub fn record(&mut self, time: Range<Duration>) {
+        match self.0.last_mut() {
+            Some(last) if time.start <= last.end => last.end = last.end.max(time.end),
+            _ => self.0.push(time),
+        }
+    }
+
+    /// Whether no fault was active during `time` or shortly before it.
+    pub fn is_undisturbed(&self, time: Range<Duration>) -> bool {
+        self.is_free(time.start.saturating_sub(SETTLE_TIME)..time.end)
+    }
+
+    /// Whether at some moment of `time` no fault had been active for `length`.
+    pub fn has_pause(&self, time: Range<Duration>, length: Duration) -> bool {
+        let after =
+            |one: &Range<Duration>| one.end.saturating_add(length + Duration::from_nanos(1));
+        let moments = self.0.iter().map(after).chain([time.start]);
+        let mut moments = moments.filter(|moment| time.contains(moment));
+        moments.any(|moment| self.is_free(moment.saturating_sub(length)..moment))
+    }
+
+    fn is_free(&self, time: Range<Duration>) -> bool {
+        let mut all = self.0.iter();
+        all.all(|one| one.end < time.start || time.end < one.start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_counts_only_once_it_has_lasted_long_enough() {
+        let (mut disturbances, at) = (Disturbances::default(), Duration::from_secs);
+        for time in [at(1)..at(2), at(2)..at(3), at(6)..at(7)] {
+            disturbances.record(time);
+        }
+        assert!(disturbances.has_pause(at(2)..at(8), at(2)));
+        assert!(!disturbances.has_pause(at(2)..at(10), at(4)));
+        assert!(disturbances.has_pause(at(2)..at(12), at(4)));
+    }
+}
