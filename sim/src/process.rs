@@ -113,8 +113,9 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
         ]);
     }
     if plan.mqtt.is_some() || plan.keyed.is_some() {
-        // The defaults of a real cluster, which apply to `__mqtt_retained`.
         pairs.extend([
+            ("mqtt.sessions.topic.num.partitions", "2".to_owned()),
+            // The defaults of a real cluster, which apply to `__mqtt_retained` and `__mqtt_sessions`.
             (
                 "default.replication.factor",
                 plan.brokers.min(3).to_string(),

@@ -38,7 +38,10 @@ pub fn check(history: &History, exemptions: &Exemptions) -> Result<(), Failure> 
 pub fn check_caught_up(history: &History) -> Result<(), Failure> {
     for group in SHARED_FILTERS.map(|filter| Group::new(history, filter)) {
         if let Some(message) = group.missing().find(|one| !group.may_be_lost(one)) {
-            let what = format!("no member of {} has received {message}", group.filter);
+            let what = format!(
+                "no member of {} has received and acknowledged {message}",
+                group.filter
+            );
             let property = "shared delivery: every matching message reaches a member of the group";
             return Err(Failure::liveness(property, what).since(message.sent));
         }
@@ -58,6 +61,8 @@ struct Member<'a> {
 struct Receipt<'a> {
     member: Member<'a>,
     delivery: &'a Delivery,
+    /// Whether the message must go to another member once this one's session has ended.
+    is_open: bool,
     /// Whether the broker certainly got an acknowledgement.
     is_confirmed: bool,
 }
@@ -88,15 +93,23 @@ impl<'a> Group<'a> {
             for (position, delivery) in deliveries.filter(|(_, one)| one.is_shared) {
                 let served = history.mqtt.connections[delivery.connection].served;
                 let is_confirmed = delivery.is_acked && served > delivery.at;
+                // After an UNSUBSCRIBE, the group leaves the deliveries in flight to the session.
+                let is_open = delivery.qos == QoS::AtLeastOnce
+                    && !delivery.is_acked
+                    && member.subscription.unsubscribe.is_none();
                 let all = receipts.entry(delivery.message).or_default();
                 match all
                     .last_mut()
                     .filter(|_| member.session.is_resend(position))
                 {
-                    Some(original) => original.is_confirmed |= is_confirmed,
+                    Some(original) => {
+                        original.is_open &= is_open;
+                        original.is_confirmed |= is_confirmed;
+                    }
                     None => all.push(Receipt {
                         member,
                         delivery,
+                        is_open,
                         is_confirmed,
                     }),
                 }
@@ -167,7 +180,7 @@ impl<'a> Group<'a> {
         Err(Failure::safety(property, what).since(message.sent))
     }
 
-    /// The messages that no member has received, although they were published after a member that
+    /// The messages that no member has received or, at QoS 1, acknowledged, although they were published after a member that
     /// is still connected had joined.
     fn missing(&self) -> impl Iterator<Item = &'a Message> {
         let remaining = self.members.iter().filter(|member| {
@@ -182,7 +195,7 @@ impl<'a> Group<'a> {
             since.is_some_and(|since| since < message.sent)
                 && message.committed.is_some()
                 && topic::matches(SHARED_TOPICS, message.topic)
-                && !self.receipts.contains_key(index)
+                && (self.receipts.get(index)).is_none_or(|all| all.iter().all(|one| one.is_open))
                 && is_exact(history, message.place)
                 && !history.mqtt.is_deleted(message, exec::now())
         });

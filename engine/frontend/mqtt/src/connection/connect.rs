@@ -252,6 +252,8 @@ async fn acquire<R: Runtime>(
                 Property::WillDelayInterval(seconds) => Some(seconds),
                 _ => None,
             });
+        // Planted bug: the will delay is not stored.
+        let delay = delay.filter(|_| !hub.runtime().planted_bug("bug.will-delay-ignored"));
         SessionWill {
             delay_s: delay.unwrap_or(0),
             message: encode_will(&will),

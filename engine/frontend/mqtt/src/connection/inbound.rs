@@ -215,7 +215,9 @@ impl Inbound {
             .as_deref()
             .filter(|_| publish.qos == QoS::ExactlyOnce);
         // The two paths do not keep the order between them.
+        // Planted bug: a message does not wait for the earlier ones of the other path.
         if stored.is_some() != self.was_exactly_once
+            && !hub.runtime().planted_bug("bug.qos2-overtaken")
             && let Some(earlier) = responses.uncommitted()
         {
             return Ok(Step::Blocked(Blocked::Backpressure(earlier)));
@@ -344,10 +346,15 @@ fn disconnect<R: Runtime>(connection: &Connection<R>, disconnect: &Reason<'_>) -
             let why = "DISCONNECT sets a session expiry, but CONNECT had none";
             return connection.reject(ReasonCode::PROTOCOL_ERROR, why);
         }
-        connection
-            .handle
-            .iter()
-            .for_each(|handle| handle.expiry_s.set(expiry_s));
+        // Planted bug: the session keeps the expiry of its CONNECT.
+        if let Some(handle) = &connection.handle
+            && !connection
+                .hub
+                .runtime()
+                .planted_bug("bug.disconnect-expiry-ignored")
+        {
+            handle.expiry_s.set(expiry_s);
+        }
     }
     match disconnect.reason {
         ReasonCode::SUCCESS => End::Disconnected,

@@ -128,7 +128,13 @@ fn poll_output<R: Runtime>(
 
 /// Adds the PUBRELs that an earlier connection owes (MQTT 5, 4.4).
 fn encode_releases<R: Runtime>(connection: &Connection<R>, output: &mut Output) {
-    if output.payload.is_none() {
+    // Planted bug: a resumed session sends no PUBREL without a new PUBREC.
+    if output.payload.is_none()
+        && !connection
+            .hub
+            .runtime()
+            .planted_bug("bug.pubrel-not-resent")
+    {
         connection.in_flight.borrow_mut().take_releases(|id| {
             connection.hub.runtime().mark("mqtt.pubrel-resent");
             Packet::PubRel(Ack::new(id, ReasonCode::SUCCESS))
@@ -149,7 +155,14 @@ fn encode_messages<R: Runtime>(
         let is_sendable = |next: &Delivery, reference: Option<&Reference>| {
             let in_flight = connection.in_flight.borrow();
             match reference.is_some_and(Reference::is_resend) {
-                true => in_flight.has_room_to_resend(),
+                // Planted bug: resends do not count against the new connection's receive maximum.
+                true => {
+                    in_flight.has_room_to_resend()
+                        || connection
+                            .hub
+                            .runtime()
+                            .planted_bug("bug.resends-ignore-quota")
+                }
                 false => next.qos == QoS::AtMostOnce || in_flight.has_room(),
             }
         };
@@ -241,6 +254,8 @@ fn encode_next<R: Runtime>(
             .resend(packet_id)
             .then_some(())?;
         hub.runtime().mark("mqtt.resent");
+        // Planted bug: a resend looks like a new message.
+        publish.dup = !hub.runtime().planted_bug("bug.resend-without-dup");
     } else if delivery.qos != QoS::AtMostOnce || reference.is_some() {
         let (partition, ticket) =
             reference.map_or((*partition, None), |it| (it.partition, it.ticket));

@@ -117,7 +117,10 @@ impl<R: Runtime> Connection<R> {
         }
         session.deleted_offsets.set(progress.deleted_offsets);
         stored.positions.replace(progress.positions);
-        stored.ledger.replace(progress.ledger);
+        // Planted bug: the client's unreleased packet ids are forgotten.
+        if !runtime.planted_bug("bug.unreleased-ids-forgotten") {
+            stored.ledger.replace(progress.ledger);
+        }
     }
 
     fn restore_subscriptions(
@@ -165,7 +168,12 @@ impl<R: Runtime> Connection<R> {
                             *cursor = start.min(*cursor);
                         }
                     }
-                    let qos0_starts = starts.raised(&tails);
+                    // Planted bug: QoS 0 messages are kept for an offline session.
+                    let qos0_starts = match hub.runtime().planted_bug("bug.offline-qos0-delivered")
+                    {
+                        true => starts.clone(),
+                        false => starts.raised(&tails),
+                    };
                     [own, Rc::new(starts), Rc::new(qos0_starts)]
                 })
                 .clone();

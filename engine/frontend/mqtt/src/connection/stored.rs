@@ -241,6 +241,8 @@ impl<R: Runtime> Connection<R> {
             .as_ref()
             .map_or(Some(Snapshot::default()), |it| self.snapshot(it, 0));
         let is_complete = snapshot.is_some();
+        // Planted bug: the progress since the last periodic snapshot is not saved.
+        let snapshot = snapshot.filter(|_| !runtime.planted_bug("bug.last-snapshot-skipped"));
         let request = handle.request(snapshot.unwrap_or_default(), Some(end));
         // There is no timeout: without this request the session would stay connected.
         let saved = handle.save(&hub.router, &request).await;

@@ -147,6 +147,16 @@ impl Membership {
     /// Tells the dispatcher that the connection has ended, and for how long its session stays. The
     /// state of a stored session must be durable, because what it has not sent goes to others.
     pub(crate) async fn disconnect<R: Runtime>(&self, hub: &Hub<R>, expiry_s: u32) {
+        // Planted bug: the unacknowledged messages are reported as complete.
+        if hub.runtime().planted_bug("bug.share-drops-unacknowledged") {
+            self.unacknowledged.take();
+        }
+        // Planted bug: the unacknowledged messages are reported as not sent.
+        if let Some(oldest) = self.unacknowledged.borrow().first()
+            && hub.runtime().planted_bug("bug.share-returns-sent")
+        {
+            self.sent_below.set(*oldest);
+        }
         let action = match expiry_s {
             0 => ShareAction::Leave,
             _ => ShareAction::Disconnect(expiry_s),
