@@ -188,6 +188,11 @@ impl<R: Runtime> Broker<R> {
     /// Confirms with the controller that this broker still leads the partition. Sends a no-op ISR
     /// change, which the controller accepts only from the current leader.
     pub async fn confirm_leadership(self: &Arc<Self>, key: PartitionKey) -> bool {
+        // No other broker can lead it. The controller would reject the change for good if a disk
+        // error has kept this incarnation out of the metadata.
+        if self.is_alone() {
+            return true;
+        }
         let state = self.metadata.state();
         let topic = state.topic_by_id(key.0);
         let Some(known) = topic.and_then(|topic| topic.partitions.get(key.1 as usize)) else {
