@@ -105,7 +105,7 @@ impl ShareGroup {
             }
             // The report is the durable state that the earlier connection has left.
             Some((epoch, _)) if report.epoch > epoch => {
-                self.take_back(report.member, report.sent_below)
+                self.take_back_unsaved(report.member, report.sent_below)
             }
             None if self.members.len() >= MEMBERS_MAX => return Err(ShareReply::QuotaExceeded),
             _ => {}
@@ -182,6 +182,16 @@ impl ShareGroup {
         self.version += u64::from(!unsent.is_empty());
         self.returned
             .extend(unsent.into_values().map(|it| (it.record, it.qos)));
+    }
+
+    /// Like [`ShareGroup::take_back`], for a `serial` from the last snapshot of a connection that
+    /// sent no last report. It may have sent later QoS 0 records, which must not be repeated.
+    fn take_back_unsaved(&mut self, id: u64, serial: u64) {
+        if let Some(member) = self.members.get_mut(&id) {
+            let handed_below = member.handed_below;
+            (member.assigned).retain(|serial, it| it.granted > 0 || *serial >= handed_below);
+        }
+        self.take_back(id, serial);
     }
 
     /// Removes a member whose session has ended.
@@ -276,7 +286,7 @@ impl ShareGroup {
             .filter(is_over)
         {
             member.is_connected = false;
-            self.take_back(id, stored.sent_below);
+            self.take_back_unsaved(id, stored.sent_below);
             self.version += 1;
         }
     }

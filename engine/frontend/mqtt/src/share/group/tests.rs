@@ -130,3 +130,15 @@ fn a_resumed_session_fences_the_reports_of_its_earlier_connection() {
         Err(ShareReply::Fenced)
     );
 }
+
+#[test]
+fn a_member_that_resumes_after_a_crash_returns_no_qos_0_record_that_it_was_handed() {
+    let mut group = ShareGroup::default();
+    join(&mut group, &report(1, 1, 0, &[]), Some(9)).expect("it is new");
+    (0..2).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), at as u8)));
+    assert_eq!(handed(&mut group, 1), [0, 1]);
+    assert!(group.offer((PARTITION, Offset(2)), 0));
+    join(&mut group, &report(1, 2, 0, &[]), Some(9)).expect("its epoch is newer");
+    let returned: Vec<u64> = group.returned.keys().map(|(_, offset)| offset.0).collect();
+    assert_eq!(returned, [1, 2]);
+}
