@@ -70,6 +70,16 @@ pub fn is_local(
     subscription.options.no_local && sender.is_some_and(|one| one.client_id == *client_id)
 }
 
+/// Whether `id` belongs to a filter that matches `message` and was subscribed to before `delivery`.
+/// A resend has these identifiers, because the broker does not store those of the first PUBLISH.
+pub fn is_current_id(session: &Session, id: u32, delivery: &Delivery, message: &Message) -> bool {
+    session.subscriptions.iter().any(|one| {
+        one.id == Some(id)
+            && one.subscribe.sent <= delivery.at
+            && topic::matches(one.filter, message.topic)
+    })
+}
+
 /// Follows one session through one partition.
 struct Reader<'a> {
     history: &'a History,
@@ -163,7 +173,7 @@ impl<'a> Reader<'a> {
             });
             return is_restored.then(Vec::new).ok_or((ORDER, String::new()));
         }
-        let must = self.must_cover(message, delivery.at);
+        let must = self.must_cover(message, delivery.connection, delivery.at);
         self.next += 1;
         let all = &self.session.subscriptions;
         let may = (0..all.len()).filter(|at| self.may_cover(&all[*at], message, delivery.at));
@@ -173,7 +183,10 @@ impl<'a> Reader<'a> {
             granted.map(|granted| granted.min(message.qos))
         };
         let has_id = |at: &usize| all[*at].id.is_none_or(|id| delivery.ids.contains(&id));
-        let is_known = |id: &u32| may.iter().any(|at| all[*at].id == Some(*id));
+        let is_known = |id: &u32| {
+            may.iter().any(|at| all[*at].id == Some(*id))
+                || delivery.dup && is_current_id(self.session, *id, delivery, message)
+        };
         let keeps_retain = all.iter().any(|one| one.options.retain_as_published);
         let is_right = (qos(&must)..=qos(&may)).contains(&Some(delivery.qos))
             && must.iter().all(has_id)
@@ -207,7 +220,6 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// The first of them that the subscriber had to receive.
     fn skip_to(&mut self, offset: i64, connection: usize, at: Duration) -> Result<(), &'a Message> {
-        let resumed = self.resuming(connection).and_then(|one| one.accepted);
         let log_start = self.log.start_at(at);
         while let Some((skipped, index)) = self
             .log
@@ -216,12 +228,7 @@ impl<'a> Reader<'a> {
             .filter(|one| one.0 < offset)
         {
             let message = &self.history.mqtt.messages[*index];
-            let mut must = self.must_cover(message, at).into_iter();
-            let is_due = must.any(|at| {
-                let qos = self.session.subscriptions[at].options.qos.min(message.qos);
-                qos != QoS::AtMostOnce || resumed < Some(message.sent)
-            });
-            if is_due && *skipped >= log_start {
+            if !self.must_cover(message, connection, at).is_empty() && *skipped >= log_start {
                 return Err(message);
             }
             self.next += 1;
@@ -237,7 +244,11 @@ impl<'a> Reader<'a> {
             let is_recent = message.is_acked && message.sent >= since && message.place == place;
             is_recent && deliveries.iter().rev().all(|one| one.message != *index)
         });
-        let found = missing.find(|(_, message)| !self.must_cover(message, exec::now()).is_empty());
+        let found = missing.find(|(_, message)| {
+            !self
+                .must_cover(message, self.session.last_connection(), exec::now())
+                .is_empty()
+        });
         found.map(|(_, message)| message)
     }
 
@@ -246,8 +257,10 @@ impl<'a> Reader<'a> {
             && !is_local(self.history, self.session, subscription, message)
     }
 
-    /// The subscriptions that must cover `message`, the next one in the log, at the time `at`.
-    fn must_cover(&mut self, message: &Message, at: Duration) -> Vec<usize> {
+    /// The subscriptions that must cover `message`, the next one in the log, on `connection` at the
+    /// time `at`.
+    fn must_cover(&mut self, message: &Message, connection: usize, at: Duration) -> Vec<usize> {
+        let resumed = self.resuming(connection).and_then(|one| one.accepted);
         let mut covering = Vec::new();
         for (index, one) in self.session.subscriptions.iter().enumerate() {
             self.has_started[index] |= one
@@ -255,7 +268,9 @@ impl<'a> Reader<'a> {
                 .acked
                 .is_some_and(|acked| acked < message.sent);
             let is_active = one.unsubscribe.is_none_or(|request| at < request.sent);
-            if self.has_started[index] && is_active && self.matches(one, message) {
+            let is_kept =
+                one.options.qos.min(message.qos) != QoS::AtMostOnce || resumed < Some(message.sent);
+            if self.has_started[index] && is_active && is_kept && self.matches(one, message) {
                 covering.push(index);
             }
         }

@@ -185,7 +185,8 @@ impl<'a> Replay<'a> {
         let mut unacked = std::mem::take(&mut self.unacked);
         let resent = unacked.iter().position(|one| is_resend(one, delivery));
         // Any other resend is of a message that the client acknowledged or never received.
-        let ahead = resent.unwrap_or(if delivery.dup { 0 } else { unacked.len() });
+        let is_ahead = |one: &&&Delivery| !delivery.dup || one.connection == delivery.connection;
+        let ahead = resent.unwrap_or_else(|| unacked.iter().take_while(is_ahead).count());
         let later = unacked.split_off(ahead);
         for one in unacked {
             if one.connection == delivery.connection {

@@ -5,7 +5,7 @@
 
 use highwater_protocol_mqtt::{QoS, RetainHandling, topic};
 
-use super::delivery::is_local;
+use super::delivery::{is_current_id, is_local};
 use super::is_exact;
 use super::resends::may_be_rolled_back;
 use crate::exemption::{Exemption, Exemptions};
@@ -133,14 +133,15 @@ impl<'a> RetainedTopic<'a> {
     /// Whether `delivery` may be the retained message for `subscription`.
     fn is_answer(&self, subscription: &Subscription, delivery: &Delivery) -> bool {
         let message = &self.history.mqtt.messages[delivery.message];
+        let is_current = |id: &u32| is_current_id(self.session, *id, delivery, message);
         message.retain
             && message.committed.is_some()
             && !message.payload.is_empty()
             && !self.is_replaced(message, subscription)
             && subscription.subscribe.sent <= delivery.at
             && delivery.qos == message.qos.min(subscription.options.qos)
-            // A resend may come after the subscription and its identifier are gone.
-            && (delivery.ids == subscription.id.as_slice() || delivery.dup && subscription.unsubscribe.is_some())
+            && (delivery.ids == subscription.id.as_slice()
+                || delivery.dup && delivery.ids.iter().all(is_current))
     }
 
     /// A message that `subscription`, which was live at `delivery`, had to receive as retained.
