@@ -75,7 +75,7 @@ pub(crate) fn encode_subscriptions(
         );
         out.put_u32(it.id.unwrap_or(0));
         match it.source {
-            Source::Log(starts) => put_starts(out, starts, &mut previous, positions),
+            Source::Log(starts) => put_starts(out, starts, &mut previous, Some(positions)),
             Source::Member(id) => out.put_u64(id),
         }
     });
@@ -138,12 +138,8 @@ impl Progress {
         put_list(&mut out, &self.scans, |out, (filter, after, starts)| {
             put_bytes(out, filter.as_bytes());
             put_bytes(out, after.as_bytes());
-            put_starts(
-                out,
-                Rc::clone(starts),
-                &mut previous,
-                &StartOffsets::default(),
-            );
+            // The query for retained messages needs an offset for every partition, also a 0.
+            put_starts(out, Rc::clone(starts), &mut previous, None);
         });
         put_list(&mut out, &self.members, |out, (member, sent_below)| {
             out.put_u64(*member);
@@ -227,22 +223,22 @@ pub(super) fn decode_will(bytes: &Bytes) -> Result<OwnedPublish, RecordError> {
     input.end().map(|()| will)
 }
 
-/// Writes the offsets of `starts` that are above `floor`. The filters of one SUBSCRIBE share their
-/// offsets, so one byte stands for those of the `previous` filter.
+/// Writes the offsets of `starts` that are above `floor`, or all of them. The filters of one
+/// SUBSCRIBE share their offsets, so one byte stands for those of the `previous` filter.
 fn put_starts(
     out: &mut BytesMut,
     starts: Rc<StartOffsets>,
     previous: &mut Option<Rc<StartOffsets>>,
-    floor: &StartOffsets,
+    floor: Option<&StartOffsets>,
 ) {
     let is_new = previous.as_ref().is_none_or(|previous| *previous != starts);
     out.put_u8(is_new.into());
     if is_new {
         put_offsets(
             out,
-            starts
-                .iter()
-                .filter(|(partition, start)| *start > floor.of(*partition)),
+            starts.iter().filter(|(partition, start)| {
+                floor.is_none_or(|floor| *start > floor.of(*partition))
+            }),
         );
     }
     *previous = Some(starts);
@@ -382,8 +378,8 @@ mod tests {
                 ),
             ],
             scans: vec![
-                ("#".into(), "a".into(), at(&[1])),
-                ("b".into(), String::new(), at(&[1])),
+                ("#".into(), "a".into(), at(&[0, 1])),
+                ("b".into(), String::new(), at(&[0, 1])),
             ],
             members: vec![(5, 3)],
             ledger: Ledger::default(),
