@@ -45,6 +45,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
 /// A liveness failure that names the first missing message, or a violation in the deliveries.
 pub fn check_caught_up(workload: &Workload, since: Duration) -> Result<(), Failure> {
     let history = workload.history.borrow();
+    // A duplicate would otherwise be reported as a wrong delivery.
+    stored::check_unique(&history)?;
     for session in &history.mqtt.sessions {
         if history.mqtt.connections[session.last_connection()]
             .end

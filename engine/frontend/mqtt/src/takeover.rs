@@ -110,8 +110,8 @@ pub(crate) async fn handle<R: Runtime>(
     let (outcomes, ends): (Vec<_>, Vec<_>) = decided.unzip();
     for ended in ends.into_iter().flatten() {
         runtime.mark("mqtt.takeover-by-peer");
-        // Planted bug: the response does not wait for the old connection's will.
-        if !runtime.planted_bug("bug.takeover-before-will") {
+        // Planted bug: the response does not wait until the old connection has saved its session.
+        if !runtime.planted_bug("bug.takeover-before-save") {
             // The sender is never used: dropping it is the signal.
             let _ = ended.await;
         }

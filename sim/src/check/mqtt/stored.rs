@@ -9,7 +9,9 @@ use super::{is_exact, wills};
 use crate::check::CheckInput;
 use crate::exemption::Exemption;
 use crate::history::mqtt::{Message, Origin};
-use crate::history::{Failure, MQTT_TOPIC, TopicPartition};
+use crate::history::{Failure, History, MQTT_TOPIC, TopicPartition};
+
+const UNIQUE: &str = "no MQTT duplicates: a message is stored once";
 
 /// Checks every partition of `mqtt.messages`.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
@@ -57,6 +59,22 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Checks that no MQTT client's message is committed twice so far.
+pub fn check_unique(history: &History) -> Result<(), Failure> {
+    let logs = history.mqtt.logs.iter();
+    for (place, log) in logs.filter(|(place, _)| is_exact(history, **place)) {
+        for (offset, index) in &log.messages {
+            let message = &history.mqtt.messages[*index];
+            let is_first = message.committed.is_some_and(|(first, _)| first == *offset);
+            if !is_first && message.origin != Origin::Kafka {
+                let what = format!("{message} is also at offset {offset} of {place}");
+                return Err(Failure::safety(UNIQUE, what).since(message.sent));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Whether a missing message of `place` is a violation.
 pub fn is_judged(evidence: &CheckInput<'_>, place: TopicPartition) -> bool {
     let is_whole = evidence.final_state.logs[&place].log_start == 0;
@@ -82,7 +100,7 @@ fn check_order(
         let property = if message.place != place {
             "MQTT partitioning: a message is in the partition of its topic's murmur2 hash"
         } else if !seen.insert(*index) {
-            "no MQTT duplicates: a message is stored once"
+            UNIQUE
         } else if message.origin == Origin::Will(connection) {
             wills.insert(connection, message);
             continue;

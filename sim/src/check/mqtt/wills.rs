@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{is_exact, takeover};
 use crate::check::CheckInput;
 use crate::exemption::Exemption;
-use crate::history::mqtt::{Connection, End, Message};
+use crate::history::mqtt::{Connection, End, KEEP_ALIVE, Message};
 use crate::history::{Failure, History, RECOVERY_TIME};
 
 /// Checks when the will of connection `index` was published, if at all.
@@ -22,7 +22,12 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
     // A takeover can overtake the DISCONNECT.
     let is_discarded = matches!(connection.end, Some((End::Disconnected, _)))
         && takeover::successors(history, index).next().is_none();
-    let is_unsaved = history.mqtt.closed_by(connection).is_none();
+    // The release of the session is lost only if its broker dies, or is fenced or cut off for long.
+    let mut deaths = history.deaths.iter().chain(&history.power_losses);
+    let is_unsaved = history.mqtt.closed_by(connection).is_none()
+        && (deaths.any(|death| (connection.served..=published).contains(death))
+            || may_be_fenced(history, index, published)
+            || published > connection.served + RECOVERY_TIME);
     let property = if published < connection.served
         && !exemptions.excuses(
             Exemption::OwnerUnreachable,
@@ -111,13 +116,22 @@ fn due_by(history: &History, connection: &Connection) -> Option<Duration> {
 }
 
 fn is_overdue(evidence: &CheckInput<'_>, connection: &Connection, published: Duration) -> bool {
-    let history = evidence.history;
-    let limit = due_by(history, connection).map(|due| due + evidence.plan.commit_time_max());
+    let (history, commit_time) = (evidence.history, evidence.plan.commit_time_max());
+    let limit = due_by(history, connection).map(|due| due + commit_time);
+    let is_late = limit
+        .is_some_and(|limit| limit < published && history.is_fault_free(connection.opened..limit));
+    // After a fault, the cluster must recover, the keep alive expire, and the delay pass.
+    let delay = connection.will_delay.min(connection.expiry_max());
+    let length = RECOVERY_TIME + 2 * KEEP_ALIVE + delay + commit_time;
+    let has_waited = connection.accepted.is_some()
+        && connection.end.is_some_and(|(_, ended)| {
+            history
+                .mqtt
+                .disturbances
+                .has_pause(ended + length..published, length)
+        });
     // A higher `min.insync.replicas` can block the partition without any fault.
-    !evidence.plan.alters_min_isr
-        && limit.is_some_and(|limit| {
-            limit < published && history.is_fault_free(connection.opened..limit)
-        })
+    !evidence.plan.alters_min_isr && (is_late || has_waited)
 }
 
 /// Whether a resume may have come before the will of connection `index` was due.

@@ -216,7 +216,10 @@ impl<R: Runtime> SessionStore<R> {
                 if runtime.mono() < since + grace {
                     continue;
                 }
-                runtime.mark("mqtt.broker-lost");
+                runtime.mark(match grace {
+                    FENCED_GRACE => "mqtt.fenced-broker-lost",
+                    _ => "mqtt.broker-lost",
+                });
                 info!(
                     runtime,
                     "{}: ending the MQTT connections of broker {node}, which has restarted or is fenced",
