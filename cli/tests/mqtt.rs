@@ -218,9 +218,9 @@ fn dump_shows_the_mqtt_fields_of_published_records_only() {
 
 #[test]
 fn rejections_are_explained() {
-    let cluster = Cluster::start("-c mqtt.max.packet.bytes=4096");
+    let cluster = Cluster::start("-c mqtt.max.packet.bytes=4096 -c mqtt.max.subscriptions=1");
     let long = format!("{} x", "t".repeat(1025));
-    let shared = vec!["sub", "--mqtt", &cluster.mqtt[0], "a", "$share/g/a"];
+    let too_many = vec!["sub", "--mqtt", &cluster.mqtt[0], "a", "b"];
     let kafka_port = vec!["pub", "--mqtt", &cluster.broker.addr, "a", "x"];
     for (args, code, expected) in [
         (cluster.publish("$SYS/a x"), 4, "\"$SYS/a\": 0x87"),
@@ -228,7 +228,7 @@ fn rejections_are_explained() {
         (cluster.publish("$SYS/a x -q 0"), 4, "disconnected by the"),
         (cluster.publish(&long), 1, "mqtt.max.topic.bytes"),
         (cluster.publish("a -f /nonexistent"), 1, "cannot read"),
-        (shared, 1, "cannot subscribe to \"$share/g/a\": 0x9E"),
+        (too_many, 1, "cannot subscribe to \"b\": 0x97"),
         (kafka_port, 3, "not its Kafka port"),
     ] {
         let (found, stderr) = failure_of(&args);

@@ -138,8 +138,8 @@ impl Cause {
             ReasonCode::TOPIC_NAME_INVALID => {
                 "The broker setting mqtt.max.topic.bytes limits the length of a topic name."
             }
-            ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED => {
-                "Remove $share/GROUP/ from the filter."
+            ReasonCode::QUOTA_EXCEEDED => {
+                "A limit of the broker, such as mqtt.max.subscriptions, is reached; its log names it."
             }
             _ => return None,
         })
