@@ -332,9 +332,10 @@ async fn leave<R: Runtime>(connection: &Connection<R>, membership: &Membership) 
         .borrow_mut()
         .references()
         .remove_member(membership.id);
-    // From here on the session alone is responsible for the messages in flight.
+    // The session completes the messages in flight (3.10.4). It may end before that, so the group
+    // gives those with QoS 1 to another member as well.
     connection.save().await?;
-    let left = timeout(hub.runtime(), SHARE_TIMEOUT, membership.unsubscribe(hub)).await;
+    let left = timeout(hub.runtime(), SHARE_TIMEOUT, membership.disconnect(hub, 0)).await;
     left.ok_or_else(|| connection.dispatcher_unavailable())?;
     connection.remove_membership(membership);
     Ok(())

@@ -164,13 +164,6 @@ impl Membership {
         self.call_until_reply(hub, action).await;
     }
 
-    /// Leaves the group after an UNSUBSCRIBE. The session completes the deliveries that it has
-    /// started (3.10.4), so the group must not repeat them.
-    pub(crate) async fn unsubscribe<R: Runtime>(&self, hub: &Hub<R>) {
-        self.unacknowledged.take();
-        self.disconnect(hub, 0).await;
-    }
-
     /// Starts polling. With `ends`, the member joins first.
     pub(crate) fn start<R: Runtime>(
         self: &Rc<Self>,
