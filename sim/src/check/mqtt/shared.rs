@@ -61,9 +61,9 @@ struct Member<'a> {
 struct Receipt<'a> {
     member: Member<'a>,
     delivery: &'a Delivery,
-    /// Whether the message must go to another member once this one's session has ended.
+    /// Whether the message must go to another member once this one has left.
     is_open: bool,
-    /// Whether the broker certainly got an acknowledgement.
+    /// Whether the broker certainly got an acknowledgement before the member left.
     is_confirmed: bool,
 }
 
@@ -92,11 +92,12 @@ impl<'a> Group<'a> {
             let deliveries = member.session.deliveries.iter().enumerate();
             for (position, delivery) in deliveries.filter(|(_, one)| one.is_shared) {
                 let served = history.mqtt.connections[delivery.connection].served;
-                let is_confirmed = delivery.is_acked && served > delivery.at;
-                // After an UNSUBSCRIBE, the group leaves the deliveries in flight to the session.
-                let is_open = delivery.qos == QoS::AtLeastOnce
-                    && !delivery.is_acked
-                    && member.subscription.unsubscribe.is_none();
+                let left = member
+                    .subscription
+                    .unsubscribe
+                    .map_or(Duration::MAX, |request| request.sent);
+                let is_confirmed = delivery.is_acked && delivery.at < served.min(left);
+                let is_open = delivery.qos == QoS::AtLeastOnce && !delivery.is_acked;
                 let all = receipts.entry(delivery.message).or_default();
                 match all
                     .last_mut()
@@ -159,8 +160,15 @@ impl<'a> Group<'a> {
             .iter()
             .filter(|one| one.delivery.qos != QoS::AtLeastOnce)
             .count();
-        let is_returned =
-            |one: &&Receipt<'_>| !one.is_confirmed && one.member.last_connection.end.is_some();
+        let is_returned = |one: &&Receipt<'_>| {
+            let Member {
+                subscription,
+                last_connection,
+                ..
+            } = one.member;
+            !one.is_confirmed
+                && (last_connection.end.is_some() || subscription.unsubscribe.is_some())
+        };
         let returned_count = receipts.iter().filter(is_returned).count();
         let is_disturbed = !self.history.mqtt.disturbances.is_undisturbed(time);
         let property = if once_count > 1 {
@@ -168,7 +176,7 @@ impl<'a> Group<'a> {
         } else if receipts.len() > 1 + returned_count
             && !exemptions.excuses(Exemption::SessionNotSaved, is_disturbed)
         {
-            "no shared repeats: a QoS 1 message is dispatched again only if its member's session ends"
+            "no shared repeats: a QoS 1 message is dispatched again only if its member leaves"
         } else {
             return Ok(());
         };
