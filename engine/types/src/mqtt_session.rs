@@ -76,6 +76,9 @@ pub enum ConnectionEnd {
     WithWill,
     /// The will is discarded.
     WithoutWill,
+    /// The CONNECT was rejected. Its will is discarded, unless it has replaced a delayed will of the
+    /// previous connection: the client is still absent.
+    Rejected,
 }
 
 /// The response to a [`SessionRequest`]. It reflects durable state only.

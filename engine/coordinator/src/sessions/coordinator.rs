@@ -61,12 +61,12 @@ impl Machine for SessionCoordinator {
                     self.disconnect(now, &client_id);
                 }
             }
-            Event::WillsPrepared(batches) => self.wills.prepared(batches, journal),
-            Event::WillsPublished => self.wills.published(journal),
+            Event::WillsPrepared(prepared) => self.wills.prepared(now.mono_ms, prepared, journal),
+            Event::WillsPublished(target) => self.wills.published(target, journal),
             Event::Signal(Signal::Durable(id)) => journal.durable(id, effects),
             Event::Signal(Signal::AppendFailed(id, _)) => journal.failed(now.mono_ms, id, effects),
             Event::Signal(Signal::Tick | Signal::Reachable) => {
-                self.wills.expire_waiters(now.mono_ms, journal);
+                self.wills.tick(now.mono_ms, journal);
                 let due = self
                     .sessions
                     .timers
@@ -78,7 +78,7 @@ impl Machine for SessionCoordinator {
             }
             Event::Signal(Signal::Unload) => return,
         }
-        self.wills.start_round(effects);
+        self.wills.prepare(effects);
         let value = |key: &Key| key.value(&self.sessions.by_id, &self.wills);
         self.journal.flush(now.mono_ms, value, effects);
         self.sessions.check();
@@ -86,7 +86,7 @@ impl Machine for SessionCoordinator {
 
     fn next_deadline(&self) -> Option<u64> {
         let timer = self.sessions.timers.first().map(|(at_ms, _)| *at_ms);
-        [timer, self.wills.wait_until_ms, self.journal.retry_at_ms]
+        [timer, self.wills.next_deadline(), self.journal.retry_at_ms]
             .into_iter()
             .flatten()
             .min()
@@ -102,6 +102,7 @@ impl SessionCoordinator {
             wills,
             ..Self::default()
         };
+        this.wills.resume_rounds(&mut this.journal);
         for (client_id, mut session) in sessions {
             // A wall clock that is behind must not extend the intervals.
             let elapsed_ms = session
@@ -118,9 +119,6 @@ impl SessionCoordinator {
             .filter(|id| !this.sessions.by_id.contains_key(*id));
         for client_id in orphans.cloned().collect::<Vec<_>>() {
             this.wills.set_due(&client_id);
-        }
-        if let Some(batches) = this.wills.round.as_ref().and_then(|it| it.batches.clone()) {
-            this.journal.call(Call::PublishWills(batches));
         }
         this
     }
@@ -151,6 +149,17 @@ impl SessionCoordinator {
             .range::<str, _>((Bound::Excluded(client_id), Bound::Unbounded));
         let clients = after.filter(|(id, _)| !id.starts_with(INTERNAL_KEY_PREFIX));
         clients.map(|(id, session)| self.describe(id, session))
+    }
+
+    /// The keys, without [`INTERNAL_KEY_PREFIX`], of the internal sessions that have had no
+    /// connection since the wall-clock time `since_ms`.
+    pub fn internal_keys_idle_since(&self, since_ms: i64) -> impl Iterator<Item = &str> {
+        let sessions = self.sessions.by_id.iter();
+        let internal =
+            sessions.map_while(|(id, it)| Some((id.strip_prefix(INTERNAL_KEY_PREFIX)?, it)));
+        let idle =
+            internal.filter(move |(_, it)| it.disconnected_ms.is_some_and(|at| at <= since_ms));
+        idle.map(|(key, _)| key)
     }
 
     fn describe(&self, client_id: &str, session: &Session) -> SessionInfo {
@@ -264,6 +273,7 @@ impl SessionCoordinator {
             };
         }
         // This cancels a delayed will of the previous connection (3.1.3.2.2).
+        let has_cancelled_will = self.wills.stored.contains_key(client_id);
         self.wills.set(client_id, will, &mut self.journal);
         let (is_resumed, epoch) = (old.is_some(), old.as_ref().map_or(0, |it| it.epoch));
         let (subscriptions, progress) = old
@@ -275,6 +285,7 @@ impl SessionCoordinator {
             snapshot: 0,
             expiry_s,
             is_resumed,
+            has_cancelled_will,
             disconnected_ms: None,
             subscriptions,
             progress,
@@ -329,8 +340,13 @@ impl SessionCoordinator {
             self.journal
                 .mark_dirty(Key::Subscriptions(Arc::clone(client_id)));
         }
+        let discards_will = match save.end {
+            Some(ConnectionEnd::WithoutWill) => true,
+            Some(ConnectionEnd::Rejected) => !session.has_cancelled_will,
+            Some(ConnectionEnd::WithWill) | None => false,
+        };
         self.store(client_id, session);
-        if save.end == Some(ConnectionEnd::WithoutWill) {
+        if discards_will {
             self.wills.set(client_id, None, &mut self.journal);
         }
         if save.end.is_some() {

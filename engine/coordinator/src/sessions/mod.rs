@@ -20,7 +20,7 @@ mod wills;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, SessionRequest};
+use highwater_types::{BrokerId, SessionRequest, TopicId};
 
 pub use coordinator::SessionCoordinator;
 pub use record::SessionLoader;
@@ -49,9 +49,9 @@ pub enum Event {
     /// them, so repeat it while [`SessionCoordinator::owners`] lists the broker.
     BrokerLost(BrokerId, u64),
     /// The result of [`Call::PrepareWills`].
-    WillsPrepared(Bytes),
+    WillsPrepared(Vec<PreparedWills>),
     /// The result of [`Call::PublishWills`]: the wills are committed.
-    WillsPublished,
+    WillsPublished(Target),
     /// A signal from the runtime.
     Signal(Signal),
 }
@@ -62,11 +62,30 @@ impl From<Signal> for Event {
     }
 }
 
-/// A step of publishing wills. At most one is in progress.
+/// The topic and the partition that a will is appended to.
+pub type Target = (TopicId, u32);
+
+/// A step of publishing wills.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// Turn these wills, each with its client id, into idempotent batches, and append nothing.
-    PrepareWills(Vec<(Arc<str>, Bytes)>),
-    /// Append the prepared batches. A later coordinator may repeat this call.
-    PublishWills(Bytes),
+    /// Turn wills into one idempotent batch for each target, and append nothing.
+    PrepareWills {
+        /// The wills, each with its client id.
+        wills: Vec<(Arc<str>, Bytes)>,
+        /// The targets that must get no batch, because their previous one is not committed.
+        busy: Vec<Target>,
+    },
+    /// Append a prepared batch. A later coordinator may repeat this call.
+    PublishWills(Target, Bytes),
+}
+
+/// The wills of one [`Call::PrepareWills`] that have the same target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PreparedWills {
+    /// Their client ids.
+    pub client_ids: Vec<Arc<str>>,
+    /// `None` if their topic cannot be written now.
+    pub target: Option<Target>,
+    /// The encoded batch; `None` without a target, or if it is busy.
+    pub batch: Option<Bytes>,
 }

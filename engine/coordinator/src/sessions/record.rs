@@ -3,21 +3,22 @@
 //! ```text
 //! key                   value, after version u16 = 0
 //! 0 u16 | client id     node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
-//!                       | expiry_s u32 | resumed u8 | disconnected_ms i64 or -1 | progress bytes
+//!                       | expiry_s u32 | resumed u8 | cancelled a will u8
+//!                       | disconnected_ms i64 or -1 | progress bytes
 //! 1 u16 | client id     subscriptions bytes
 //! 2 u16 | client id     delay_s u32 | will bytes
-//! 3 u16                 batches bytes | count u32 | client id*
+//! 3 u16 | partition     batch bytes | count u32 | client id*
 //! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionWill};
+use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionWill, TopicId};
 
-use super::SessionCoordinator;
 use super::table::Session;
 use super::wills::{Round, Wills};
+use super::{SessionCoordinator, Target};
 use crate::coding::{Input, put_bytes, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
 
@@ -29,7 +30,7 @@ pub(super) enum Key {
     Session(Arc<str>),
     Subscriptions(Arc<str>),
     Will(Arc<str>),
-    Round,
+    Round(Target),
 }
 
 impl Key {
@@ -38,11 +39,15 @@ impl Key {
             Self::Session(id) => (0, Some(id)),
             Self::Subscriptions(id) => (1, Some(id)),
             Self::Will(id) => (2, Some(id)),
-            Self::Round => (3, None),
+            Self::Round(_) => (3, None),
         };
         let mut out = BytesMut::with_capacity(4 + client_id.map_or(0, |id| id.len()));
         out.put_u16(kind);
         client_id.into_iter().for_each(|id| put_str(&mut out, id));
+        if let Self::Round((topic, partition)) = self {
+            out.put_slice(&topic.0);
+            out.put_u32(*partition);
+        }
         out.freeze()
     }
 
@@ -52,7 +57,7 @@ impl Key {
             0 => Self::Session(input.str()?),
             1 => Self::Subscriptions(input.str()?),
             2 => Self::Will(input.str()?),
-            3 => Self::Round,
+            3 => Self::Round((TopicId(input.id()?), input.u32()?)),
             kind => return Err(RecordError::Unsupported(kind)),
         };
         input.end().map(|()| key)
@@ -74,9 +79,9 @@ impl Key {
                 out.put_u32(will.delay_s);
                 put_bytes(&mut out, &will.message);
             }
-            Self::Round => {
-                let round = wills.round.as_ref()?;
-                put_bytes(&mut out, round.batches.as_ref()?);
+            Self::Round(target) => {
+                let round = wills.rounds.get(target)?;
+                put_bytes(&mut out, &round.batch);
                 out.put_u32(round.client_ids.len() as u32);
                 round.client_ids.iter().for_each(|id| put_str(&mut out, id));
             }
@@ -93,6 +98,7 @@ fn put_session(out: &mut BytesMut, session: &Session) {
     out.put_u64(session.snapshot);
     out.put_u32(session.expiry_s);
     out.put_u8(session.is_resumed.into());
+    out.put_u8(session.has_cancelled_will.into());
     out.put_i64(session.disconnected_ms.unwrap_or(-1));
     put_bytes(out, &session.progress);
 }
@@ -108,6 +114,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         snapshot: input.u64()?,
         expiry_s: input.u32()?,
         is_resumed: input.u8()? != 0,
+        has_cancelled_will: input.u8()? != 0,
         disconnected_ms: Some(input.i64()?).filter(|ms| *ms >= 0),
         progress: input.bytes()?,
         subscriptions: Bytes::new(),
@@ -132,7 +139,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
                 Key::Session(id) => drop(self.sessions.remove(&id)),
                 Key::Subscriptions(id) => drop(self.subscriptions.remove(&id)),
                 Key::Will(id) => drop(self.wills.stored.remove(&id)),
-                Key::Round => self.wills.round = None,
+                Key::Round(target) => drop(self.wills.rounds.remove(&target)),
             }
             return Ok(());
         };
@@ -146,15 +153,14 @@ impl Loader<SessionCoordinator> for SessionLoader {
                     .stored
                     .insert(id, SessionWill { delay_s, message });
             }
-            Key::Round => {
-                let batches = Some(input.bytes()?);
+            Key::Round(target) => {
+                let batch = input.bytes()?;
                 let client_ids = (0..input.u32()?)
                     .map(|_| input.str())
                     .collect::<Result<_, _>>()?;
-                self.wills.round = Some(Round {
-                    client_ids,
-                    batches,
-                });
+                self.wills
+                    .rounds
+                    .insert(target, Round { client_ids, batch });
             }
         }
         input.end()

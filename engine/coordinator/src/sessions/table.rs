@@ -30,6 +30,8 @@ pub(super) struct Session {
     pub(super) expiry_s: u32,
     /// Whether the owner has resumed the session, and not created it.
     pub(super) is_resumed: bool,
+    /// Whether the owner has cancelled the delayed will of the previous connection.
+    pub(super) has_cancelled_will: bool,
     /// When the last connection ended, by the wall clock; `None` while it is open.
     pub(super) disconnected_ms: Option<i64>,
     pub(super) subscriptions: Bytes,

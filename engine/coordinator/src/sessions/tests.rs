@@ -3,24 +3,26 @@
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionRequest,
-    SessionResponse, SessionWill,
+    SessionResponse, SessionWill, TopicId,
 };
 
 use super::*;
 use crate::machine::{Append, AppendFailure, Effect, Loader, Machine, Now, Record};
 
+const FIRST: Target = (TopicId([1; 16]), 0);
 const OLD_STATE: &[u8] = b"state";
 
 /// Runs a coordinator as the runtime does.
 #[derive(Default)]
 struct Harness {
     machine: SessionCoordinator,
+    client_id: &'static str,
     now_ms: u64,
     /// The monotonic clock starts again at a restart.
     started_ms: u64,
     log: Vec<Record>,
     fails_appends: bool,
-    /// Whether `PublishWills` gets no result.
+    /// Whether `PublishWills` for [`FIRST`] gets no result.
     is_partition_down: bool,
     /// The batches of every `PublishWills`. Each is the number of its round and its wills.
     published: Vec<String>,
@@ -60,26 +62,44 @@ impl Harness {
                     self.handle(Signal::Durable(id).into());
                 }
                 Effect::Append(..) => unreachable!("sessions are not transactional"),
-                Effect::Call(Call::PrepareWills(wills)) => {
-                    self.rounds += 1;
-                    let wills = wills.iter().map(|(_, it)| String::from_utf8_lossy(it));
-                    let batches = format!("{} {}", self.rounds, wills.collect::<String>());
-                    self.handle(Event::WillsPrepared(batches.into()));
+                Effect::Call(Call::PrepareWills { wills, busy }) => {
+                    let prepared = wills
+                        .into_iter()
+                        .map(|will| self.prepare(will, &busy))
+                        .collect();
+                    self.handle(Event::WillsPrepared(prepared));
                 }
-                Effect::Call(Call::PublishWills(batches)) => {
-                    self.published
-                        .push(String::from_utf8_lossy(&batches).into());
-                    if !self.is_partition_down {
-                        self.handle(Event::WillsPublished);
+                Effect::Call(Call::PublishWills(target, batch)) => {
+                    self.published.push(String::from_utf8_lossy(&batch).into());
+                    if !(self.is_partition_down && target == FIRST) {
+                        self.handle(Event::WillsPublished(target));
                     }
                 }
             }
         }
     }
 
+    /// The will of the client "other" has a partition of its own, and that of "unmapped" has none.
+    fn prepare(&mut self, (client_id, will): (Arc<str>, Bytes), busy: &[Target]) -> PreparedWills {
+        let target = match &*client_id {
+            "unmapped" => None,
+            "other" => Some((FIRST.0, 1)),
+            _ => Some(FIRST),
+        };
+        let batch = target.filter(|it| !busy.contains(it)).map(|_| {
+            self.rounds += 1;
+            format!("{} {}", self.rounds, String::from_utf8_lossy(&will)).into()
+        });
+        PreparedWills {
+            client_ids: vec![client_id],
+            target,
+            batch,
+        }
+    }
+
     fn request(&mut self, request: SessionRequest) -> Option<SessionResponse> {
-        let (token, client_id) = (Token(0), "c".into());
-        let has_room = self.machine.stored_count() == 0;
+        let (token, client_id) = (Token(0), self.client_id.into());
+        let has_room = true;
         self.handle(Event::Request {
             token,
             client_id,
@@ -270,8 +290,74 @@ fn a_new_coordinator_repeats_the_same_round_before_the_client_may_connect() {
     harness.restart();
     assert_eq!(harness.connect(2, true, 0, None), None);
     assert_eq!(harness.published, ["1 will1", "1 will1"]);
-    harness.handle(Event::WillsPublished);
+    harness.handle(Event::WillsPublished(FIRST));
     assert_eq!(harness.connect(2, true, 0, None), Some(false));
+}
+
+#[test]
+fn a_will_whose_partition_is_unavailable_or_missing_delays_no_will_for_another_partition() {
+    let mut harness = Harness {
+        is_partition_down: true,
+        ..Harness::default()
+    };
+    let clients = (1..).zip(["a", "b", "unmapped", "other"]);
+    for (number, client_id) in clients.clone() {
+        harness.client_id = client_id;
+        harness.connect(number, true, 0, Some(0));
+        harness.save(number, 1, 0, Some(ConnectionEnd::WithWill));
+    }
+    harness.pass(5_000);
+    assert_eq!(harness.published, ["1 will1", "2 will4"]);
+    harness.is_partition_down = false;
+    harness.handle(Event::WillsPublished(FIRST));
+    assert_eq!(harness.published[2..], ["3 will2"]);
+    for (_, client_id) in clients {
+        harness.client_id = client_id;
+        assert_eq!(
+            harness.connect(9, true, 0, None).is_some(),
+            client_id != "unmapped"
+        );
+    }
+}
+
+#[test]
+fn a_rejected_connect_leaves_a_will_only_if_it_has_cancelled_one() {
+    for (end, expected) in [
+        (ConnectionEnd::WithWill, 1),
+        (ConnectionEnd::WithoutWill, 0),
+    ] {
+        let mut harness = Harness::default();
+        harness.connect(1, true, 99, Some(5));
+        harness.save(1, 1, 99, Some(end));
+        harness.connect(2, false, 99, Some(5));
+        harness.restart();
+        harness.save(2, 1, 99, Some(ConnectionEnd::Rejected));
+        harness.pass(5_000);
+        assert_eq!(harness.published.len(), expected, "{end:?}");
+    }
+}
+
+#[test]
+fn internal_sessions_are_listed_when_they_are_idle_and_count_for_no_client() {
+    let mut harness = Harness::default();
+    for (client_id, is_ended) in [("\0a", true), ("\0b", false), ("c", true)] {
+        harness.client_id = client_id;
+        harness.connect(1, false, u32::MAX, None);
+        harness.save(
+            1,
+            1,
+            u32::MAX,
+            is_ended.then_some(ConnectionEnd::WithoutWill),
+        );
+    }
+    let idle = |since_ms| {
+        harness
+            .machine
+            .internal_keys_idle_since(since_ms)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!((idle(0), idle(-1)), (vec!["a"], vec![]));
+    assert_eq!(harness.machine.stored_count(), 1);
 }
 
 #[test]

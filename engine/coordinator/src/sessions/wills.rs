@@ -1,8 +1,9 @@
-//! The stored wills, and the round in which those that are due are published.
+//! The stored wills, and the rounds in which those that are due are published.
 //!
 //! A round is stored with its producer ids and sequence numbers before it is appended, in the same
 //! batch that deletes its wills. A later coordinator therefore appends the same batches, which the
-//! partitions recognize as duplicates.
+//! partitions recognize as duplicates. Each target partition has its own round, so one that is
+//! unavailable delays only its own wills.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,12 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::{SessionResponse, SessionWill};
 
-use super::Call;
 use super::journal::{Effects, Journal};
 use super::record::Key;
+use super::{Call, PreparedWills, Target};
 use crate::machine::{Effect, Token};
 
-/// A round takes no more wills once it has this many bytes.
+/// No more wills are prepared at once when they have this many bytes.
 const ROUND_BYTES: usize = 256 << 10;
 
 /// The bytes that a will counts for in a round, on top of its client id and message.
@@ -24,25 +25,34 @@ const WILL_OVERHEAD_BYTES: usize = 64;
 /// How long a request waits for a will before it is told to retry, in ms.
 const WAIT_MS: u64 = 1_000;
 
+/// The pause before wills without a target partition are prepared again, in ms.
+const ROUTE_BACKOFF_MS: u64 = 1_000;
+
 /// The wills of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Wills {
     pub(super) stored: BTreeMap<Arc<str>, SessionWill>,
-    /// The stored wills that can no longer be cancelled and are in no round.
+    /// The client ids whose wills can no longer be cancelled and are not committed. Each is in
+    /// `due`, in `deferred`, in a round, or is being prepared.
+    pub(super) pending: BTreeSet<Arc<str>>,
     due: BTreeSet<Arc<str>>,
-    pub(super) round: Option<Round>,
+    is_preparing: bool,
+    /// The wills that wait for the round of their target to end, or for a target.
+    deferred: BTreeMap<Option<Target>, Vec<Arc<str>>>,
+    /// When the wills without a target are due again, in monotonic ms.
+    route_at_ms: Option<u64>,
+    pub(super) rounds: BTreeMap<Target, Round>,
     /// The requests that wait for a round to end, each with its client id.
     waiters: Vec<(Token, Arc<str>, Waiter)>,
     /// When the waiters are told to retry, in monotonic ms.
-    pub(super) wait_until_ms: Option<u64>,
+    wait_until_ms: Option<u64>,
 }
 
-/// The wills that are being published.
+/// The wills that are being appended to one partition.
 #[derive(Debug)]
 pub(super) struct Round {
     pub(super) client_ids: BTreeSet<Arc<str>>,
-    /// `None` until they are prepared.
-    pub(super) batches: Option<Bytes>,
+    pub(super) batch: Bytes,
 }
 
 /// The kind of a request that waits for a will.
@@ -55,11 +65,7 @@ pub(super) enum Waiter {
 impl Wills {
     /// Whether a will of `client_id` must be committed before the client may connect again.
     pub(super) fn is_pending(&self, client_id: &str) -> bool {
-        self.due.contains(client_id)
-            || self
-                .round
-                .as_ref()
-                .is_some_and(|it| it.client_ids.contains(client_id))
+        self.pending.contains(client_id)
     }
 
     /// The delay of the will of `client_id` in seconds, if it has one that is not due.
@@ -97,13 +103,22 @@ impl Wills {
     /// Makes the will of `client_id` due, if it has one.
     pub(super) fn set_due(&mut self, client_id: &Arc<str>) {
         if self.delay_s(client_id).is_some() {
+            self.pending.insert(Arc::clone(client_id));
             self.due.insert(Arc::clone(client_id));
         }
     }
 
-    /// Starts a round if wills are due and none is in progress.
-    pub(super) fn start_round(&mut self, effects: &mut Effects) {
-        if self.round.is_some() || self.due.is_empty() {
+    /// Continues the rounds of the previous coordinator.
+    pub(super) fn resume_rounds(&mut self, journal: &mut Journal) {
+        for (target, round) in &self.rounds {
+            self.pending.extend(round.client_ids.iter().cloned());
+            journal.call(Call::PublishWills(*target, round.batch.clone()));
+        }
+    }
+
+    /// Has the next wills that are due prepared, unless that is in progress.
+    pub(super) fn prepare(&mut self, effects: &mut Effects) {
+        if self.is_preparing || self.due.is_empty() {
             return;
         }
         let (mut wills, mut len) = (Vec::new(), 0);
@@ -114,28 +129,68 @@ impl Wills {
             len += client_id.len() + message.len() + WILL_OVERHEAD_BYTES;
             wills.push((client_id, message));
         }
-        let client_ids = wills.iter().map(|(id, _)| Arc::clone(id)).collect();
-        self.round = Some(Round {
-            client_ids,
-            batches: None,
-        });
-        effects.push(Effect::Call(Call::PrepareWills(wills)));
+        self.is_preparing = true;
+        let busy = self.rounds.keys().copied().collect();
+        effects.push(Effect::Call(Call::PrepareWills { wills, busy }));
     }
 
-    pub(super) fn prepared(&mut self, batches: Bytes, journal: &mut Journal) {
-        let round = self.round.as_mut().expect("a round is being prepared");
-        for client_id in &round.client_ids {
+    /// Starts a round for each of `prepared` that has a batch, and defers the others.
+    pub(super) fn prepared(
+        &mut self,
+        now_ms: u64,
+        prepared: Vec<PreparedWills>,
+        journal: &mut Journal,
+    ) {
+        self.is_preparing = false;
+        for PreparedWills {
+            client_ids,
+            target,
+            batch,
+        } in prepared
+        {
+            match (target, batch) {
+                (Some(target), Some(batch)) => self.start_round(target, client_ids, batch, journal),
+                // The target's round has ended meanwhile.
+                (Some(target), None) if !self.rounds.contains_key(&target) => {
+                    self.due.extend(client_ids)
+                }
+                _ => self.deferred.entry(target).or_default().extend(client_ids),
+            }
+        }
+        if self.deferred.contains_key(&None) {
+            self.route_at_ms.get_or_insert(now_ms + ROUTE_BACKOFF_MS);
+        }
+    }
+
+    fn start_round(
+        &mut self,
+        target: Target,
+        client_ids: Vec<Arc<str>>,
+        batch: Bytes,
+        journal: &mut Journal,
+    ) {
+        for client_id in &client_ids {
             self.stored.remove(client_id);
             journal.mark_dirty(Key::Will(Arc::clone(client_id)));
         }
-        round.batches = Some(batches.clone());
-        journal.mark_dirty(Key::Round);
-        journal.call(Call::PublishWills(batches));
+        journal.mark_dirty(Key::Round(target));
+        journal.call(Call::PublishWills(target, batch.clone()));
+        let client_ids = client_ids.into_iter().collect();
+        let replaced = self.rounds.insert(target, Round { client_ids, batch });
+        assert!(replaced.is_none(), "a busy target gets no batch");
     }
 
-    pub(super) fn published(&mut self, journal: &mut Journal) {
-        let round = self.round.take().expect("a round is being published");
-        journal.mark_dirty(Key::Round);
+    pub(super) fn published(&mut self, target: Target, journal: &mut Journal) {
+        let round = self
+            .rounds
+            .remove(&target)
+            .expect("the round is being published");
+        journal.mark_dirty(Key::Round(target));
+        for client_id in &round.client_ids {
+            self.pending.remove(client_id);
+        }
+        self.due
+            .extend(self.deferred.remove(&Some(target)).unwrap_or_default());
         let is_done =
             |(_, client_id, _): &mut (_, Arc<str>, _)| round.client_ids.contains(client_id);
         for (token, _, waiter) in self.waiters.extract_if(.., is_done) {
@@ -160,9 +215,18 @@ impl Wills {
         self.wait_until_ms.get_or_insert(now_ms + WAIT_MS);
     }
 
-    /// Tells the waiters to retry once their time is up, so that they do not accumulate while a
-    /// partition is unavailable.
-    pub(super) fn expire_waiters(&mut self, now_ms: u64, journal: &mut Journal) {
+    /// When [`Wills::tick`] is due, in monotonic ms.
+    pub(super) fn next_deadline(&self) -> Option<u64> {
+        self.wait_until_ms.into_iter().chain(self.route_at_ms).min()
+    }
+
+    /// Retries the wills without a target. Tells the waiters to retry once their time is up, so that
+    /// they do not accumulate while a partition is unavailable.
+    pub(super) fn tick(&mut self, now_ms: u64, journal: &mut Journal) {
+        if self.route_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
+            self.due
+                .extend(self.deferred.remove(&None).unwrap_or_default());
+        }
         if self
             .wait_until_ms
             .take_if(|at_ms| *at_ms <= now_ms)

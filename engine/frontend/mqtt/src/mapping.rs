@@ -149,6 +149,18 @@ pub(crate) struct OwnedPublish {
     pub(crate) retain: bool,
 }
 
+impl Default for OwnedPublish {
+    fn default() -> Self {
+        Self {
+            topic: Box::default(),
+            properties: Box::default(),
+            payload: Box::default(),
+            qos: QoS::AtMostOnce,
+            retain: false,
+        }
+    }
+}
+
 impl OwnedPublish {
     pub(crate) fn new(publish: &Publish<'_>) -> Self {
         Self {

@@ -120,7 +120,10 @@ pub(crate) struct DeliveryQueue {
     references: Option<Box<References>>,
     /// The subscriptions that still get retained messages, in the order of their SUBSCRIBE.
     scans: VecDeque<RetainedScan>,
+    /// The scans that start when no live message waits.
+    deferred_scans: Vec<RetainedScan>,
     scan_cost: usize,
+    scan_text_len: usize,
     /// The current page of the first scan, with its [`Page::next`].
     page: Option<Box<(QueuedSet, Option<String>)>>,
     live: VecDeque<QueuedSet>,
@@ -167,6 +170,7 @@ impl DeliveryQueue {
         let mut sent = self.page.as_ref().and_then(|page| page.0.last_sent_topic());
         self.scans
             .iter()
+            .chain(&self.deferred_scans)
             .map(move |scan| (scan, sent.take().unwrap_or(&scan.after)))
     }
 
@@ -191,14 +195,54 @@ impl DeliveryQueue {
     }
 
     pub(crate) fn push_scan(&mut self, scan: RetainedScan) {
-        self.scan_cost += filter_cost(&scan.filter);
+        self.count_scan(&scan);
         self.scans.push_back(scan);
+    }
+
+    /// Adds a scan that starts after the backlog.
+    pub(crate) fn defer_scan(&mut self, scan: RetainedScan) {
+        self.count_scan(&scan);
+        self.deferred_scans.push(scan);
+    }
+
+    fn count_scan(&mut self, scan: &RetainedScan) {
+        self.scan_cost += filter_cost(&scan.filter);
+        self.scan_text_len += scan.filter.len();
+    }
+
+    /// The length of the filters of the pending scans, in bytes.
+    pub(crate) fn scan_text_len(&self) -> usize {
+        self.scan_text_len
+    }
+
+    /// Whether live messages wait, in the queue or in the log.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.live.is_empty() || !self.cursors.is_empty()
+    }
+
+    /// Starts the deferred scans if the backlog is sent. They then cover the records below the
+    /// offsets of `tails`, which are those of the tailer.
+    pub(crate) fn start_deferred_scans(&mut self, tails: impl FnOnce() -> StartOffsets) {
+        if !self.deferred_scans.is_empty() && !self.has_backlog() {
+            let tails = tails();
+            let start = |scan: RetainedScan| RetainedScan {
+                starts: Rc::new(scan.starts.raised(&tails)),
+                ..scan
+            };
+            self.scans.extend(
+                std::mem::take(&mut self.deferred_scans)
+                    .into_iter()
+                    .map(start),
+            );
+        }
     }
 
     /// Whether the session must read, retained messages or the log, before anything can be sent.
     pub(crate) fn needs_read(&self) -> bool {
         match self.scans.is_empty() {
-            true => self.live.is_empty() && !self.cursors.is_empty(),
+            true => {
+                self.live.is_empty() && !(self.cursors.is_empty() && self.deferred_scans.is_empty())
+            }
             false => self.page.is_none(),
         }
     }
@@ -226,6 +270,7 @@ impl DeliveryQueue {
         }
         let ended = self.scans.pop_front().expect("a scan is in progress");
         self.scan_cost -= filter_cost(&ended.filter);
+        self.scan_text_len -= ended.filter.len();
         if self.scans.is_empty() {
             self.scans = VecDeque::new();
         }

@@ -188,8 +188,9 @@ pub(crate) fn report_deleted<R: Runtime>(
             runtime,
             topic = topic,
             partition = partition.1,
-            "offsets {from} to {start} of {topic}-{} were deleted before {reader} read them; raise \
+            "offsets {from} to {} of {topic}-{} were deleted before {reader} read them; raise \
              retention.ms or retention.bytes",
+            start.0 - 1,
             partition.1
         );
     }

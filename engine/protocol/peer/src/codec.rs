@@ -235,6 +235,7 @@ fields!(SaveSession {
 tagged!(ConnectionEnd {
     1 WithWill,
     2 WithoutWill,
+    3 Rejected,
 });
 
 fields!(SessionInfo {

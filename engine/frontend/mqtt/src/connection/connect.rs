@@ -11,7 +11,7 @@ use highwater_protocol_mqtt::{
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Reader, Runtime, Writer};
-use highwater_types::SessionWill;
+use highwater_types::{ConnectionEnd, SessionWill};
 
 use super::input::{Input, InputError};
 use super::resume::Resumed;
@@ -189,7 +189,7 @@ async fn admit<R: Runtime>(
                 frontend
                     .client_log
                     .closed(peer, &registration.client_id, reason, why);
-                if reason != ReasonCode::QUOTA_EXCEEDED && (stores || !connect.clean_start) {
+                if stores || !connect.clean_start {
                     runtime.spawn("mqtt release", release(Rc::clone(hub), new, registration));
                 }
                 return Err(reason);
@@ -291,7 +291,7 @@ async fn release<R: Runtime>(
     timeout(
         hub.runtime(),
         RELEASE_TIMEOUT,
-        handle.release(&hub.router, Snapshot::default()),
+        handle.release(&hub.router, Snapshot::default(), ConnectionEnd::Rejected),
     )
     .await;
 }

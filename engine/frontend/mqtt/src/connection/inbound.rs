@@ -314,12 +314,16 @@ fn acknowledge<R: Runtime>(
         .borrow_mut()
         .acknowledge(packet, id, ack.reason)
     {
-        Ok(Acknowledged { release, ticket }) => {
+        Ok(Acknowledged {
+            release,
+            is_received,
+            ticket,
+        }) => {
             connection.settle(ticket);
             connection.save_later();
             // After the PUBREL the client would take a repeated PUBLISH for a new message.
             // Planted bug: the PUBREL does not wait for the snapshot.
-            if release.is_some()
+            if is_received
                 && !connection
                     .hub
                     .runtime()

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{Reader, Runtime, Writer};
+use highwater_runtime::{Reader, Runtime, Writer, debug};
 use highwater_types::ConnectionEnd;
 
 use crate::Hub;
@@ -83,6 +83,16 @@ enum End {
     Lost,
     /// The broker closes the connection, and tells an MQTT 5 client why.
     Closed(ReasonCode),
+}
+
+impl std::fmt::Display for End {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Disconnected => write!(f, "disconnected"),
+            Self::Lost => write!(f, "closed its connection without a normal DISCONNECT"),
+            Self::Closed(reason) => write!(f, "was disconnected: {reason}"),
+        }
+    }
 }
 
 /// The state of an established connection.
@@ -176,6 +186,8 @@ impl<R: Runtime> Connection<R> {
             skips_responses: Cell::new(false),
             is_failed: Cell::new(false),
         };
+        let client_id = &*connection.session.client_id;
+        debug!(hub.runtime(), client_address = %peer, client_id = client_id, session_present = resumed.is_some(), "MQTT client {peer} connected");
         if let Some((stored, resumed)) = connection.stored.as_ref().zip(resumed) {
             connection.resume(stored, resumed);
         }
@@ -236,6 +248,8 @@ impl<R: Runtime> Connection<R> {
             })
             .await
         };
+        let (peer, client_id) = (self.peer, &*self.session.client_id);
+        debug!(self.hub.runtime(), client_address = %peer, client_id = client_id, "MQTT client {peer} {end}");
         registration.stop.close();
         Box::pin(self.close(end, (outbound, stored), registration)).await;
     }

@@ -40,6 +40,8 @@ struct Entry {
 pub(super) struct Acknowledged {
     /// The reason code of the PUBREL to send.
     pub(super) release: Option<ReasonCode>,
+    /// Whether a QoS 2 message has had its first PUBREC.
+    pub(super) is_received: bool,
     /// The assignment that is complete.
     pub(super) ticket: Option<Ticket>,
 }
@@ -168,16 +170,18 @@ impl InFlight {
             let release = needs_release.then_some(ReasonCode::PACKET_IDENTIFIER_NOT_FOUND);
             return Ok(Acknowledged {
                 release,
-                ticket: None,
+                ..Acknowledged::default()
             });
         };
         let entry = &mut self.entries[at];
         match entry.next {
             // A repeated PUBREC gets the PUBREL again.
             PacketType::PubRec | PacketType::PubComp if needs_release => {
+                let is_received = entry.next == PacketType::PubRec;
                 (entry.next, entry.is_sent) = (PacketType::PubComp, true);
                 Ok(Acknowledged {
                     release: Some(ReasonCode::SUCCESS),
+                    is_received,
                     ticket: entry.message.ticket.take(),
                 })
             }
@@ -188,8 +192,8 @@ impl InFlight {
                     self.entries.shrink_to(4);
                 }
                 Ok(Acknowledged {
-                    release: None,
                     ticket,
+                    ..Acknowledged::default()
                 })
             }
             _ => Err(WrongAcknowledgement),

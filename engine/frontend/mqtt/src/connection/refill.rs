@@ -44,6 +44,10 @@ async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> 
     session
         .queue
         .borrow_mut()
+        .start_deferred_scans(|| hub.tailer.positions().into_iter().collect());
+    session
+        .queue
+        .borrow_mut()
         .skip_unsubscribed(&subscriptions.borrow());
     if !needs_refill(connection) {
         return Ok(());

@@ -10,11 +10,13 @@ use highwater_runtime::Runtime;
 
 use super::Connection;
 use super::stored::StoredSession;
+use super::subscribe::cost_max;
 use crate::Hub;
 use crate::offsets::StartOffsets;
 use crate::queue::RetainedScan;
 use crate::session::Subscription;
 use crate::store::format::{Progress, Source, StoredSubscription, decode_subscriptions};
+use crate::trie::filter_cost;
 
 /// A session that its coordinator has handed over.
 pub(super) struct Resumed {
@@ -63,6 +65,18 @@ impl Resumed {
                 progress.positions.set(partition, end);
                 hub.catch_up.clear();
             }
+        }
+        // After the last await, so that concurrent CONNECTs see each other's filters.
+        if subscriptions
+            .iter()
+            .map(|it| filter_cost(&it.filter))
+            .sum::<usize>()
+            > cost_max(hub)
+        {
+            return Err((
+                ReasonCode::QUOTA_EXCEEDED,
+                "the filters of its session have too many levels while those of the connected clients are at their limit",
+            ));
         }
         Ok(Self {
             subscriptions,

@@ -14,6 +14,7 @@ use highwater_runtime::task::timeout;
 
 use super::responses::Response;
 use super::{Connection, End};
+use crate::Hub;
 use crate::offsets::StartOffsets;
 use crate::queue::RetainedScan;
 use crate::session::Subscription;
@@ -28,7 +29,7 @@ const SESSION_COST_MAX: usize = 1 << 16;
 const HUB_COST_MAX: usize = 1 << 19;
 const SMALL_SESSION_COST: usize = 64;
 
-/// Limit on the text of all filters of a stored session.
+/// Limit on the text of all filters of a stored session, and on that of its pending scans.
 const STORED_BYTES_MAX: usize = 1 << 20;
 
 /// Limits on the shared subscriptions of a session, each of which has a task, and on their filters,
@@ -65,20 +66,21 @@ impl Quota {
     }
 }
 
-impl<R: Runtime> Connection<R> {
-    fn cost_max(&self) -> usize {
-        match self.hub.trie.borrow().cost() < HUB_COST_MAX {
-            true => SESSION_COST_MAX,
-            false => SMALL_SESSION_COST,
-        }
+/// The current limit on the [`filter_cost`] of one session's subscriptions.
+pub(super) fn cost_max<R: Runtime>(hub: &Hub<R>) -> usize {
+    match hub.trie.borrow().cost() < HUB_COST_MAX {
+        true => SESSION_COST_MAX,
+        false => SMALL_SESSION_COST,
     }
+}
 
+impl<R: Runtime> Connection<R> {
     /// Counts a new subscription. Returns `false`, and does not count it, if it exceeds a limit.
     fn reserve(&self, filter: &str) -> bool {
         let quota = &mut *self.quota.borrow_mut();
         quota.add(filter);
         let fits = quota.count <= self.hub.frontend.settings.subscriptions_max
-            && quota.cost <= self.cost_max()
+            && quota.cost <= cost_max(&self.hub)
             && (quota.text_len <= STORED_BYTES_MAX || self.stored.is_none());
         if !fits {
             quota.remove(filter);
@@ -244,7 +246,9 @@ fn add<R: Runtime>(
         session.queue.borrow_mut(),
     );
     let old = subscriptions.get(filter);
-    let can_scan = queue.scan_cost() + filter_cost(filter) <= 2 * connection.cost_max();
+    let can_scan = queue.scan_cost() + filter_cost(filter) <= 2 * cost_max(hub)
+        && (connection.stored.is_none()
+            || queue.scan_text_len() + filter.len() <= STORED_BYTES_MAX);
     if !can_scan || old.is_none() && !connection.reserve(filter) {
         return ReasonCode::QUOTA_EXCEEDED;
     }
@@ -266,12 +270,18 @@ fn add<R: Runtime>(
     };
     connection.sys.subscribed(filter, sends_retained);
     if sends_retained {
-        queue.push_scan(RetainedScan {
+        let scan = RetainedScan {
             filter: filter.to_owned(),
             after: String::new(),
             subscription: Rc::clone(&subscription),
             starts: Rc::clone(starts),
-        });
+        };
+        // The backlog of a resumed subscription lacks its QoS 0 messages, so it can end with an
+        // older value than the retained one.
+        match !Rc::ptr_eq(&subscription.starts, &subscription.qos0_starts) && queue.has_backlog() {
+            true => queue.defer_scan(scan),
+            false => queue.push_scan(scan),
+        }
     }
     hub.trie
         .borrow_mut()

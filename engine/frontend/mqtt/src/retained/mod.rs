@@ -169,7 +169,8 @@ pub(crate) async fn read_page<R: Runtime>(hub: &Hub<R>, scan: &RetainedScan) -> 
         rest = &rest[frame.frame_len..];
         let message = Message::from_record(&frame)?;
         let is_own = message.fields.client_id == Some(subscription.session.client_id.as_bytes());
-        if subscription.options.no_local && is_own {
+        // The name may have been exposed since its retained message was set.
+        if subscription.options.no_local && is_own || hub.is_exposed(message.topic) {
             continue;
         }
         deliveries.list.push_back(Delivery {

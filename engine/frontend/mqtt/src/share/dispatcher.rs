@@ -14,7 +14,7 @@ use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{MemberReport, ShareAction, ShareCall, ShareReply};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Runtime, error};
-use highwater_types::Offset;
+use highwater_types::{ConnectionEnd, Offset};
 
 use super::group::{ShareGroup, StoredMember};
 use super::{is_coordinator, key_of, lock, topic_filter};
@@ -254,7 +254,11 @@ impl Dispatcher {
             timeout(
                 runtime,
                 CALL_TIMEOUT,
-                handle.release(router, snapshot.unwrap_or_default()),
+                handle.release(
+                    router,
+                    snapshot.unwrap_or_default(),
+                    ConnectionEnd::WithoutWill,
+                ),
             )
             .await;
         }

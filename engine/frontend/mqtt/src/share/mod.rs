@@ -14,12 +14,14 @@ mod membership;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{Reply, ShareCall, ShareReply};
 use highwater_runtime::Runtime;
+use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
 
 use crate::MqttFrontend;
@@ -29,6 +31,12 @@ pub(crate) use membership::{JoinError, Membership};
 
 /// Each dispatcher reads the whole log, which limits their number on a broker.
 const DISPATCHERS_MAX: usize = 4_096;
+
+/// The dispatcher of a group without connected members runs again after this long, in ms, to end
+/// the group if their sessions have ended. Only so many start at each interval.
+const DORMANT_MS: i64 = 300_000;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+const SWEEP_GROUPS_MAX: usize = 256;
 
 /// The dispatchers that run on this broker.
 pub(crate) struct ShareDispatchers {
@@ -53,7 +61,12 @@ impl ShareDispatchers {
     /// Starts the tasks of new dispatchers on the calling core, until the broker stops.
     pub(crate) async fn run<R: Runtime>(frontend: Arc<MqttFrontend<R>>, router: Rc<Router<R>>) {
         let (shares, runtime) = (&frontend.shares, frontend.broker.runtime());
+        let mut sweep_at = runtime.mono() + SWEEP_INTERVAL;
         while !frontend.broker.is_stopping() {
+            if runtime.mono() >= sweep_at {
+                sweep_at = runtime.mono() + SWEEP_INTERVAL;
+                Self::start_dormant(&frontend);
+            }
             drop(shares.changed.take());
             for dispatcher in std::mem::take(&mut *lock(&shares.starting)) {
                 let (frontend, router) = (Arc::clone(&frontend), Rc::clone(&router));
@@ -62,7 +75,20 @@ impl ShareDispatchers {
                     lock(&frontend.shares.running).remove(&dispatcher.filter);
                 });
             }
-            shares.changed.notified().await;
+            timeout(runtime, SWEEP_INTERVAL, shares.changed.notified()).await;
+        }
+    }
+
+    fn start_dormant<R: Runtime>(frontend: &MqttFrontend<R>) {
+        let since_ms = frontend.broker.runtime().wall_ms() - DORMANT_MS;
+        for shard in frontend.store.coordinators.shards().unwrap_or_default() {
+            let dormant = shard.read(|it| {
+                let filters = it.internal_keys_idle_since(since_ms).take(SWEEP_GROUPS_MAX);
+                filters.map(str::to_owned).collect::<Vec<_>>()
+            });
+            for filter in dormant.unwrap_or_default() {
+                frontend.shares.get_or_start(&filter);
+            }
         }
     }
 

@@ -10,15 +10,15 @@ use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
 use highwater_protocol_peer::{AdminCall, Call, MqttCall, Reply, SessionDescription};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{timeout, yield_now};
+use highwater_runtime::{Runtime, info};
 use highwater_types::{Offset, SessionInfo};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use super::{SessionHandle, describe};
 use crate::mapping::Message;
 use crate::source::{self, RecordMapper};
-use crate::trie::{Matches, SubscriptionTrie};
+use crate::trie::{Matches, SubscriptionTrie, filter_cost};
 use crate::{MqttFrontend, rules, takeover, topics};
 
 /// How long one step of a request may take.
@@ -26,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backlogs of one request are counted for this long at most.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Limit on the [`filter_cost`] of the sessions whose backlogs one request counts.
+const COST_MAX: usize = 1 << 18;
 
 /// The size of one read from the log.
 const READ_BYTES: u32 = 512 << 10;
@@ -149,14 +152,20 @@ impl<R: Runtime> MqttFrontend<R> {
             takeover::claim(router, &self.missed_claims, &registration)
                 .await
                 .then_some(())?;
-            let mut handle = SessionHandle::new(&self.store, client_id, 0).await?;
+            let mut handle = SessionHandle::new(&self.store, Arc::clone(&client_id), 0).await?;
             handle
                 .acquire(router, (true, None), || registration.is_held())
                 .await
                 .ok()
         };
         let deleted = timeout(runtime, 2 * TIMEOUT, delete).await.flatten();
-        deleted.map(|_| true).ok_or(CoordinatorUnavailable)
+        deleted.ok_or(CoordinatorUnavailable)?;
+        info!(
+            runtime,
+            client_id = &*client_id,
+            "deleted an MQTT session on request"
+        );
+        Ok(true)
     }
 
     async fn find_session(
@@ -181,9 +190,21 @@ async fn with_backlogs<R: Runtime>(
 ) -> Vec<SessionDescription> {
     let mut sessions: Vec<Counted> = sessions.into_iter().map(Counted::new).collect();
     let mut trie = SubscriptionTrie::default();
-    for (at, session) in (0..).zip(&sessions) {
+    for (at, session) in (0..).zip(&mut sessions) {
+        let cost: usize = session
+            .subscriptions
+            .iter()
+            .map(|it| filter_cost(&it.filter))
+            .sum();
+        if trie.cost() + cost > COST_MAX {
+            session.subscriptions.clear();
+            session.description.is_backlog_exact = false;
+        }
         for (index, subscription) in session.subscriptions.iter().enumerate() {
             trie.insert(&subscription.filter, at, index);
+        }
+        if at % 256 == 0 || cost > 256 {
+            yield_now().await;
         }
     }
     let deadline = router.broker().runtime().mono() + COUNT_TIMEOUT;

@@ -145,9 +145,14 @@ impl SessionHandle {
         Err(Fenced)
     }
 
-    /// Ends the connection with `snapshot`, and discards its will.
-    pub(crate) async fn release<R: Runtime>(&self, router: &Router<R>, snapshot: Snapshot) {
-        let request = self.request(snapshot, Some(ConnectionEnd::WithoutWill));
+    /// Ends the connection with `snapshot`, without waiting for its will.
+    pub(crate) async fn release<R: Runtime>(
+        &self,
+        router: &Router<R>,
+        snapshot: Snapshot,
+        end: ConnectionEnd,
+    ) {
+        let request = self.request(snapshot, Some(end));
         // A fenced owner has nothing to release.
         let _ = self.save(router, &request).await;
     }

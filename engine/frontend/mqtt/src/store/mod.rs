@@ -83,16 +83,16 @@ impl Service for Sessions {
         call: &Call,
     ) -> Option<Event> {
         match call {
-            Call::PrepareWills(wills) => self
+            Call::PrepareWills { wills, busy } => self
                 .0
-                .prepare(broker, wills)
+                .prepare(broker, wills, busy)
                 .await
                 .map(Event::WillsPrepared),
-            Call::PublishWills(batches) => self
+            Call::PublishWills(target, batch) => self
                 .0
-                .publish(broker, batches)
+                .publish(broker, *target, batch)
                 .await
-                .map(|()| Event::WillsPublished),
+                .map(|()| Event::WillsPublished(*target)),
         }
     }
 }
@@ -222,7 +222,7 @@ impl<R: Runtime> SessionStore<R> {
                 });
                 info!(
                     runtime,
-                    "{}: ending the MQTT connections of broker {node}, which has restarted or is fenced",
+                    "{}: broker {node} has restarted or is fenced, so the MQTT clients that were connected to it count as disconnected",
                     shard.partition().name()
                 );
                 while owners().contains(&owner) && self.grace(node, incarnation).is_some() {

@@ -1,29 +1,34 @@
 //! Publishes the wills that the session coordinator finds due, each exactly once.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
-use highwater_coordinator::coding::{Input, put_bytes};
-use highwater_coordinator::machine::RecordError;
+use highwater_coordinator::sessions::PreparedWills;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, StagedBatch};
-use highwater_runtime::{Runtime, error};
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
+use highwater_runtime::{LogLimiter, Runtime, debug, error, warn};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 
-use super::format::{decode_will, partition, put_partition};
+use super::format::decode_will;
 use super::ledger::SEQUENCE_MAX;
+use crate::mapping::OwnedPublish;
 use crate::publisher::RecordEncoder;
 use crate::routes::Routes;
 use crate::topics;
 
+/// The target of corrupt wills. Like the wills for a deleted topic, they are dropped.
+const NO_PARTITION: PartitionKey = (TopicId::NONE, 0);
+
 /// Numbers and appends the rounds of wills of this broker's coordinators.
 #[derive(Default)]
-pub(super) struct WillPublisher(Mutex<Producers>);
+pub(super) struct WillPublisher {
+    producers: Mutex<Producers>,
+    missing_log: LogLimiter,
+}
 
 /// The idempotent producers of the rounds. Each is in one round at a time and is then used again,
 /// so that wills do not add to the producer state of a partition.
@@ -36,57 +41,97 @@ struct Producers {
 
 impl WillPublisher {
     fn lock(&self) -> MutexGuard<'_, Producers> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.producers.lock().expect("the lock is not poisoned")
     }
 
-    /// Returns one encoded batch for each partition that `wills` go to. After `None`, retry.
+    /// Handles `Call::PrepareWills`. After `None`, retry.
     pub(super) async fn prepare<R: Runtime>(
         &self,
         broker: &Arc<Broker<R>>,
         wills: &[(Arc<str>, Bytes)],
-    ) -> Option<Bytes> {
-        let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
-        let (settings, mut headers) = (broker.settings().mqtt, HeadersBuilder::default());
-        let mut batches = BTreeMap::new();
-        for (client_id, will) in wills {
-            let Ok(will) = decode_will(will) else {
-                error!(
-                    runtime,
-                    client_id = &**client_id,
-                    "dropping the corrupt will of an MQTT client"
-                );
-                continue;
-            };
-            if let Err(missing) = routes.route(&will.topic) {
-                topics::create(broker, &missing).await;
-                routes = Routes::new(broker);
+        busy: &[PartitionKey],
+    ) -> Option<Vec<PreparedWills>> {
+        let (runtime, settings) = (broker.runtime(), broker.settings().mqtt);
+        let (mut prepared, mut headers) = (Vec::new(), HeadersBuilder::default());
+        for (target, wills) in self.route(broker, wills).await {
+            let client_ids = wills
+                .iter()
+                .map(|(client_id, _)| Arc::clone(client_id))
+                .collect();
+            let mut batch = None;
+            if let Some(partition) = target.filter(|it| !busy.contains(it)) {
+                let producer = Some(self.take_producer(broker, partition).await?);
+                let mut builder = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, producer, 0);
+                for (client_id, will) in &wills {
+                    runtime.mark("mqtt.will");
+                    debug!(
+                        runtime,
+                        client_id = &***client_id,
+                        "publishing the will of an MQTT client"
+                    );
+                    let encoder = RecordEncoder {
+                        runtime,
+                        settings: &settings,
+                        client_id,
+                    };
+                    encoder.push(
+                        &will.as_publish(),
+                        runtime.wall_ms(),
+                        &mut headers,
+                        &mut builder,
+                    );
+                }
+                batch = Some(access::encode_batch(partition, &mut builder.finish()));
             }
-            let partition = routes.route(&will.topic).ok()?;
-            let batch = match batches.entry(partition) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => {
-                    let producer = Some(self.take_producer(broker, partition).await?);
-                    entry.insert(BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, producer, 0))
+            prepared.push(PreparedWills {
+                client_ids,
+                target,
+                batch,
+            });
+        }
+        Some(prepared)
+    }
+
+    /// Groups `wills` by their partitions, after one attempt to create each topic that is missing.
+    async fn route<'a, R: Runtime>(
+        &self,
+        broker: &Arc<Broker<R>>,
+        wills: &'a [(Arc<str>, Bytes)],
+    ) -> BTreeMap<Option<PartitionKey>, Vec<(&'a Arc<str>, OwnedPublish)>> {
+        let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
+        let (mut groups, mut missing) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        for (client_id, will) in wills {
+            let (target, will) = match decode_will(will) {
+                Ok(will) => {
+                    if let Err(topic) = routes.route(&will.topic)
+                        && missing.insert(Arc::clone(&topic))
+                    {
+                        topics::create(broker, &topic).await;
+                        routes = Routes::new(broker);
+                    }
+                    let warn = |topic: &Arc<str>| {
+                        if self.missing_log.allows(runtime.mono()) {
+                            warn!(
+                                runtime,
+                                topic = &**topic,
+                                "MQTT wills wait for the topic {topic}, which cannot be created or written now; check it and `highwater map list`"
+                            );
+                        }
+                    };
+                    (routes.route(&will.topic).inspect_err(warn).ok(), will)
+                }
+                Err(why) => {
+                    error!(
+                        runtime,
+                        client_id = &**client_id,
+                        "dropping the will of an MQTT client: {why}"
+                    );
+                    (Some(NO_PARTITION), OwnedPublish::default())
                 }
             };
-            runtime.mark("mqtt.will");
-            let encoder = RecordEncoder {
-                runtime,
-                settings: &settings,
-                client_id,
-            };
-            encoder.push(&will.as_publish(), runtime.wall_ms(), &mut headers, batch);
+            groups.entry(target).or_default().push((client_id, will));
         }
-        let mut out = BytesMut::new();
-        out.put_u32(batches.len() as u32);
-        for (partition, batch) in batches {
-            put_partition(&mut out, partition);
-            put_bytes(
-                &mut out,
-                &access::encode_batch(partition, &mut batch.finish()),
-            );
-        }
-        Some(out.freeze())
+        groups
     }
 
     async fn take_producer<R: Runtime>(
@@ -105,35 +150,36 @@ impl WillPublisher {
         Some(producer)
     }
 
-    /// Appends the batches of [`WillPublisher::prepare`], which another broker may have prepared
-    /// and appended already. After `None`, retry.
+    /// Appends a batch of [`WillPublisher::prepare`], which another broker may have prepared and
+    /// appended already. After `None`, retry.
     pub(super) async fn publish<R: Runtime>(
         &self,
         broker: &Arc<Broker<R>>,
-        batches: &Bytes,
+        partition: PartitionKey,
+        batch: &Bytes,
     ) -> Option<()> {
-        let router = Router::shared(Arc::clone(broker));
-        let Ok(batches) = decode(batches) else {
+        let batch = StagedBatch::from_bytes(batch, CrcSeed::new(partition.0, partition.1)).ok();
+        let Some((producer, mut batch)) = batch.and_then(|it| Some((it.facts().producer?, it)))
+        else {
             error!(broker.runtime(), "dropping a corrupt batch of MQTT wills");
             return Some(());
         };
-        for (partition, mut batch, producer) in batches {
-            // Planted bug: every attempt has a producer id of its own.
-            if broker.runtime().planted_bug("bug.will-not-idempotent") {
-                batch.set_producer(new_producer(broker).await?);
-            }
-            let is_in_sequence = append(&router, partition, &mut batch, producer).await?;
-            let producers = &mut *self.lock();
-            let base_sequence = producer.base_sequence + batch.facts().record_count.cast_signed();
-            let is_own = producers
-                .in_use
-                .remove(&(producer.id, producer.base_sequence));
-            if is_own && is_in_sequence && base_sequence < SEQUENCE_MAX {
-                producers.idle.entry(partition).or_default().push(Producer {
-                    base_sequence,
-                    ..producer
-                });
-            }
+        // Planted bug: every attempt has a producer id of its own.
+        if broker.runtime().planted_bug("bug.will-not-idempotent") {
+            batch.set_producer(new_producer(broker).await?);
+        }
+        let router = Router::shared(Arc::clone(broker));
+        let is_in_sequence = append(&router, partition, &mut batch, producer).await?;
+        let producers = &mut *self.lock();
+        let base_sequence = producer.base_sequence + batch.facts().record_count.cast_signed();
+        let is_own = producers
+            .in_use
+            .remove(&(producer.id, producer.base_sequence));
+        if is_own && is_in_sequence && base_sequence < SEQUENCE_MAX {
+            producers.idle.entry(partition).or_default().push(Producer {
+                base_sequence,
+                ..producer
+            });
         }
         Some(())
     }
@@ -194,17 +240,4 @@ async fn new_producer<R: Runtime>(broker: &Arc<Broker<R>>) -> Option<Producer> {
         epoch: ProducerEpoch(0),
         base_sequence: 0,
     })
-}
-
-fn decode(batches: &Bytes) -> Result<Vec<(PartitionKey, StagedBatch, Producer)>, RecordError> {
-    let mut input = Input(batches.clone());
-    let next = |input: &mut Input| {
-        let partition = partition(input)?;
-        let batch =
-            StagedBatch::from_bytes(&input.bytes()?, CrcSeed::new(partition.0, partition.1));
-        let batch = batch.map_err(|_| RecordError::Corrupt)?;
-        let producer = batch.facts().producer.ok_or(RecordError::Corrupt)?;
-        Ok((partition, batch, producer))
-    };
-    (0..input.u32()?).map(|_| next(&mut input)).collect()
 }
