@@ -160,7 +160,7 @@ highwater: DIR/node-2 belongs to a cluster of 3 brokers created by --nodes. Star
 #[test]
 fn a_wrong_address_is_named_with_its_flag() {
     insta::assert_snapshot!(refusal(&["--kafka", "9099"], 2, &[]), @r#"
-highwater: --kafka 9099: "9099" is not an address such as PLAINTEXT://127.0.0.1:9092
+highwater: --kafka 9099: "9099" is not an address of the form HOST:PORT
 `highwater config default` lists every setting.
 "#);
 }

@@ -86,6 +86,17 @@ pub enum ClientError {
          they come back within seconds, the request may still take effect."
     )]
     NoController,
+    /// The broker cannot serve a request about MQTT, usually for lack of a session coordinator.
+    #[error(
+        "cannot {what}: {why}. A majority of the nodes must be up. Check `highwater cluster \
+         status` and retry."
+    )]
+    Unavailable {
+        /// The attempted operation, such as `list the sessions`.
+        what: String,
+        /// The broker's reason.
+        why: String,
+    },
     /// Fetched records do not decode, or fail their checksum.
     #[error(
         "{addr} returned corrupt records for {why}. Try again, or run `highwater log verify` on \
@@ -149,6 +160,7 @@ impl ClientError {
             Self::Closed { .. }
             | Self::Broken { .. }
             | Self::TimedOut { .. }
+            | Self::Unavailable { .. }
             | Self::NoController => true,
             Self::Rejected { code, .. } => {
                 ResponseError::try_from_code(*code).is_some_and(|error| {

@@ -59,20 +59,20 @@ impl Client {
         what: &str,
         expected: impl Fn(Reply) -> Option<T>,
     ) -> Result<T, ClientError> {
-        let rejected = |error: ResponseError, why| ClientError::Rejected {
-            what: what.to_owned(),
-            code: error.code(),
-            message: Some(why),
-        };
         let (addr, reply) = self.retry(|client| {
             let addr = addr.map_or_else(|| client.first_reachable(), |it| Ok(it.to_owned()))?;
             match client.connection(&addr)?.call_admin(call) {
                 Ok(Reply::Rejected(PeerRejection::Unavailable(why))) => {
-                    Err(rejected(ResponseError::CoordinatorNotAvailable, why))
+                    Err(ClientError::Unavailable {
+                        what: what.to_owned(),
+                        why,
+                    })
                 }
-                Ok(Reply::Rejected(PeerRejection::Impossible(why))) => {
-                    Err(rejected(ResponseError::InvalidRequest, why))
-                }
+                Ok(Reply::Rejected(PeerRejection::Impossible(why))) => Err(ClientError::Rejected {
+                    what: what.to_owned(),
+                    code: ResponseError::InvalidRequest.code(),
+                    message: Some(why),
+                }),
                 Ok(reply) => Ok((addr, reply)),
                 Err(error) => {
                     client.connections.remove(&addr);

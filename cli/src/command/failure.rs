@@ -82,7 +82,9 @@ impl From<ClientError> for Failure {
             | ClientError::Closed { .. }
             | ClientError::LeaderUnreachable { .. }
             | ClientError::CoordinatorUnreachable { .. } => exit::NO_CONNECTION,
-            ClientError::TimedOut { .. } | ClientError::NoController => exit::TIMED_OUT,
+            ClientError::TimedOut { .. }
+            | ClientError::NoController
+            | ClientError::Unavailable { .. } => exit::TIMED_OUT,
             ClientError::Rejected { code, .. } => exit_code_for(*code),
             ClientError::Corrupt { .. } => exit::CORRUPT,
             ClientError::Broken { .. }

@@ -190,8 +190,17 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         false => Rule::store(&args.filter, &args.topic, &args.hash)?,
     };
     let mut client = args.bootstrap.connect()?;
-    let position = change(&mut client, |rules| Ok(insert(rules, &rule, args.position)))?;
+    let (position, replaced) = change(&mut client, |rules| {
+        let old = rules
+            .iter()
+            .find(|it| it.filter() == rule.filter())
+            .cloned();
+        Ok((insert(rules, &rule, args.position), old))
+    })?;
     writeln!(io::stdout(), "rule {position}: {rule}")?;
+    if let Some(old) = replaced.filter(|it| *it != rule) {
+        writeln!(io::stdout(), "replaced: {old}")?;
+    }
     if !client.cluster()?.topics.contains_key(&args.topic) {
         let then = match args.expose {
             true => "it is exposed once it is created",

@@ -133,7 +133,8 @@ impl Cause {
                  read. Run the command again."
             }
             ReasonCode::NOT_AUTHORIZED => {
-                "Note that topics starting with $SYS or $share are reserved for the broker."
+                "Topics starting with $SYS or $share are reserved for the broker, and exposed \
+                 Kafka topics are read-only (see `highwater map list`)."
             }
             ReasonCode::TOPIC_NAME_INVALID => {
                 "The broker setting mqtt.max.topic.bytes limits the length of a topic name."

@@ -65,6 +65,16 @@ pub enum RuleError {
     /// A hashed level is out of range.
     #[error("level {0} cannot be hashed: levels count from 1 to {HASHED_LEVEL_MAX}")]
     Level(u32),
+    /// No name that matches the filter has a hashed level.
+    #[error("level {level} cannot be hashed: names that match {filter:?} end at level {last}")]
+    MissingLevel {
+        /// The hashed level, counted from 1.
+        level: u32,
+        /// The filter, which has no `#`.
+        filter: String,
+        /// The number of levels of the filter.
+        last: usize,
+    },
     /// An earlier rule takes every name of a later one.
     #[error(
         "the rule for {later:?} would never apply, because the rule for {earlier:?} comes first"
@@ -76,8 +86,13 @@ pub enum RuleError {
         later: String,
     },
     /// A record would have two MQTT topic names.
-    #[error("topic {0} cannot be exposed, because another rule or the catch-all rule uses it")]
-    ExposedTwice(Arc<str>),
+    #[error("topic {topic} cannot both {uses}: an exposed topic can have no other rule")]
+    ExposedTopicInUse {
+        /// The Kafka topic.
+        topic: Arc<str>,
+        /// Its two uses, such as `be exposed as "x/a/#" and store the messages of "b/#"`.
+        uses: String,
+    },
     /// There are too many rules.
     #[error("the limit is {RULES_MAX} rules and {TEXT_BYTES_MAX} bytes")]
     TooMany,
@@ -100,9 +115,16 @@ impl Rule {
         if filter::is_reserved(filter) {
             return Err(RuleError::Reserved(filter.to_owned()));
         }
-        let add = |bits: u32, level: &u32| match level {
+        let last = filter.split('/').count();
+        let is_missing = |level: u32| !filter.ends_with('#') && level as usize > last;
+        let add = |bits: u32, &level: &u32| match level {
+            _ if is_missing(level) => Err(RuleError::MissingLevel {
+                level,
+                filter: filter.to_owned(),
+                last,
+            }),
             1..=HASHED_LEVEL_MAX => Ok(bits | 1 << (level - 1)),
-            _ => Err(RuleError::Level(*level)),
+            _ => Err(RuleError::Level(level)),
         };
         Ok(Self {
             filter: filter.to_owned(),
@@ -230,12 +252,28 @@ impl Rules {
                 let (earlier, later) = (earlier.filter.clone(), rule.filter.clone());
                 return Err(RuleError::Unreachable { earlier, later });
             }
-            let uses = || rules.0.iter().filter(|it| it.topic == rule.topic).count();
-            if rule.is_exposure && (*rule.topic == *MESSAGES_TOPIC || uses() > 1) {
-                return Err(RuleError::ExposedTwice(Arc::clone(&rule.topic)));
+            if rule.is_exposure {
+                rules.check_exposure(rule)?;
             }
         }
         Ok(rules)
+    }
+
+    /// Checks that `exposure` is the only rule with its topic.
+    fn check_exposure(&self, exposure: &Rule) -> Result<(), RuleError> {
+        let is_other = |it: &&Rule| it.topic == exposure.topic && *it != exposure;
+        let other_use = match self.0.iter().find(is_other) {
+            Some(other) if other.is_exposure => format!("be exposed as {:?}", other.filter),
+            Some(other) => format!("store the messages of {:?}", other.filter),
+            None if *exposure.topic == *MESSAGES_TOPIC => {
+                "store the messages that match no rule".to_owned()
+            }
+            None => return Ok(()),
+        };
+        Err(RuleError::ExposedTopicInUse {
+            topic: Arc::clone(&exposure.topic),
+            uses: format!("be exposed as {:?} and {other_use}", exposure.filter),
+        })
     }
 
     /// The rules in order, without the catch-all rule.

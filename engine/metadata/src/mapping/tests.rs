@@ -58,6 +58,7 @@ fn rules_have_a_canonical_text_that_round_trips() {
 #[test]
 fn invalid_rules_are_rejected_with_the_reason() {
     let many: Vec<String> = (0..257).map(|at| format!("{at} -> a")).collect();
+    let both = "exposed as \"x/a/#\" and store the messages of \"b\"";
     for (text, reason) in [
         ("a/#=a", "is not a rule"),
         ("a -> a hash", "is not a rule"),
@@ -69,12 +70,28 @@ fn invalid_rules_are_rejected_with_the_reason() {
         ("a <- __consumer_offsets", "is not a Kafka topic name"),
         ("a -> a hash 0", "level 0"),
         ("a/# -> a, a/+ -> b", "would never apply"),
-        ("a -> a, x <- a", "cannot be exposed"),
-        ("x <- mqtt.messages", "cannot be exposed"),
+        ("a/# -> a hash 33", "from 1 to 32"),
+        ("b -> a, x <- a", both),
+        ("x <- a, b -> a", both),
+        ("x <- a, y <- a", "\"x/a/#\" and be exposed as \"y/a/#\""),
+        ("x <- mqtt.messages", "the messages that match no rule"),
         (&many.join(","), "the limit is 256"),
     ] {
         let error = text.parse::<Rules>().expect_err(text).to_string();
         assert!(error.contains(reason), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_hashed_level_must_exist_in_some_matching_name() {
+    let missing = RuleError::MissingLevel {
+        level: 3,
+        filter: "h/+".to_owned(),
+        last: 2,
+    };
+    assert_eq!(Rule::store("h/+", "h", &[2, 3]), Err(missing));
+    for filter in ["h/+/+", "h/+/", "h/#", "#"] {
+        assert!(Rule::store(filter, "h", &[2, 3]).is_ok(), "{filter}");
     }
 }
 

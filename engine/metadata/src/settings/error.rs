@@ -125,7 +125,7 @@ pub enum BadValue {
     #[error("it must not be empty")]
     Empty,
     /// An address cannot be parsed.
-    #[error("{part:?} is not an address such as PLAINTEXT://127.0.0.1:9092")]
+    #[error("{part:?} is not an address of the form HOST:PORT")]
     Listener {
         /// The invalid list entry.
         part: String,

@@ -144,12 +144,15 @@ def an_unavailable_topic_blocks_only_the_subscriptions_that_can_match_it(world):
 
 @case("mapping", nodes=(1,))
 def map_lists_the_rules_in_order_and_rejects_invalid_ones(world):
-    for arguments in (["a/#", "a"], ["a/b, c/+", "b", "--hash", "3,1"], ["--expose", "kafka", "orders"]):
-        highwater(world, "map", "set", *arguments)
+    for arguments in (["a/#", "old", "--hash", "2"], ["a/b, c/+", "b", "--hash", "3,1"], ["--expose", "kafka", "orders"]):
+        assert "replaced" not in highwater(world, "map", "set", *arguments)
+    message = highwater(world, "map", "set", "a/#", "a")
+    assert "replaced: a/# -> old hash 2" in message, message
     for arguments, code, reason in [
         (["map", "set", "a/#/b", "a"], 2, "not a topic filter"),
         (["map", "set", "#", "all", "--position", "1"], 2, "would never apply"),
-        (["map", "set", "b", "orders"], 2, "cannot be exposed"),
+        (["map", "set", "b", "orders"], 2, 'exposed as "kafka/orders/#" and store the messages of "b"'),
+        (["map", "set", "h/+", "h", "--hash", "3"], 2, "end at level 2"),
         (["map", "delete", "a/#", "missing"], 1, "nothing was deleted"),
         (["config", "set", "mqtt.mapping.rules=a=b"], 1, "is not a rule"),
     ]:
