@@ -1,0 +1,56 @@
+"""What one session, will or topic must not do to the others."""
+
+import json
+
+from ..model import equal
+from .mapping import highwater
+from .wire import Message
+from .world import case
+
+claim = case("containment", nodes=(1,))
+
+
+@claim
+def a_will_whose_topic_cannot_be_created_delays_no_other_will(world):
+    # The name `a.b` collides with `a_b`.
+    highwater(world, "topic", "create", "a_b")
+    highwater(world, "map", "set", "bad/#", "a.b")
+    reader, wills = world.subscriber("#"), [Message(f"ok/{number:02}", b"offline", 1) for number in range(20)]
+    world.connect(will=Message("bad/a", b"offline", 1)).drop()
+    for will in wills:
+        world.connect(will=will).drop()
+    equal(sorted(reader.take(len(wills)), key=lambda one: one.topic), wills, "wills")
+    highwater(world, "map", "delete", "bad/#")
+    equal(reader.next().topic, "bad/a", "the will that waited")
+
+
+@claim
+def a_repeated_subscribe_gets_the_retained_message_after_the_backlog(world):
+    world.session("device", "state", qos=1).disconnect()
+    backlog = [Message("state", b"%d" % number, 1, True) for number in range(300)]
+    world.connect().publish(*backlog, Message("state", b"newest", 0, True))
+    device = world.resume("device", "state", qos=1, receive_maximum=1)
+    equal([one.payload for one in device.take(301)], [one.payload for one in backlog] + [b"newest"], "payloads")
+    equal(device.drain(), [], "further messages")
+
+
+@claim
+def a_retained_message_is_not_delivered_while_its_name_is_exposed(world):
+    world.connect().publish(Message("kafka/orders/k", b"old", 1, True), Message("other", b"kept", 1, True))
+    highwater(world, "topic", "create", "orders")
+    highwater(world, "map", "set", "--expose", "kafka", "orders")
+    reader = world.subscriber("#")
+    equal([one.topic for one in reader.take(1) + reader.drain()], ["other"], "retained messages")
+
+
+@case("containment", nodes=(1,), slow=True)
+def stored_sessions_do_not_bypass_the_limit_on_filter_levels(world):
+    # Each core takes nine of these sessions.
+    names = [f"deep-{number}" for number in range(24)]
+    for name in names:
+        world.session(name, name + "/" * 64_000, qos=1).disconnect()
+    sessions = json.loads(highwater(world, "session", "list", "-o", "json"))
+    equal(len(sessions), len(names), "listed sessions")
+    reasons = [world.socket().connect(name, clean=False, session_expiry=3600) for name in names]
+    equal(set(reasons), {0, 0x97}, "reason codes of CONNACK")
+    assert reasons.count(0) <= 18, f"{reasons.count(0)} sessions were resumed"
