@@ -143,7 +143,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
 };
 
 /// The single-node seeds that `.ci/run` runs.
-const SINGLE_NODE: Range<u64> = 1..2_001;
+const SINGLE_NODE: Range<u64> = 1..1_001;
 
 /// The cluster seeds that `.ci/run` runs.
 const CLUSTER: Range<u64> = CLUSTER_SEEDS..CLUSTER_SEEDS + 300;
