@@ -35,12 +35,12 @@ def free_port():
 
 
 def gone(pid):
-    """Whether the process has ended (a zombie has)."""
+    """Whether the process has ended. A zombie has, once its other threads have released its files."""
     try:
         state = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
+        return state == "Z" and len(os.listdir(f"/proc/{pid}/task")) == 1
     except OSError:
         return True
-    return state == "Z"
 
 
 def await_end(pid, seconds=60):

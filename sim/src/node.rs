@@ -80,6 +80,16 @@ struct Stop {
 }
 
 impl Node {
+    /// Whether the broker serves no records of a segment because reads of its header have failed.
+    pub fn has_given_up_on_segment(&self) -> bool {
+        let has_broken_segment = self.broker().is_some_and(|broker| {
+            let catalog = broker.catalog();
+            let mut partitions = catalog.partitions();
+            partitions.any(|one| one.with_log(|log| log.segments().any(|segment| segment.broken)))
+        });
+        has_broken_segment && self.disk().counts().reads_failed > 0
+    }
+
     /// Creates the machine `number` with an empty disk. [`Node::start`] starts it.
     pub fn new(number: u8, plan: Plan, net: &SimNet, trace: Trace, marks: Marks) -> Self {
         let seed = seed_of(plan.seed, number);

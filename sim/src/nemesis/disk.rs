@@ -134,12 +134,7 @@ async fn replace_unreadable_disk(workload: &Workload, node: &Node, spoilt: &[Str
 /// Restarts a single node that has given up on a segment after repeated read errors, as its
 /// operator would. That is outside the fault model (docs/guarantees.md).
 pub(super) async fn restart_after_read_errors(workload: &Workload, node: &Node) {
-    let has_given_up = node.broker().is_some_and(|broker| {
-        let catalog = broker.catalog();
-        let mut partitions = catalog.partitions();
-        partitions.any(|one| one.with_log(|log| log.segments().any(|segment| segment.broken)))
-    });
-    let applies = has_given_up && node.disk().counts().reads_failed > 0;
+    let applies = node.has_given_up_on_segment();
     if (workload.exemptions).excuses(Exemption::RestartAfterReadErrors, applies) {
         let down = Duration::ZERO;
         inject(workload, node, &Fault::Stop { down }).await;

@@ -15,7 +15,10 @@ use super::route::Router;
 use super::{Phase, Workload, deposed, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
+
+const CORRUPT_MESSAGE: i16 = 2;
 
 /// The special ListOffsets timestamp that selects the log start offset.
 pub(super) const EARLIEST: i64 = -2;
@@ -51,7 +54,17 @@ async fn round(
     let Some(known) = known else { return Ok(()) };
     let (broker, code, offset) = list_offset(route, place, known.timestamp).await?;
     if code != 0 {
-        if !is_retriable(code) {
+        // That is outside the fault model (docs/guarantees.md), and ends with a restart.
+        let cluster = &workload.cluster;
+        let is_excused = || {
+            let applies = code == CORRUPT_MESSAGE
+                && cluster.is_single_node()
+                && cluster.node(broker).has_given_up_on_segment();
+            workload
+                .exemptions
+                .excuses(Exemption::RestartAfterReadErrors, applies)
+        };
+        if !is_retriable(code) && !is_excused() {
             let what = format!("{place} at {}: error {code}", known.timestamp);
             workload.fail(Failure::safety(
                 "error codes: ListOffsets returns only expected errors",

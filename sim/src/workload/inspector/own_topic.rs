@@ -58,6 +58,11 @@ impl Inspector {
             .cloned()
     }
 
+    /// Whether `broker` has stopped since its response, so that the change may be only on its disk.
+    fn is_down(&self, broker: u8) -> bool {
+        self.workload.cluster.node(broker).broker().is_none()
+    }
+
     /// Returns the topic, and tries to create it if it does not exist.
     async fn own_topic(&mut self) -> Result<Option<Arc<Topic>>, ClientError> {
         if self.current_topic().is_none() {
@@ -97,7 +102,7 @@ impl Inspector {
         let is_added = self.has_code("CreatePartitions", code, expected) && !validate_only;
         let actual = self.current_topic().map_or(0, |one| one.partitions.len());
         let allowed = count - usize::from(!is_added)..=self.topic.requested_partitions.max(1);
-        self.expect(allowed.contains(&actual), || {
+        self.expect(self.is_down(broker) || allowed.contains(&actual), || {
             format!(
                 "topic {NAME} has {actual} partitions after CreatePartitions with count {count} \
                  and validate_only={validate_only} returned error {code}"
@@ -131,9 +136,10 @@ impl Inspector {
                 .current_topic()
                 .and_then(|one| one.configs.get(SETTING).cloned());
             let actual = actual.unwrap_or_default();
-            self.expect(self.topic.pending_values.contains(&actual), || {
-                format!("{SETTING} of topic {NAME} is \"{actual}\" after it was set to {value}")
-            });
+            self.expect(
+                self.is_down(broker) || self.topic.pending_values.contains(&actual),
+                || format!("{SETTING} of topic {NAME} is \"{actual}\" after it was set to {value}"),
+            );
             self.topic.pending_values.remove(&value);
         }
         self.describe_configs().await
