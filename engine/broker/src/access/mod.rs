@@ -51,6 +51,6 @@ pub async fn call_admin<R: Runtime>(broker: &Arc<Broker<R>>, call: AdminCall) ->
 }
 
 /// The response that tells the caller to retry.
-fn unavailable(why: impl ToString) -> Reply {
+pub fn unavailable(why: impl ToString) -> Reply {
     Reply::Rejected(PeerRejection::Unavailable(why.to_string()))
 }

@@ -187,7 +187,7 @@ impl<R: Runtime> MqttFrontend<R> {
                 }
                 self.registry.close_all(ReasonCode::SERVER_BUSY);
             }
-            // After the check above, which so also sees a pause of this process that has ended.
+            // Updated last, so that the check above also detects a long pause of this process.
             if !broker.lease_expired()
                 && let Some(at) = &mut *self.lease_seen_at()
             {

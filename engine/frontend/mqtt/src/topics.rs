@@ -9,7 +9,6 @@ use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::{NewTopic, RETAINED_TOPIC};
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
-use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
@@ -130,11 +129,6 @@ pub(crate) async fn create<R: Runtime>(broker: &Arc<Broker<R>>, name: &str) {
     }
     let topics = [NewTopic::named(name), new_retained_topic(broker)];
     access::create_topics(broker, &topics).await;
-}
-
-/// The response that tells another broker to retry its call.
-pub(crate) fn unavailable(why: impl ToString) -> Reply {
-    Reply::Rejected(PeerRejection::Unavailable(why.to_string()))
 }
 
 /// The retained messages outlive their source records, so their topic is at least as durable.

@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use highwater_broker::Broker;
-use highwater_broker::access::Router;
+use highwater_broker::access::{Router, unavailable};
 use highwater_broker::coordinator::{CoordinatorError, Service};
 use highwater_coordinator::transactions::{Config, Event, TransactionCoordinator, WriteMarker};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_partition::PartitionKey;
-use highwater_protocol_peer::{Call, PeerRejection, Reply, TransactionCall};
+use highwater_protocol_peer::{Call, Reply, TransactionCall};
 use highwater_runtime::Runtime;
 use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence};
 
@@ -152,9 +152,4 @@ pub(crate) async fn handle_call<R: Runtime>(
             Err(error) => unavailable(error),
         },
     }
-}
-
-/// The response that tells the caller to retry.
-fn unavailable(why: impl ToString) -> Reply {
-    Reply::Rejected(PeerRejection::Unavailable(why.to_string()))
 }

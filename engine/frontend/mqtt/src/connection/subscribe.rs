@@ -136,7 +136,7 @@ impl<R: Runtime> Connection<R> {
 
     fn dispatcher_unavailable(&self) -> End {
         let why =
-            "its shared subscription is unavailable, because a partition of __mqtt_sessions is";
+            "the partition of __mqtt_sessions that stores its shared subscription is unavailable";
         self.reject(ReasonCode::SERVER_BUSY, why)
     }
 }

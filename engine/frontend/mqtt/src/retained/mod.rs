@@ -192,7 +192,7 @@ pub(crate) async fn read_page<R: Runtime>(hub: &Hub<R>, scan: &RetainedScan) -> 
 }
 
 fn unavailable() -> Reply {
-    topics::unavailable("the retained messages are not available on this broker")
+    access::unavailable("the retained messages are not available on this broker")
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

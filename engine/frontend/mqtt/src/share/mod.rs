@@ -25,8 +25,8 @@ use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
 
 use crate::MqttFrontend;
-use crate::topics::unavailable;
 use dispatcher::Dispatcher;
+use highwater_broker::access::unavailable;
 pub(crate) use membership::{JoinError, Membership};
 
 /// Each dispatcher reads the whole log, which limits their number on a broker.

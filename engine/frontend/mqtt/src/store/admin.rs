@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::access::{ReadFailure, Router};
+use highwater_broker::access::{self, ReadFailure, Router};
 use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_partition::PartitionKey;
@@ -66,7 +66,7 @@ impl<R: Runtime> MqttFrontend<R> {
             }
         };
         reply.unwrap_or_else(|CoordinatorUnavailable| {
-            topics::unavailable("a partition of __mqtt_sessions is unavailable")
+            access::unavailable("a partition of __mqtt_sessions is unavailable")
         })
     }
 

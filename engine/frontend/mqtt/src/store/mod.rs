@@ -30,7 +30,7 @@ use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest};
 pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe};
 use wills::WillPublisher;
 
-use crate::topics::unavailable;
+use highwater_broker::access::unavailable;
 
 /// The connections of a broker count as lost once it has been fenced for this long. It has closed
 /// them two seconds earlier, if it is running.
