@@ -1,0 +1,1 @@
+//! The SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, without any I/O.
