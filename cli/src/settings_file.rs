@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{SettingError, SettingsLimits, broker_key};
+use highwater_metadata::settings::{SettingError, SettingsLimits, broker_key, shown_value};
 use toml::de::{DeTable, DeValue};
 
 /// One setting of a file.
@@ -160,6 +160,12 @@ fn line_of(text: &str, at: usize) -> usize {
 
 /// A setting with its origin (file and line, or flag): `(origin, key, value)`.
 pub type LocatedSetting = (String, String, String);
+
+/// The setting of the option `-c KEY=VALUE`, with that option as its location.
+pub(crate) fn from_flag(key: &str, value: &str) -> (String, String, String) {
+    let place = format!("-c {key}={}", shown_value(key, value));
+    (place, key.to_owned(), value.to_owned())
+}
 
 /// Reads the entries of `path`, each with its file and line.
 ///

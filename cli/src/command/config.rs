@@ -3,12 +3,13 @@
 
 mod running;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use highwater_metadata::settings::{BROKER_KEYS, Key, Update};
+use highwater_metadata::settings::{BROKER_KEYS, Key, Update, shown_value};
 use serde_json::json;
 
 use super::failure::Failure;
@@ -139,7 +140,7 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
     let flags = args
         .c
         .iter()
-        .map(|(key, value)| (format!("-c {key}={value}"), key.clone(), value.clone()));
+        .map(|(key, value)| settings_file::from_flag(key, value));
     let file = settings_file::read_located(&args.file)
         .map_err(|error| Failure::usage(error.to_string()))?;
     let settings = settings_file::check(&[file, flags.collect()]).map_err(|errors| {
@@ -147,10 +148,13 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         Failure::usage(lines.join("\n"))
     })?;
     highwater_real_runtime::process::check_cluster_settings(&settings)?;
-    let values = settings.values();
+    let values = settings.values().iter();
+    let values: BTreeMap<_, _> = values
+        .map(|(key, value)| (key, shown_value(key, value)))
+        .collect();
     let rows: Vec<_> = values
         .iter()
-        .map(|(key, value)| vec![key.clone(), value.clone()])
+        .map(|(key, value)| vec![key.to_string(), value.to_string()])
         .collect();
     if rows.is_empty() && args.output == Output::Table {
         writeln!(

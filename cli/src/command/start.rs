@@ -128,7 +128,7 @@ impl StartArgs {
         let single = self
             .c
             .iter()
-            .map(|(key, value)| (format!("-c {key}={value}"), key.clone(), value.clone()));
+            .map(|(key, value)| settings_file::from_flag(key, value));
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let flags = [
             ("--kafka", "listeners", self.kafka.clone()),

@@ -18,6 +18,7 @@
 //! | `cleaner` | log compaction |
 //! | `controller` | broker sessions, fencing, voters, leader balance |
 //! | `peer` | connections and calls between brokers |
+//! | `security` | logins and authorization, for all front ends |
 //! | `limits` | connections, request and response memory, log rate |
 //! | `scheduler` | periodic work: retention, flush, checkpoints |
 
@@ -39,6 +40,7 @@ mod recovery;
 mod repair;
 mod replication;
 mod scheduler;
+mod security;
 mod usage;
 
 pub use broker::Broker;
@@ -52,4 +54,5 @@ pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use limits::response_memory::ResponseMemory;
 pub use membership::registration::ControllerCallError;
 pub use peer::{PeerError, Peers};
+pub use security::{Authenticated, Login, LoginFailed, Security, Step};
 pub use usage::Usage;

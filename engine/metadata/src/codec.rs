@@ -3,6 +3,7 @@
 //! Specified in `docs/format/metadata.md`; a change here changes that page and the version.
 
 mod mapping;
+mod security;
 
 use std::sync::Arc;
 
@@ -27,9 +28,12 @@ const BROKER_CHANGED: u8 = 11;
 const BROKER_REMOVED: u8 = 12;
 const SEGMENTS_SEALED: u8 = 13;
 const MAPPING_CHANGED: u8 = 14;
+const ACL_CHANGED: u8 = 15;
+const CREDENTIAL_CHANGED: u8 = 16;
+const USERS_INITIALIZED: u8 = 17;
 
 /// The version that this code writes and reads.
-pub const VERSION: u8 = 4;
+pub const VERSION: u8 = 5;
 
 /// Written for "no broker": broker ids start at 1.
 const NO_BROKER: u32 = 0;
@@ -97,6 +101,15 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             out.put_u32(broker.0);
             out.put_slice(&[u8::from(*fenced), u8::from(*leaving)]);
         }
+        MetadataRecord::AclChanged { acl, is_present } => {
+            out.put_slice(&[ACL_CHANGED, u8::from(*is_present)]);
+            security::put_acl(acl, out);
+        }
+        MetadataRecord::CredentialChanged { change } => {
+            out.put_u8(CREDENTIAL_CHANGED);
+            security::put_change(change, out);
+        }
+        MetadataRecord::UsersInitialized => out.put_u8(USERS_INITIALIZED),
         MetadataRecord::BrokerRemoved { broker } => {
             out.put_u8(BROKER_REMOVED);
             out.put_u32(broker.0);
@@ -191,6 +204,14 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
         BROKER_REMOVED => MetadataRecord::BrokerRemoved {
             broker: BrokerId(input.try_get_u32().ok()?),
         },
+        ACL_CHANGED => MetadataRecord::AclChanged {
+            is_present: flag(input)?,
+            acl: Arc::new(security::acl(input)?),
+        },
+        CREDENTIAL_CHANGED => MetadataRecord::CredentialChanged {
+            change: security::change(input)?,
+        },
+        USERS_INITIALIZED => MetadataRecord::UsersInitialized,
         SEGMENTS_SEALED => MetadataRecord::SegmentsSealed {
             id: topic_id(input)?,
             partition: input.try_get_u32().ok()?,

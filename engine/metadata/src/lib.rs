@@ -4,6 +4,7 @@
 //! return records, and the state changes only by applying records. The broker uses [`Metadata`],
 //! which `ledger` connects to the quorum.
 
+pub mod acl;
 mod changes;
 mod codec;
 pub mod mapping;
@@ -11,6 +12,7 @@ mod metadata;
 pub mod settings;
 pub mod state;
 mod state_machine;
+mod users;
 
 pub use changes::{Changes, Commit};
 pub use highwater_quorum::OpenError as ReadStateError;
@@ -20,3 +22,4 @@ pub use metadata::{
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};
 pub use state_machine::{MetadataStateMachine, read_state};
+pub use users::{CredentialChange, USER_NAME_BYTES_MAX, Users};

@@ -21,6 +21,7 @@ use crate::state_machine::{
 mod cluster;
 mod open;
 mod producers;
+mod security;
 #[cfg(test)]
 mod tests;
 mod topics;

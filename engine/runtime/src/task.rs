@@ -1,4 +1,6 @@
-//! Executor-independent async utilities: select, timeout, yield and oneshot channels.
+//! Executor-independent async utilities: select, timeout, yield, channels and a semaphore.
+
+mod semaphore;
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -8,6 +10,7 @@ use std::time::Duration;
 use crate::Runtime;
 
 pub use futures_channel::oneshot;
+pub use semaphore::{Permit, Semaphore};
 
 /// The output of whichever of two futures completed first.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,1 +1,18 @@
-//! The SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, without any I/O.
+//! The SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, for both client protocols.
+//!
+//! Nothing here does I/O: the caller supplies credentials, nonces and the time. User names and
+//! passwords are compared as UTF-8 bytes, without SASLprep, as in Kafka.
+
+mod credential;
+mod error;
+mod mechanism;
+mod oauth;
+mod plain;
+mod scram;
+
+pub use credential::{Credential, CredentialError, ScramHash};
+pub use error::SaslError;
+pub use mechanism::Mechanism;
+pub use oauth::{Jwks, JwksError, Token, TokenError, TokenRules, bearer_message, bearer_token};
+pub use plain::{plain_login, plain_message};
+pub use scram::{ClientFirst, ScramClient, ScramServer, ServerSignature};

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use highwater_broker::{Broker, BrokerConfig, Frontend, StartError, StartReport};
+use highwater_broker::{Broker, BrokerConfig, Frontend, Security, StartError, StartReport};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
 use highwater_metadata::settings::Protocol;
@@ -21,6 +21,7 @@ use highwater_runtime::{DiskError, Listener, Runtime};
 #[derive(Clone)]
 pub struct Server<R: Runtime> {
     broker: Arc<Broker<R>>,
+    security: Arc<Security<R>>,
     kafka: Arc<KafkaFrontend<R>>,
     mqtt: Arc<MqttFrontend<R>>,
 }
@@ -37,6 +38,7 @@ impl<R: Runtime> Server<R> {
     ) -> Result<(Self, StartReport), StartError> {
         let startup = Broker::open(runtime, config).await?;
         let broker = Arc::clone(startup.broker());
+        let security = Security::new(&broker);
         let kafka = KafkaFrontend::new(Arc::clone(&broker));
         let mqtt = MqttFrontend::new(Arc::clone(&broker));
         let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
@@ -45,6 +47,7 @@ impl<R: Runtime> Server<R> {
         Ok((
             Self {
                 broker,
+                security,
                 kafka,
                 mqtt,
             },
@@ -55,6 +58,11 @@ impl<R: Runtime> Server<R> {
     /// The protocol-neutral core.
     pub fn broker(&self) -> &Arc<Broker<R>> {
         &self.broker
+    }
+
+    /// Logins and authorization.
+    pub fn security(&self) -> &Arc<Security<R>> {
+        &self.security
     }
 
     /// The MQTT front end's counters.

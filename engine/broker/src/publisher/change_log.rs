@@ -3,8 +3,10 @@
 
 use std::fmt::Write as _;
 
+use highwater_metadata::settings::shown_value;
 use highwater_metadata::state::{ConfigChange, MetadataRecord};
 use highwater_runtime::{Runtime, info, warn};
+use highwater_sasl::Mechanism;
 use highwater_types::TopicId;
 
 use crate::Broker;
@@ -53,6 +55,18 @@ impl<R: Runtime> Broker<R> {
                 let rules = mapping.rules();
                 info!(self.runtime, "active MQTT mapping rules: [{rules}]");
             }
+            MetadataRecord::AclChanged { acl, is_present } => {
+                let what = if *is_present { "created" } else { "deleted" };
+                info!(self.runtime, "ACL {what}: {acl}");
+            }
+            MetadataRecord::CredentialChanged { change } => {
+                let what = change.credential.as_ref().map_or("deleted", |_| "set");
+                let (mechanism, user) = (Mechanism::Scram(change.hash), &change.user);
+                info!(
+                    self.runtime,
+                    "{mechanism} credential of user {user:?} {what}"
+                );
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 info!(
                     self.runtime,
@@ -64,6 +78,7 @@ impl<R: Runtime> Broker<R> {
             | MetadataRecord::BrokerConfigured { .. }
             | MetadataRecord::PartitionChanged { .. }
             | MetadataRecord::Cluster { .. }
+            | MetadataRecord::UsersInitialized
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }
             | MetadataRecord::BrokerChanged { .. }
@@ -105,7 +120,7 @@ fn settings(changes: &[ConfigChange]) -> String {
     for ConfigChange { key, value } in changes {
         let comma = if text.is_empty() { "" } else { ", " };
         let _ = match value {
-            Some(value) => write!(text, "{comma}{key}={value}"),
+            Some(value) => write!(text, "{comma}{key}={}", shown_value(key, value)),
             None => write!(text, "{comma}{key} back to its default"),
         };
     }

@@ -58,6 +58,9 @@ impl<R: Runtime> Broker<R> {
                 MetadataRecord::BrokerRemoved { broker } => self.broker_changed(*broker),
                 MetadataRecord::Cluster { .. }
                 | MetadataRecord::MappingChanged { .. }
+                | MetadataRecord::AclChanged { .. }
+                | MetadataRecord::CredentialChanged { .. }
+                | MetadataRecord::UsersInitialized
                 | MetadataRecord::ProducerIdsAllocated { .. }
                 | MetadataRecord::SegmentsSealed { .. } => {}
             }

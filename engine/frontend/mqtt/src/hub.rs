@@ -17,7 +17,6 @@ use crate::catch_up::CatchUp;
 use crate::memory::DeliveryMemory;
 use crate::offsets::StartOffsets;
 use crate::publisher::{Blocked, Publisher};
-use crate::semaphore::Semaphore;
 use crate::session::{Session, Subscription};
 use crate::store::SessionHandle;
 use crate::sys::CoreCounters;
@@ -25,6 +24,7 @@ use crate::tailer::Tailer;
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::trie::SubscriptionTrie;
 use crate::{MESSAGES_TOPIC, MqttFrontend, connection, rules};
+use highwater_runtime::task::Semaphore;
 
 /// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -43,7 +43,6 @@ mod registry;
 mod retained;
 mod routes;
 mod rules;
-mod semaphore;
 mod session;
 mod share;
 mod source;

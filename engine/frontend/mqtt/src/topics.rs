@@ -13,8 +13,8 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
 use crate::routes::partitions_of;
-use crate::semaphore::Semaphore;
 use crate::share;
+use highwater_runtime::task::Semaphore;
 
 /// The pause before an operation on a partition or the controller is retried.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);

@@ -3,7 +3,11 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
+use highwater_sasl::{Credential, ScramHash};
+
 use super::*;
+use crate::CredentialChange;
+use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::mapping::{Mapping, TopicHistory, Version};
 use crate::state::MetadataState;
 
@@ -43,10 +47,37 @@ fn every_record() -> Vec<MetadataRecord> {
         configs: Configs::from([("retention.ms".to_owned(), "5".to_owned())]),
         partitions: vec![PartitionState::new(vec![BrokerId(1)], &[])],
     };
+    let acl = Arc::new(Acl {
+        resource_type: ResourceType::Topic,
+        name: "t".to_owned(),
+        pattern: PatternType::Prefixed,
+        principal: "User:ann".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    });
+    let hash = ScramHash::Sha256;
+    let credential = Credential::from_salted_password(hash, b"p", b"salt", 4_096).ok();
+    let [set, deleted] = [("ann", credential), ("bob", None)].map(|(user, credential)| {
+        let user = user.into();
+        let change = CredentialChange {
+            user,
+            hash,
+            credential,
+        };
+        MetadataRecord::CredentialChanged { change }
+    });
     vec![
         MetadataRecord::Cluster {
             id: Arc::from("cluster"),
         },
+        MetadataRecord::AclChanged {
+            acl,
+            is_present: true,
+        },
+        MetadataRecord::UsersInitialized,
+        set,
+        deleted,
         MetadataRecord::BrokerRegistered {
             broker: Arc::new(broker),
         },
@@ -139,7 +170,7 @@ fn bytes_of_a_commit_are_golden() {
         fenced: true,
         leaving: false,
     };
-    let expected = [4, 0, 0, 0, 1, 11, 0, 0, 0, 3, 1, 0];
+    let expected = [5, 0, 0, 0, 1, 11, 0, 0, 0, 3, 1, 0];
     assert_eq!(encode_all(&[changed]), expected);
     let record = MetadataRecord::SegmentsSealed {
         id: TopicId([7; 16]),
@@ -147,7 +178,7 @@ fn bytes_of_a_commit_are_golden() {
         start: Offset(3),
         segments: vec![sealed(2, 4, 8)],
     };
-    let mut expected = vec![4, 0, 0, 0, 1, 13];
+    let mut expected = vec![5, 0, 0, 0, 1, 13];
     expected.extend([7; 16]);
     expected.extend([0, 0, 0, 1]);
     expected.extend([0, 0, 0, 0, 0, 0, 0, 3]);

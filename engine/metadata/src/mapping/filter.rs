@@ -2,9 +2,14 @@
 
 /// Whether `filter` matches every topic name that `other` matches.
 pub(super) fn covers(filter: &str, other: &str) -> bool {
+    covers_by(filter, other, |level, other| level == other)
+}
+
+/// As [`covers`]; `is_same` compares a level of `filter` that is no wildcard with that of `other`.
+pub(crate) fn covers_by(filter: &str, other: &str, is_same: impl Fn(&str, &str) -> bool) -> bool {
     compare(filter, other, |level, other| match (level, other) {
         (_, Some("#")) | (_, None) => Some(false),
-        (_, Some(other)) => (level != "+" && level != other).then_some(false),
+        (_, Some(other)) => (level != "+" && !is_same(level, other)).then_some(false),
     })
 }
 
@@ -23,14 +28,14 @@ pub(super) fn overlaps(filter: &str, other: &str) -> bool {
 }
 
 /// Whether `+` is a whole level of `filter` wherever it occurs, and `#` the whole last level.
-pub(super) fn is_valid(filter: &str) -> bool {
+pub(crate) fn is_valid(filter: &str) -> bool {
     let is_inner = |level: &str| level == "+" || !level.contains(['+', '#']);
     let inner = filter.strip_suffix("/#").unwrap_or(filter);
     filter == "#" || !filter.is_empty() && inner.split('/').all(is_inner)
 }
 
 /// Whether the first level of `filter` is one to which clients cannot publish.
-pub(super) fn is_reserved(filter: &str) -> bool {
+pub(crate) fn is_reserved(filter: &str) -> bool {
     matches!(filter.split('/').next(), Some("$SYS" | "$share"))
 }
 

@@ -9,7 +9,7 @@
 //!                             not mapped    |  version 1     |  version 2
 //! ```
 
-mod filter;
+pub(crate) mod filter;
 mod history;
 mod rules;
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub struct SettingDescription {
     pub source: Source,
     /// Whether a change requires a restart.
     pub read_only: bool,
-    /// Whether the value must be hidden. No Highwater setting is sensitive.
+    /// Whether the value is secret. Then `value` is `None`, and the values of `synonyms` are empty.
     pub sensitive: bool,
     /// The values that are set at some level, in order of precedence.
     pub synonyms: Vec<SourcedValue>,
@@ -116,17 +116,21 @@ fn sorted(keys: impl Iterator<Item = &'static Key>) -> impl Iterator<Item = &'st
 fn described(
     key: &'static Key,
     value: Option<String>,
-    synonyms: Vec<SourcedValue>,
+    mut synonyms: Vec<SourcedValue>,
 ) -> SettingDescription {
+    let sensitive = key.kind.is_secret();
+    if sensitive {
+        synonyms.iter_mut().for_each(|it| it.value.clear());
+    }
     let source = synonyms
         .first()
         .map_or(Source::Default, |sourced| sourced.source);
     SettingDescription {
         name: key.name,
-        value,
+        value: value.filter(|_| !sensitive),
         source,
         read_only: key.update == Update::AtStart,
-        sensitive: false,
+        sensitive,
         synonyms,
         value_type: key.kind.value_type(),
         doc: key.description(),

@@ -121,6 +121,9 @@ pub enum BadValue {
     /// The mapping rules are invalid.
     #[error(transparent)]
     Rules(#[from] crate::mapping::RuleError),
+    /// An entry of a list of users is invalid.
+    #[error("each entry must be NAME=CREDENTIAL, as `highwater secure init` writes it: {0}")]
+    Users(#[from] highwater_sasl::CredentialError),
     /// The value is empty but must not be.
     #[error("it must not be empty")]
     Empty,

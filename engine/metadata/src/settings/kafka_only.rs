@@ -10,9 +10,9 @@ type Reason = &'static str;
 const NO_ZOOKEEPER: Reason = "metadata is stored in the data directory, not in ZooKeeper";
 const NO_CONTROLLER: Reason = "any broker can become the controller without configuration";
 const NO_AUTH: Reason = "authentication and TLS are not implemented yet";
-const NO_ACLS: Reason = "there are no ACLs yet";
 const NO_REPLICATION: Reason = "replication does not need it";
 const NO_QUOTAS: Reason = "there are no quotas";
+const NO_JAAS: Reason = "the SASL mechanisms are built in; `highwater user` manages users";
 const NO_TIERS: Reason = "there is no tiered storage";
 
 /// Broker keys, sorted.
@@ -44,24 +44,32 @@ const BROKER: &[(&str, Reason)] = &[
     ("principal.builder.class", NO_AUTH),
     ("reserved.broker.max.id", "set `node.id`"),
     ("security.providers", NO_AUTH),
-    ("super.users", NO_ACLS),
 ];
 
 /// Prefixes of broker keys, sorted.
 const BROKER_PREFIXES: &[(&str, Reason)] = &[
-    ("allow.everyone.if.no.acl.found", NO_ACLS),
-    ("authorizer.", NO_ACLS),
     ("controller.", NO_CONTROLLER),
-    ("delegation.token.", NO_AUTH),
+    (
+        "delegation.token.",
+        "there are no delegation tokens; use OAUTHBEARER",
+    ),
     ("follower.replication.", NO_QUOTAS),
     ("leader.replication.", NO_QUOTAS),
     (
         "metadata.log.dir",
         "metadata is stored in the data directory",
     ),
-    ("password.encoder.", NO_AUTH),
+    ("password.encoder.", NO_ZOOKEEPER),
     ("remote.", NO_TIERS),
-    ("sasl.", NO_AUTH),
+    ("sasl.client.", NO_JAAS),
+    ("sasl.jaas.", NO_JAAS),
+    ("sasl.kerberos.", "Kerberos is not supported"),
+    ("sasl.login.", NO_JAAS),
+    (
+        "sasl.mechanism.",
+        "brokers authenticate each other with `cluster.secret.file`",
+    ),
+    ("sasl.server.callback.", NO_JAAS),
     ("ssl.", NO_AUTH),
     ("zookeeper.", NO_ZOOKEEPER),
 ];

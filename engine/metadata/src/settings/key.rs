@@ -5,6 +5,9 @@ use std::borrow::Cow;
 use super::error::{BadValue, SettingError};
 use super::kind::Kind;
 
+/// Shown in place of a secret value.
+pub(super) const HIDDEN: &str = "[hidden]";
+
 /// A setting that Highwater accepts. A key that is in no table is rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
@@ -104,7 +107,7 @@ impl Key {
         };
         checked.map_err(|why| SettingError::BadValue {
             key: self.name,
-            value: shortened(value),
+            value: shortened(self.shown(value)),
             why,
         })
     }
@@ -124,6 +127,12 @@ impl Key {
             return Ok(None);
         }
         self.check(value, limits).map(Some)
+    }
+
+    /// `value`, or a placeholder if it is secret.
+    #[must_use]
+    pub fn shown<'a>(&self, value: &'a str) -> &'a str {
+        if self.kind.is_secret() { HIDDEN } else { value }
     }
 
     /// The description for users, including any restriction.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::error::BadValue;
+use crate::Users;
 use crate::mapping::Rules;
 
 /// The type and bounds of a setting.
@@ -52,6 +53,12 @@ pub enum Kind {
     List,
     /// MQTT mapping rules: see [`Rules`].
     MappingRules,
+    /// Principals such as `User:ann;User:bob`.
+    Principals,
+    /// A secret: any string.
+    Password,
+    /// A secret: users with their credentials, see [`Users`].
+    Users,
 }
 
 /// Kafka's code for a setting's type in DescribeConfigs. Source: KIP-569.
@@ -69,6 +76,8 @@ pub enum ValueType {
     Double = 6,
     /// A comma-separated list.
     List = 7,
+    /// A secret.
+    Password = 9,
 }
 
 impl Kind {
@@ -83,7 +92,15 @@ impl Kind {
             Self::CleanupPolicy | Self::Listeners | Self::Nodes => ValueType::List,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
             Self::List | Self::MappingRules => ValueType::List,
+            Self::Principals => ValueType::String,
+            Self::Password | Self::Users => ValueType::Password,
         }
+    }
+
+    /// Whether a value must appear in no response, log line or error message.
+    #[must_use]
+    pub fn is_secret(self) -> bool {
+        self.value_type() == ValueType::Password
     }
 
     /// Whether the APPEND and SUBTRACT operations of IncrementalAlterConfigs apply.
@@ -149,6 +166,12 @@ impl Kind {
             Self::Directory | Self::Text => Ok(value.to_owned()),
             Self::List => Ok(items(value).collect::<Vec<_>>().join(",")),
             Self::MappingRules => Ok(value.parse::<Rules>()?.to_string()),
+            Self::Principals => check_principals(value),
+            Self::Password => Ok(value.to_owned()),
+            Self::Users => {
+                value.parse::<Users>()?;
+                Ok(value.to_owned())
+            }
         }
     }
 
@@ -183,6 +206,9 @@ impl Kind {
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Directory | Self::Text => "text".to_owned(),
             Self::List => "comma-separated list".to_owned(),
+            Self::Principals => "`User:NAME`, separated by `;`".to_owned(),
+            Self::Password => "secret text".to_owned(),
+            Self::Users => "secret; comma-separated `NAME=CREDENTIAL` (RFC 5803)".to_owned(),
             Self::MappingRules => {
                 "comma-separated `FILTER -> TOPIC [hash LEVEL ...]` or `PREFIX <- TOPIC`".to_owned()
             }
@@ -194,6 +220,18 @@ impl Kind {
             Self::Int { .. } => i64::from(i32::MAX),
             _ => i64::MAX,
         }
+    }
+}
+
+fn check_principals(value: &str) -> Result<String, BadValue> {
+    let principals = value.split(';').map(str::trim).filter(|it| !it.is_empty());
+    let principals: Vec<&str> = principals.collect();
+    let is_user = |it: &&str| it.starts_with("User:") && !it.contains(",User:");
+    match principals.iter().all(is_user) {
+        true => Ok(principals.join(";")),
+        false => Err(BadValue::Unsupported {
+            why: "it must be principals separated by semicolons, such as User:ann;User:bob",
+        }),
     }
 }
 

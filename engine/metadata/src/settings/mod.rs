@@ -14,6 +14,7 @@ mod listeners;
 mod nearest;
 mod nodes;
 mod registry;
+mod security_keys;
 mod statics;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,8 @@ pub use layers::{Layers, Source, SourcedValue};
 pub use listeners::{Address, Listener, Protocol, parse as parse_listeners};
 pub use nearest::nearest;
 pub use nodes::{ClusterNode, parse as parse_nodes};
-pub use registry::{broker_key, topic_key};
+pub use registry::{broker_key, shown_value, topic_key};
+pub use security_keys::SecuritySettings;
 pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;

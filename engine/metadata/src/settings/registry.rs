@@ -2,8 +2,9 @@
 
 use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;
-use super::key::Key;
+use super::key::{HIDDEN, Key};
 use super::nearest::nearest;
+use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
 use super::{compat_keys, kafka_only};
 
@@ -32,6 +33,22 @@ pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
     found
 }
 
+/// `value`, or a placeholder if the broker key `name` is secret, or is unknown and may be.
+#[must_use]
+pub fn shown_value<'a>(name: &str, value: &'a str) -> &'a str {
+    match broker_key(name.trim()) {
+        Ok(key) => key.shown(value),
+        Err(_)
+            if ["password", "secret", "sasl."]
+                .iter()
+                .any(|it| name.contains(it)) =>
+        {
+            HIDDEN
+        }
+        Err(_) => value,
+    }
+}
+
 /// All accepted topic keys; those that have an effect come first.
 pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
     TOPIC_KEYS.iter().chain(compat_keys::TOPIC)
@@ -39,7 +56,10 @@ pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
 
 /// All accepted broker keys; those that have an effect come first.
 pub(super) fn broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
-    BROKER_KEYS.iter().chain(compat_keys::BROKER)
+    BROKER_KEYS
+        .iter()
+        .chain(SECURITY_KEYS)
+        .chain(compat_keys::BROKER)
 }
 
 fn find(

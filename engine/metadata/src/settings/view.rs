@@ -4,6 +4,7 @@ use super::coordinators::{InternalTopicSettings, TransactionSettings};
 use super::layers::Layers;
 use super::listeners::{self, Address, Listener, Protocol};
 use super::nodes::{self, ClusterNode};
+use super::security_keys::SecuritySettings;
 use super::statics::Configs;
 use super::topic_keys::LONG_MAX;
 use crate::mapping::{RULES_SETTING, Rules};
@@ -198,6 +199,8 @@ pub struct BrokerSettings {
     pub producer_id_expiration_ms: u64,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: u64,
+    /// The settings of authentication and authorization.
+    pub security: SecuritySettings,
 }
 
 /// The settings of a broker's log cleaner.
@@ -402,6 +405,7 @@ impl Layers<'_> {
             replica_lag_ms_max: count("replica.lag.time.max.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             request_bytes_max: count("socket.request.max.bytes"),
+            security: self.security_settings(),
         }
     }
 }

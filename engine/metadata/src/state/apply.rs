@@ -119,6 +119,15 @@ impl MetadataState {
                 self.configure_broker(*broker, changes);
             }
             MetadataRecord::MappingChanged { mapping } => self.mapping = Arc::clone(mapping),
+            MetadataRecord::AclChanged { acl, is_present } => {
+                Arc::make_mut(&mut self.acls).set(acl, *is_present);
+            }
+            MetadataRecord::CredentialChanged { change } => {
+                Arc::make_mut(self.users.get_or_insert_default()).apply(change);
+            }
+            MetadataRecord::UsersInitialized => {
+                self.users.get_or_insert_default();
+            }
             MetadataRecord::ProducerIdsAllocated { first, end } => {
                 if *first < self.next_producer_id || end < first {
                     return Err(Inconsistent::ProducerIds { first: *first });
@@ -199,6 +208,15 @@ impl MetadataState {
                 }),
         );
         records.extend(self.sealed.records());
+        records.extend(self.acls.iter().map(|acl| MetadataRecord::AclChanged {
+            acl: Arc::clone(acl),
+            is_present: true,
+        }));
+        if let Some(users) = &self.users {
+            records.push(MetadataRecord::UsersInitialized);
+            let changes = users.changes();
+            records.extend(changes.map(|change| MetadataRecord::CredentialChanged { change }));
+        }
         if self.mapping != Arc::default() {
             let mapping = Arc::clone(&self.mapping);
             records.push(MetadataRecord::MappingChanged { mapping });

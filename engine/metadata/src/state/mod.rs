@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 
+use crate::Users;
+use crate::acl::Acls;
 use crate::mapping::Mapping;
 use crate::settings::{Configs, Layers, StaticSettings};
 use sealed::Sealed;
@@ -66,6 +68,8 @@ pub struct MetadataState {
     /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,
     mapping: Arc<Mapping>,
+    acls: Arc<Acls>,
+    users: Option<Arc<Users>>,
 }
 
 impl MetadataState {
@@ -145,6 +149,18 @@ impl MetadataState {
     #[must_use]
     pub fn mapping(&self) -> &Arc<Mapping> {
         &self.mapping
+    }
+
+    /// The ACLs. Every change replaces the `Arc` if someone holds a clone of it.
+    #[must_use]
+    pub fn acls(&self) -> &Arc<Acls> {
+        &self.acls
+    }
+
+    /// The users; `None` until the first change, while those of `sasl.initial.users` apply.
+    #[must_use]
+    pub fn users(&self) -> Option<&Arc<Users>> {
+        self.users.as_ref()
     }
 
     /// The cluster-wide dynamic broker settings.

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedSegment, TopicId};
 
+use crate::CredentialChange;
+use crate::acl::Acl;
 use crate::mapping::Mapping;
 use crate::settings::Configs;
 
@@ -100,6 +102,20 @@ pub enum MetadataRecord {
         /// The new mapping, whole.
         mapping: Arc<Mapping>,
     },
+    /// An ACL was created or deleted.
+    AclChanged {
+        /// The ACL.
+        acl: Arc<Acl>,
+        /// Whether it exists from now on.
+        is_present: bool,
+    },
+    /// A credential of a user was set or deleted.
+    CredentialChanged {
+        /// What changed.
+        change: CredentialChange,
+    },
+    /// `sasl.initial.users` no longer applies. A snapshot needs it if all users were deleted.
+    UsersInitialized,
 }
 
 impl MetadataRecord {
@@ -114,10 +130,12 @@ impl MetadataRecord {
             | Self::TopicConfigured { .. }
             | Self::BrokerConfigured { .. }
             | Self::MappingChanged { .. } => true,
+            Self::AclChanged { .. } | Self::CredentialChanged { .. } => true,
             Self::BrokerRegistered { .. }
             | Self::BrokerChanged { .. }
             | Self::BrokerRemoved { .. } => true,
             Self::Cluster { .. }
+            | Self::UsersInitialized
             | Self::ProducerIdsAllocated { .. }
             | Self::SegmentsSealed { .. } => false,
         }

@@ -140,7 +140,7 @@ fn entry(
         .map(|synonym| {
             DescribeConfigsSynonym::default()
                 .with_name(StrBytes::from_static_str(synonym.key))
-                .with_value(Some(StrBytes::from_string(synonym.value)))
+                .with_value((!one.sensitive).then(|| StrBytes::from_string(synonym.value)))
                 .with_source(synonym.source as i8)
         });
     DescribeConfigsResourceResult::default()

@@ -19,7 +19,6 @@ use highwater_types::Offset;
 
 use crate::Hub;
 use crate::dispatch::Reader;
-use crate::semaphore::Semaphore;
 use crate::session::Session;
 use crate::source::{self, RecordMapper};
 use crate::tailer::{READ_BYTES, deliver, report_deleted};
@@ -27,6 +26,7 @@ use crate::topics::RETRY_BACKOFF;
 use crate::trie::SubscriptionTrie;
 use blocks::BlockCache;
 pub(crate) use blocks::Frames;
+use highwater_runtime::task::Semaphore;
 use index::{Found, TopicIndex};
 
 /// A session that lags by fewer offsets does not use the index.

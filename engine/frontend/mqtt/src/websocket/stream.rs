@@ -10,7 +10,7 @@ use highwater_runtime::task::yield_now;
 use highwater_runtime::{NetError, Reader, Writer};
 
 use super::frame::{self, FrameDecoder, FrameError};
-use crate::semaphore::Semaphore;
+use highwater_runtime::task::Semaphore;
 
 /// Reads the payload of binary frames. A Close frame or an invalid frame ends the stream.
 pub(super) struct WebSocketReader<I, O> {

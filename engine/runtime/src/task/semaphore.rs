@@ -1,13 +1,12 @@
-//! A first-in, first-out semaphore for the tasks of one core.
+//! A first-in, first-out semaphore.
 
-use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use highwater_runtime::task::oneshot;
+use super::oneshot;
 
-/// Limits how many tasks of one core do something at once.
-pub(crate) struct Semaphore(Rc<RefCell<State>>);
+/// Limits how many tasks do something at once.
+pub struct Semaphore(Arc<Mutex<State>>);
 
 struct State {
     available: usize,
@@ -15,21 +14,23 @@ struct State {
 }
 
 /// Passes to the next waiter when it is dropped.
-pub(crate) struct Permit(Option<Rc<RefCell<State>>>);
+pub struct Permit(Option<Arc<Mutex<State>>>);
 
 impl Semaphore {
-    pub(crate) fn new(available: usize) -> Self {
+    /// A semaphore with `available` permits.
+    #[must_use]
+    pub fn new(available: usize) -> Self {
         let waiters = VecDeque::new();
-        Self(Rc::new(RefCell::new(State { available, waiters })))
+        Self(Arc::new(Mutex::new(State { available, waiters })))
     }
 
     /// Waits for a permit. Cancel safe.
-    pub(crate) async fn acquire(&self) -> Permit {
+    pub async fn acquire(&self) -> Permit {
         let granted = {
-            let mut state = self.0.borrow_mut();
+            let mut state = lock(&self.0);
             if state.available > 0 {
                 state.available -= 1;
-                return Permit(Some(Rc::clone(&self.0)));
+                return Permit(Some(Arc::clone(&self.0)));
             }
             // Bounds the queue when clients keep disconnecting while they wait.
             if state.waiters.len() == state.waiters.capacity() {
@@ -51,16 +52,22 @@ impl Drop for Permit {
             return;
         };
         loop {
-            let Some(waiter) = shared.borrow_mut().waiters.pop_front() else {
-                shared.borrow_mut().available += 1;
+            let mut state = lock(&shared);
+            let Some(waiter) = state.waiters.pop_front() else {
+                state.available += 1;
                 return;
             };
-            match waiter.send(Self(Some(Rc::clone(&shared)))) {
+            drop(state);
+            match waiter.send(Self(Some(Arc::clone(&shared)))) {
                 Ok(()) => return,
                 Err(mut unwanted) => unwanted.0 = None,
             }
         }
     }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().expect("the lock is not poisoned")
 }
 
 #[cfg(test)]
@@ -84,6 +91,6 @@ mod tests {
         assert!(last.as_mut().poll(&mut context).is_pending());
         drop(cancelled_after);
         assert!(last.as_mut().poll(&mut context).is_ready());
-        assert_eq!(semaphore.0.borrow().available, 1);
+        assert_eq!(lock(&semaphore.0).available, 1);
     }
 }

@@ -1,0 +1,258 @@
+//! The server's side of a login, for every mechanism.
+//!
+//! ```text
+//!  PLAIN, OAUTHBEARER   first message ------------------------------> authenticated
+//!  SCRAM                first message --> challenge --> proof -------> authenticated
+//! ```
+//! Each step consumes the [`Login`], so a message cannot be repeated within an exchange.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_metadata::acl::Identity;
+use highwater_runtime::{Runtime, warn};
+use highwater_sasl::{
+    ClientFirst, Credential, Mechanism, SaslError, ScramHash, ScramServer, TokenError,
+    bearer_token, plain_login,
+};
+
+use super::{LOG_PAUSE, Security, logged};
+
+/// A login in progress.
+#[derive(Debug)]
+pub struct Login {
+    mechanism: Mechanism,
+    peer: SocketAddr,
+    /// The name that the client claims; empty until it has sent one.
+    user: String,
+    scram: Option<Box<ScramServer>>,
+}
+
+impl Login {
+    /// Starts a login of the client at `peer`. Its listener must have `mechanism` enabled.
+    #[must_use]
+    pub fn new(mechanism: Mechanism, peer: SocketAddr) -> Self {
+        Self {
+            mechanism,
+            peer,
+            user: String::new(),
+            scram: None,
+        }
+    }
+}
+
+/// The outcome of one message from the client.
+#[derive(Debug)]
+pub enum Step {
+    /// Send these bytes, and pass the client's next message to [`Security::step`].
+    Challenge(Login, Vec<u8>),
+    /// The client has logged in. Send these bytes, which may be empty.
+    Done(Authenticated, Vec<u8>),
+}
+
+/// A client that has logged in.
+#[derive(Clone, Debug)]
+pub struct Authenticated {
+    /// Who it is.
+    pub identity: Identity,
+    /// After how long it must log in again; `None` for never.
+    pub lifetime: Option<Duration>,
+}
+
+/// The login failed; that is logged, and the delay has passed. Send the text to the client, if the
+/// protocol can, and close the connection.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Authentication with {mechanism} failed: {why}")]
+pub struct LoginFailed {
+    mechanism: Mechanism,
+    why: String,
+}
+
+/// The user, the lifetime of its credential, and the server's last message.
+type Proven = (String, Option<u64>, Vec<u8>);
+
+impl<R: Runtime> Security<R> {
+    /// Handles the client's next message. The caller bounds its size, and the time of the login.
+    ///
+    /// # Errors
+    /// [`LoginFailed`].
+    pub async fn step(&self, mut login: Login, message: &[u8]) -> Result<Step, LoginFailed> {
+        let proven = match (login.mechanism, login.scram.take()) {
+            (Mechanism::Plain, _) => match plain_login(message) {
+                Ok((user, password)) => self.verify_password(&mut login, user, password).await,
+                Err(error) => Err(error),
+            },
+            (Mechanism::Scram(hash), None) => match ClientFirst::parse(message) {
+                Ok(first) => return Ok(self.challenge(login, hash, &first)),
+                Err(error) => Err(error),
+            },
+            (Mechanism::Scram(_), Some(server)) => self.verify_proof(&login, *server, message),
+            (Mechanism::OAuthBearer, _) => self.verify_token(message).await,
+        };
+        let (client, response) = self.conclude(&login, proven).await?;
+        Ok(Step::Done(client, response))
+    }
+
+    /// Logs in with a user name and a password that did not come in a SASL message.
+    ///
+    /// # Errors
+    /// [`LoginFailed`].
+    pub async fn check_password(
+        &self,
+        peer: SocketAddr,
+        user: &str,
+        password: &[u8],
+    ) -> Result<Authenticated, LoginFailed> {
+        let mut login = Login::new(Mechanism::Plain, peer);
+        let proven = self.verify_password(&mut login, user, password).await;
+        Ok(self.conclude(&login, proven).await?.0)
+    }
+
+    /// Logs that the login of `peer` failed for a reason that only the front end sees.
+    pub fn log_failure(&self, peer: SocketAddr, why: std::fmt::Arguments<'_>) {
+        if let Some(suppressed) = self.failure_log.try_log(self.runtime.mono(), LOG_PAUSE) {
+            warn!(
+                self.runtime,
+                client_address = %peer,
+                suppressed = suppressed,
+                "login from {peer} failed: {why}"
+            );
+        }
+    }
+
+    /// Waits for `connection.failed.authentication.delay.ms`.
+    pub async fn delay_failure(&self) {
+        let delay = Duration::from_millis(self.settings.failure_delay_ms);
+        self.runtime.sleep(delay).await;
+    }
+
+    async fn conclude(
+        &self,
+        login: &Login,
+        proven: Result<Proven, SaslError>,
+    ) -> Result<(Authenticated, Vec<u8>), LoginFailed> {
+        let mechanism = login.mechanism;
+        let error = match proven {
+            Ok((user, lifetime_ms, response)) => {
+                let limits = lifetime_ms
+                    .into_iter()
+                    .chain(self.settings.reauthentication_ms);
+                let client = Authenticated {
+                    identity: self.identity(&user, login.peer.ip()),
+                    lifetime: limits.min().map(Duration::from_millis),
+                };
+                return Ok((client, response));
+            }
+            Err(error) => error,
+        };
+        let user = match login.user.as_str() {
+            "" => String::new(),
+            user => format!(" as \"{}\"", logged(user)),
+        };
+        self.log_failure(login.peer, format_args!("{mechanism}{user}: {error}"));
+        self.delay_failure().await;
+        let why = match error {
+            SaslError::UnknownUser | SaslError::WrongPassword => {
+                "invalid user name or password".to_owned()
+            }
+            error => error.to_string(),
+        };
+        Err(LoginFailed { mechanism, why })
+    }
+
+    async fn verify_password(
+        &self,
+        login: &mut Login,
+        user: &str,
+        password: &[u8],
+    ) -> Result<Proven, SaslError> {
+        login.user = user.to_owned();
+        let stored = self.users().credentials(user).next().cloned();
+        let credential = stored.unwrap_or_else(|| self.unknown_user(ScramHash::Sha256, user));
+        let (checked, password) = (credential.clone(), password.to_vec());
+        let matches = self.compute(move || checked.matches(&password)).await;
+        self.check_current(user, &credential)?;
+        match matches {
+            true => Ok((user.to_owned(), None, Vec::new())),
+            false => Err(SaslError::WrongPassword),
+        }
+    }
+
+    fn challenge(&self, mut login: Login, hash: ScramHash, first: &ClientFirst<'_>) -> Step {
+        let stored = self.users().credential(&first.user, hash).cloned();
+        let credential = stored.unwrap_or_else(|| self.unknown_user(hash, &first.user));
+        let words = [(); 3].map(|()| self.runtime.draw("scram-nonce").to_le_bytes());
+        let mut random = words
+            .as_flattened()
+            .try_into()
+            .expect("3 words have 24 bytes");
+        // Planted bug: a constant nonce lets a recorded exchange be replayed.
+        if self.runtime.planted_bug("bug.scram-nonce-repeats") {
+            random = [0; 24];
+        }
+        let (server, challenge) = first.challenge(credential, random);
+        login.user.clone_from(&first.user);
+        login.scram = Some(Box::new(server));
+        Step::Challenge(login, challenge)
+    }
+
+    fn verify_proof(
+        &self,
+        login: &Login,
+        server: ScramServer,
+        message: &[u8],
+    ) -> Result<Proven, SaslError> {
+        let current = self.check_current(&login.user, server.credential());
+        // Checked for an unknown user too, so that the error does not tell the two apart.
+        let response = match (server.finish(message), current) {
+            (Ok(_) | Err(SaslError::WrongPassword), Err(error)) => return Err(error),
+            (response, _) => response?,
+        };
+        Ok((login.user.clone(), None, response))
+    }
+
+    async fn verify_token(&self, message: &[u8]) -> Result<Proven, SaslError> {
+        let (acts_as, token) = bearer_token(message)?;
+        let jwks = Arc::clone(&self.jwks.lock().expect("the lock is not poisoned"));
+        let (token, rules) = (token.to_owned(), self.settings.token_rules.clone());
+        let now_ms = self.runtime.wall_ms();
+        let verified = self
+            .compute(move || jwks.verify(&token, &rules, now_ms))
+            .await;
+        if verified == Err(TokenError::UnknownKey) {
+            self.has_unknown_key.store(true, Ordering::Relaxed);
+        }
+        let token = verified?;
+        if acts_as.is_some_and(|it| it != token.user) {
+            return Err(SaslError::AuthorizationId);
+        }
+        Ok((token.user, Some(token.lifetime_ms), Vec::new()))
+    }
+
+    /// Checks that `credential` is still that of `user`, who may have been changed during a login.
+    fn check_current(&self, user: &str, credential: &Credential) -> Result<(), SaslError> {
+        match self.users().credential(user, credential.hash()) {
+            None => Err(SaslError::UnknownUser),
+            Some(current) if current != credential => Err(SaslError::WrongPassword),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn unknown_user(&self, hash: ScramHash, user: &str) -> Credential {
+        // All brokers must show the same salt, and a client learns the id only after a login.
+        let state = self.metadata.state();
+        Credential::for_unknown_user(hash, user, state.cluster_id().as_bytes())
+    }
+
+    /// Runs `job` off the serving cores, after the checks of earlier logins.
+    async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
+        let permit = self.checks.acquire().await;
+        let job = move || {
+            let _permit = permit;
+            job()
+        };
+        self.runtime.compute(job).await
+    }
+}

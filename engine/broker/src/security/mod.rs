@@ -1,0 +1,142 @@
+//! Authentication and authorization for all front ends. The design is in ADR 25.
+//!
+//! A front end carries the messages of a login to [`Security::step`], keeps the resulting
+//! [`Identity`] with the connection, and asks an [`Authorizer`] before each operation.
+
+mod login;
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
+use highwater_metadata::settings::SecuritySettings;
+use highwater_metadata::{Metadata, Users};
+use highwater_runtime::task::Semaphore;
+use highwater_runtime::{LogLimiter, Runtime, info};
+use highwater_sasl::{Jwks, JwksError};
+
+use crate::Broker;
+pub use login::{Authenticated, Login, LoginFailed, Step};
+
+/// Minimum interval between log lines about failed logins, and between those about denials.
+const LOG_PAUSE: Duration = Duration::from_millis(100);
+
+/// Maximum length of a name from a client in a log line, in bytes.
+const LOGGED_BYTES_MAX: usize = 256;
+
+/// Checks logins and ACLs. Shared by all front ends and cores.
+pub struct Security<R: Runtime> {
+    runtime: R,
+    metadata: Metadata<R>,
+    settings: SecuritySettings,
+    jwks: Mutex<Arc<Jwks>>,
+    has_unknown_key: AtomicBool,
+    /// One password or token is checked at a time, so a login flood takes at most one core, and
+    /// other jobs of the compute pool wait for at most one check.
+    checks: Semaphore,
+    failure_log: LogLimiter,
+    denial_log: LogLimiter,
+}
+
+impl<R: Runtime> Security<R> {
+    /// Uses the settings, users and ACLs of `broker`.
+    pub fn new(broker: &Broker<R>) -> Arc<Self> {
+        Arc::new(Self {
+            runtime: broker.runtime().clone(),
+            metadata: broker.metadata().clone(),
+            settings: broker.settings().security.clone(),
+            jwks: Mutex::default(),
+            has_unknown_key: AtomicBool::new(false),
+            checks: Semaphore::new(1),
+            failure_log: LogLimiter::default(),
+            denial_log: LogLimiter::default(),
+        })
+    }
+
+    /// The settings, which are static.
+    pub fn settings(&self) -> &SecuritySettings {
+        &self.settings
+    }
+
+    /// A snapshot of the users who can log in with a password.
+    pub fn users(&self) -> Arc<Users> {
+        let state = self.metadata.state();
+        Arc::clone(state.users().unwrap_or(&self.settings.initial_users))
+    }
+
+    /// The identity of `user`, who has authenticated, or of [`Identity::ANONYMOUS`].
+    pub fn identity(&self, user: &str, host: IpAddr) -> Identity {
+        let mut identity = Identity::new(user, host);
+        let mut super_users = self.settings.super_users.iter();
+        identity.is_exempt =
+            !self.settings.has_authorizer || super_users.any(|it| it == identity.principal());
+        identity
+    }
+
+    /// Decides by the current ACLs. Takes a lock: not needed if [`Identity::is_exempt`].
+    pub fn authorizer(&self) -> Authorizer {
+        Authorizer::new(self.metadata.state(), self.settings.allows_unprotected)
+    }
+
+    /// The cause of `decision`, as a clause for an operator.
+    pub fn explain(&self, decision: Decision<'_>) -> String {
+        match decision {
+            Decision::Exempt if self.settings.has_authorizer => "the user is in super.users".into(),
+            Decision::Exempt => "authorization is off (authorizer.enable=false)".into(),
+            Decision::By(acl) => format!("the ACL `{acl}` applies"),
+            Decision::Unprotected => {
+                "no ACL names the resource, and allow.everyone.if.no.acl.found is true".into()
+            }
+            Decision::NotAllowed => "no ACL allows it".into(),
+        }
+    }
+
+    /// Returns whether `decision` allows `operation` on a resource, and logs a denial.
+    pub fn enforce(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        (kind, name): (ResourceType, &str),
+        decision: Decision<'_>,
+    ) -> bool {
+        if decision.is_allowed() {
+            return true;
+        }
+        if let Some(suppressed) = self.denial_log.try_log(self.runtime.mono(), LOG_PAUSE) {
+            let (principal, name) = (logged(who.principal()), logged(name));
+            let (operation, kind, why) = (operation.name(), kind.name(), self.explain(decision));
+            info!(
+                self.runtime,
+                principal = %principal,
+                suppressed = suppressed,
+                "denied {operation} on {kind}:{name} to {principal} from {}: {why}", who.host
+            );
+        }
+        false
+    }
+
+    /// Replaces the keys with which tokens are verified, and returns their number.
+    ///
+    /// # Errors
+    /// [`JwksError`]; the previous keys stay in use.
+    pub fn set_jwks(&self, json: &[u8]) -> Result<usize, JwksError> {
+        let jwks = Jwks::parse(json)?;
+        let count = jwks.key_count();
+        *self.jwks.lock().expect("the lock is not poisoned") = Arc::new(jwks);
+        Ok(count)
+    }
+
+    /// Whether a token has named an unknown key since the last call. The issuer may have rotated
+    /// its keys, but any client can cause this: limit the rate of refreshes.
+    pub fn take_unknown_key(&self) -> bool {
+        self.has_unknown_key.swap(false, Ordering::Relaxed)
+    }
+}
+
+/// `text` from a client, shortened and without control characters.
+fn logged(text: &str) -> impl fmt::Display {
+    text[..text.floor_char_boundary(LOGGED_BYTES_MAX)].escape_debug()
+}

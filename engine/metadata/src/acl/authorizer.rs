@@ -1,0 +1,292 @@
+//! Decides whether a client may do something. Kafka: `StandardAuthorizer`.
+//!
+//! Both protocols reach the same records, so a deny crosses protocols and an allow does not:
+//!
+//! | access | also denied by |
+//! |---|---|
+//! | MQTT publish or delivery | a Kafka deny on the topic that holds the message |
+//! | Kafka read or write | an MQTT deny on any name that the topic may hold |
+//!
+//! Likewise, `allow.everyone.if.no.acl.found` opens only what the ACLs of neither protocol protect.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::binding::PLACEHOLDERS;
+use super::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::MetadataState;
+use crate::mapping::filter;
+use crate::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
+
+const USER_PREFIX: &str = "User:";
+
+/// Who a client is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    principal: Arc<str>,
+    /// The client's address.
+    pub host: IpAddr,
+    /// Whether ACLs do not apply, because authorization is off or this is a super user.
+    pub is_exempt: bool,
+}
+
+impl Identity {
+    /// The user name of a client that has not authenticated.
+    pub const ANONYMOUS: &str = "ANONYMOUS";
+
+    /// The identity of `user`, to whom ACLs apply.
+    #[must_use]
+    pub fn new(user: &str, host: IpAddr) -> Self {
+        Self {
+            principal: format!("{USER_PREFIX}{user}").into(),
+            host,
+            is_exempt: false,
+        }
+    }
+
+    /// `User:NAME`.
+    #[must_use]
+    pub fn principal(&self) -> &str {
+        &self.principal
+    }
+
+    /// The user name.
+    #[must_use]
+    pub fn user(&self) -> &str {
+        &self.principal[USER_PREFIX.len()..]
+    }
+}
+
+/// The result of an authorization, with its cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision<'a> {
+    /// Allowed: see [`Identity::is_exempt`].
+    Exempt,
+    /// Allowed or denied by this ACL.
+    By(&'a Acl),
+    /// Allowed by `allow.everyone.if.no.acl.found`.
+    Unprotected,
+    /// Denied, because no ACL allows it.
+    NotAllowed,
+}
+
+impl Decision<'_> {
+    /// Whether the client may proceed.
+    #[must_use]
+    pub fn is_allowed(self) -> bool {
+        match self {
+            Self::Exempt | Self::Unprotected => true,
+            Self::By(acl) => acl.permission == Permission::Allow,
+            Self::NotAllowed => false,
+        }
+    }
+
+    fn is_denied_by_acl(self) -> bool {
+        matches!(self, Self::By(acl) if acl.permission == Permission::Deny)
+    }
+}
+
+/// Decides by one snapshot of the metadata. Get a new one for each request or batch of messages.
+#[derive(Clone, Debug)]
+pub struct Authorizer {
+    state: Arc<MetadataState>,
+    allows_unprotected: bool,
+}
+
+impl Authorizer {
+    /// `allows_unprotected` is `allow.everyone.if.no.acl.found`.
+    #[must_use]
+    pub fn new(state: Arc<MetadataState>, allows_unprotected: bool) -> Self {
+        Self {
+            state,
+            allows_unprotected,
+        }
+    }
+
+    /// Decides on `operation` on the Kafka resource `name`, which need not exist.
+    #[must_use]
+    pub fn decide(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        kind: ResourceType,
+        name: &str,
+    ) -> Decision<'_> {
+        if who.is_exempt {
+            return Decision::Exempt;
+        }
+        let decision = self.decide_kafka(who, operation, kind, name);
+        let reaches_records =
+            kind == ResourceType::Topic && matches!(operation, Operation::Read | Operation::Write);
+        let acls = self.state.acls();
+        let mut all_mqtt = acls.all().of_type(ResourceType::MqttTopic).peekable();
+        if !reaches_records || !decision.is_allowed() || all_mqtt.peek().is_none() {
+            return decision;
+        }
+        let holds_any = [RETAINED_TOPIC, SESSIONS_TOPIC].contains(&name);
+        let topic = self.state.topic(name);
+        let history = topic.and_then(|it| self.state.mapping().history(it));
+        if !holds_any && history.is_none() {
+            return decision;
+        }
+        let may_hold = |acl: &&Acl| {
+            let filter = acl
+                .name
+                .replace(PLACEHOLDERS[0], "+")
+                .replace(PLACEHOLDERS[1], "+");
+            history.as_ref().is_none_or(|it| it.may_match(&filter))
+        };
+        let own = acls
+            .of(who.principal())
+            .flat_map(|it| it.of_type(ResourceType::MqttTopic));
+        let is_deny =
+            |acl: &&Acl| acl.permission == Permission::Deny && acl.applies(operation, who.host);
+        match own.filter(is_deny).find(may_hold) {
+            Some(deny) => Decision::By(deny),
+            None if decision == Decision::Unprotected && all_mqtt.any(|it| may_hold(&it)) => {
+                Decision::NotAllowed
+            }
+            None => decision,
+        }
+    }
+
+    /// Whether `operation` is allowed on at least one possible resource of a type. Source: KIP-679.
+    #[must_use]
+    pub fn allows_any(&self, who: &Identity, operation: Operation, kind: ResourceType) -> bool {
+        // A name that only prefixes and the wildcard match.
+        let allows_below = |prefix: &str| {
+            let name = format!("{prefix}\0");
+            self.decide(who, operation, kind, &name).is_allowed()
+        };
+        let own = self.state.acls().of(who.principal());
+        let own = own.flat_map(|it| it.of_type(kind));
+        let mut relevant = own.filter(|acl| acl.applies(operation, who.host));
+        allows_below("")
+            || relevant.any(|acl| match acl.pattern {
+                PatternType::Literal => self.decide(who, operation, kind, &acl.name).is_allowed(),
+                PatternType::Prefixed => allows_below(&acl.name),
+            })
+    }
+
+    /// Decides on a publish or a will to the MQTT topic `name`.
+    #[must_use]
+    pub fn publish(&self, who: &Identity, client_id: &str, name: &str) -> Decision<'_> {
+        self.decide_message(who, client_id, Operation::Write, name, None)
+    }
+
+    /// Decides on a subscription to `filter`, without the prefix of a shared subscription. One ACL
+    /// must cover all of it. Each delivery must still pass [`Authorizer::deliver`].
+    #[must_use]
+    pub fn subscribe(&self, who: &Identity, client_id: &str, filter: &str) -> Decision<'_> {
+        match who.is_exempt {
+            true => Decision::Exempt,
+            false => self.decide_mqtt(who, client_id, Operation::Read, filter),
+        }
+    }
+
+    /// Decides on the delivery of a message with the MQTT topic `name`. `topic` is the Kafka topic
+    /// to which it was written; `None` stands for the one that the rules map `name` to now.
+    /// Allocates nothing.
+    #[must_use]
+    pub fn deliver(
+        &self,
+        who: &Identity,
+        client_id: &str,
+        name: &str,
+        topic: Option<&str>,
+    ) -> Decision<'_> {
+        self.decide_message(who, client_id, Operation::Read, name, topic)
+    }
+
+    fn decide_message(
+        &self,
+        who: &Identity,
+        client_id: &str,
+        operation: Operation,
+        name: &str,
+        topic: Option<&str>,
+    ) -> Decision<'_> {
+        if who.is_exempt {
+            return Decision::Exempt;
+        }
+        let decision = self.decide_mqtt(who, client_id, operation, name);
+        if !decision.is_allowed() || filter::is_reserved(name) {
+            return decision;
+        }
+        let topic = topic.unwrap_or_else(|| self.state.mapping().rules().topic_of(name));
+        let of_topic = self.decide_kafka(who, operation, ResourceType::Topic, topic);
+        let is_protected = decision == Decision::Unprotected && !of_topic.is_allowed();
+        match of_topic.is_denied_by_acl() || is_protected {
+            true => of_topic,
+            false => decision,
+        }
+    }
+
+    fn decide_kafka(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        kind: ResourceType,
+        name: &str,
+    ) -> Decision<'_> {
+        let matches = |acl: &Acl| acl.matches_name(name);
+        self.search(who, operation, (kind, name), matches, matches)
+    }
+
+    fn decide_mqtt(
+        &self,
+        who: &Identity,
+        client_id: &str,
+        operation: Operation,
+        name: &str,
+    ) -> Decision<'_> {
+        let values = [who.user(), client_id];
+        let placeholder = |level: &str| PLACEHOLDERS.iter().position(|it| *it == level);
+        // A value must not act as a wildcard, span levels, or reach `$SYS`.
+        let is_level =
+            |it: &str| !it.is_empty() && !it.contains(['/', '+', '#']) && !it.starts_with('$');
+        let is_own = |level: &str, other: &str| match placeholder(level) {
+            Some(at) => other == values[at] && is_level(other),
+            None => level == other,
+        };
+        let is_anyones = |level: &str, other: &str| placeholder(level).is_some() || level == other;
+        self.search(
+            who,
+            operation,
+            (ResourceType::MqttTopic, name),
+            |acl| filter::covers_by(&acl.name, name, is_own),
+            |acl| filter::covers_by(&acl.name, name, is_anyones),
+        )
+    }
+
+    /// `matches` tells whether an ACL is about the resource when `who` asks, and `protects` whether
+    /// it is for anyone.
+    fn search(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        (kind, name): (ResourceType, &str),
+        matches: impl Fn(&Acl) -> bool,
+        protects: impl Fn(&Acl) -> bool,
+    ) -> Decision<'_> {
+        let (acls, mut allow) = (self.state.acls(), None);
+        for acl in acls
+            .of(who.principal())
+            .flat_map(|it| it.candidates(kind, name))
+        {
+            if acl.applies(operation, who.host) && matches(acl) {
+                match acl.permission {
+                    Permission::Deny => return Decision::By(acl),
+                    Permission::Allow => allow = allow.or(Some(acl)),
+                }
+            }
+        }
+        match allow {
+            Some(acl) => Decision::By(acl),
+            None if self.allows_unprotected && !acls.all().candidates(kind, name).any(protects) => {
+                Decision::Unprotected
+            }
+            None => Decision::NotAllowed,
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Access control lists for both client protocols. The design is in ADR 25.
+//!
+//! An [`Acl`] allows or denies one operation on some resources. [`Acls`] stores and indexes them,
+//! and [`Authorizer`] decides. Source: KIP-11, KIP-290 (prefixes) and KIP-801.
+
+mod authorizer;
+mod binding;
+mod filter;
+mod index;
+#[cfg(test)]
+mod tests;
+
+pub use authorizer::{Authorizer, Decision, Identity};
+pub use binding::{Acl, AclError, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+pub use filter::{AclFilter, PatternFilter};
+pub use index::Acls;

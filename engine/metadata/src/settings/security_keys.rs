@@ -1,0 +1,88 @@
+//! The settings of authentication and authorization. All are static: a client that may change
+//! settings must not be able to make itself a super user.
+
+use std::sync::Arc;
+
+use highwater_sasl::TokenRules;
+
+use super::key::{Key, bool, int, key, long};
+use super::kind::Kind;
+use super::layers::Layers;
+use crate::Users;
+
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// Sorted by name.
+pub(super) static SECURITY_KEYS: &[Key] = &[
+    key("allow.everyone.if.no.acl.found", bool(), Some("false"), "Whether everyone may use a resource that no ACL names. If false, only super users may.").at_start(),
+    key("authorizer.class.name", Kind::Choice { supported: &[STANDARD_AUTHORIZER, ""] }, Some(""), "Kafka's way to set `authorizer.enable`. Other authorizers are not supported.").at_start(),
+    key("authorizer.enable", bool(), Some("false"), "Whether ACLs are enforced, for Kafka and MQTT clients. If false, every client may do everything. Use the same value on all brokers.").at_start(),
+    key("connection.failed.authentication.delay.ms", int(0), Some("100"), "How long the broker waits before it responds to a failed login.").at_start(),
+    key("connections.max.reauth.ms", long(0), Some("0"), "If positive, a Kafka client must log in again on its connection after this long (KIP-368). A token's expiry always applies.").at_start(),
+    key("sasl.initial.users", Kind::Users, None, "The users of a new cluster, with salted and hashed passwords; `highwater secure init` writes it. The first change of any user copies them into the metadata, and the setting is ignored from then on. Use the same value on all brokers.").at_start(),
+    key("sasl.oauthbearer.clock.skew.seconds", int(0), Some("30"), "How far the token issuer's clock may differ from the broker's.").at_start(),
+    key("sasl.oauthbearer.expected.audience", Kind::List, None, "A token's claim `aud` must name one of these. If unset, tokens with that claim are rejected.").at_start(),
+    key("sasl.oauthbearer.expected.issuer", Kind::Text, None, "The required value of a token's claim `iss`. If unset, any issuer is accepted.").at_start(),
+    key("sasl.oauthbearer.jwks.endpoint.refresh.ms", long(1), Some("3600000"), "How often the broker reads the JWKS again.").at_start(),
+    key("sasl.oauthbearer.jwks.endpoint.url", Kind::Text, None, "The `https:` or `file:` URL of the JSON Web Key Set with which tokens are verified. OAUTHBEARER needs it.").at_start(),
+    key("sasl.oauthbearer.sub.claim.name", Kind::Text, Some("sub"), "The claim of a token that holds the user name.").at_start(),
+    key("sasl.server.max.receive.size", int(1024), Some("8192"), "The maximum size of a request or packet before the client has logged in. Raise it for very large tokens or MQTT wills. Kafka's default is 524288.").at_start(),
+    key("super.users", Kind::Principals, None, "The principals to which ACLs do not apply.").at_start(),
+];
+
+/// The settings of authentication and authorization.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecuritySettings {
+    /// `authorizer.enable` or `authorizer.class.name`.
+    pub has_authorizer: bool,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allows_unprotected: bool,
+    /// `super.users`, each as `User:NAME`.
+    pub super_users: Vec<String>,
+    /// `sasl.initial.users`.
+    pub initial_users: Arc<Users>,
+    /// `connection.failed.authentication.delay.ms`.
+    pub failure_delay_ms: u64,
+    /// `connections.max.reauth.ms`; `None` for no limit.
+    pub reauthentication_ms: Option<u64>,
+    /// `sasl.server.max.receive.size`.
+    pub login_bytes_max: usize,
+    /// `sasl.oauthbearer.jwks.endpoint.url`.
+    pub jwks_url: Option<String>,
+    /// `sasl.oauthbearer.jwks.endpoint.refresh.ms`.
+    pub jwks_refresh_ms: u64,
+    /// The other `sasl.oauthbearer` settings.
+    pub token_rules: TokenRules,
+}
+
+impl Layers<'_> {
+    pub(super) fn security_settings(&self) -> SecuritySettings {
+        let optional = |name| self.broker_value(name).map(|it| it.value);
+        let text = |name| optional(name).unwrap_or_default();
+        let count = |name| self.number(name).unsigned_abs();
+        let list = |name, separator| {
+            let text = text(name);
+            let items = text.split(separator).filter(|it| !it.is_empty());
+            items.map(str::to_owned).collect()
+        };
+        let users = text("sasl.initial.users").parse();
+        SecuritySettings {
+            has_authorizer: text("authorizer.enable") == "true"
+                || text("authorizer.class.name") == STANDARD_AUTHORIZER,
+            allows_unprotected: text("allow.everyone.if.no.acl.found") == "true",
+            super_users: list("super.users", ';'),
+            initial_users: Arc::new(users.expect("values are checked when they are set")),
+            failure_delay_ms: count("connection.failed.authentication.delay.ms"),
+            reauthentication_ms: Some(count("connections.max.reauth.ms")).filter(|it| *it > 0),
+            login_bytes_max: count("sasl.server.max.receive.size") as usize,
+            jwks_url: optional("sasl.oauthbearer.jwks.endpoint.url"),
+            jwks_refresh_ms: count("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
+            token_rules: TokenRules {
+                audiences: list("sasl.oauthbearer.expected.audience", ','),
+                issuer: optional("sasl.oauthbearer.expected.issuer"),
+                user_claim: text("sasl.oauthbearer.sub.claim.name"),
+                clock_skew_ms: self.number("sasl.oauthbearer.clock.skew.seconds") * 1_000,
+            },
+        }
+    }
+}

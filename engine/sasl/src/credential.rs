@@ -1,0 +1,251 @@
+//! What a server stores in place of a password. Source: RFC 5802, section 3.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
+use hmac::{Hmac, Mac};
+use sha2::{Digest, Sha256, Sha512};
+use subtle::ConstantTimeEq;
+
+use crate::Mechanism;
+
+/// The hash function of a SCRAM mechanism. The values are Kafka's codes (KIP-554).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ScramHash {
+    /// SCRAM-SHA-256.
+    Sha256 = 1,
+    /// SCRAM-SHA-512.
+    Sha512 = 2,
+}
+
+impl ScramHash {
+    /// Both hash functions.
+    pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
+
+    /// The hash function with Kafka's `code`.
+    #[must_use]
+    pub fn from_code(code: i8) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| *it as i8 == code)
+    }
+
+    /// The length of a hash, in bytes.
+    #[must_use]
+    pub fn output_len(self) -> usize {
+        match self {
+            Self::Sha256 => 32,
+            Self::Sha512 => 64,
+        }
+    }
+
+    /// SCRAM's `SaltedPassword`. Takes milliseconds: do not call it on a serving core.
+    #[must_use]
+    pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+        let mut out = vec![0; self.output_len()];
+        match self {
+            Self::Sha256 => pbkdf2::pbkdf2_hmac::<Sha256>(password, salt, iterations, &mut out),
+            Self::Sha512 => pbkdf2::pbkdf2_hmac::<Sha512>(password, salt, iterations, &mut out),
+        }
+        out
+    }
+
+    pub(crate) fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
+        fn tag<M: Mac + hmac::digest::KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> {
+            let mac = <M as Mac>::new_from_slice(key).expect("HMAC takes a key of any length");
+            mac.chain_update(message).finalize().into_bytes().to_vec()
+        }
+        match self {
+            Self::Sha256 => tag::<Hmac<Sha256>>(key, message),
+            Self::Sha512 => tag::<Hmac<Sha512>>(key, message),
+        }
+    }
+
+    pub(crate) fn digest(self, message: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Sha256 => Sha256::digest(message).to_vec(),
+            Self::Sha512 => Sha512::digest(message).to_vec(),
+        }
+    }
+}
+
+/// A salted and hashed password. It does not suffice to log in, but allows guessing the password
+/// offline, so `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Credential {
+    pub(crate) hash: ScramHash,
+    pub(crate) iterations: u32,
+    pub(crate) salt: Vec<u8>,
+    pub(crate) stored_key: Vec<u8>,
+    pub(crate) server_key: Vec<u8>,
+}
+
+/// Why a credential is rejected. The operator must correct it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CredentialError {
+    /// The iteration count is out of bounds.
+    #[error("the iteration count must be from 4096 to 16384")]
+    Iterations,
+    /// The salt is empty or too long.
+    #[error("the salt must have 1 to 256 bytes")]
+    Salt,
+    /// The text is not a credential.
+    #[error("a credential has the form SCRAM-SHA-256$ITERATIONS:SALT$STORED_KEY:SERVER_KEY")]
+    Syntax,
+}
+
+impl Credential {
+    /// The lowest iteration count, as in Kafka.
+    pub const ITERATIONS_MIN: u32 = 4_096;
+    /// The highest iteration count, as in Kafka.
+    pub const ITERATIONS_MAX: u32 = 16_384;
+    /// The length of the salts that `highwater` chooses, in bytes.
+    pub const SALT_LEN: usize = 16;
+
+    /// The credential for `password`. Takes milliseconds. `salt` must be random.
+    ///
+    /// # Errors
+    /// [`CredentialError`].
+    pub fn from_password(
+        hash: ScramHash,
+        password: &[u8],
+        salt: &[u8],
+        iterations: u32,
+    ) -> Result<Self, CredentialError> {
+        check_parameters(salt, iterations)?;
+        let salted = hash.salted_password(password, salt, iterations);
+        Self::from_salted_password(hash, &salted, salt, iterations)
+    }
+
+    /// The credential for the result of [`ScramHash::salted_password`].
+    ///
+    /// # Errors
+    /// [`CredentialError`].
+    pub fn from_salted_password(
+        hash: ScramHash,
+        salted: &[u8],
+        salt: &[u8],
+        iterations: u32,
+    ) -> Result<Self, CredentialError> {
+        check_parameters(salt, iterations)?;
+        Ok(Self {
+            hash,
+            iterations,
+            salt: salt.to_vec(),
+            stored_key: hash.digest(&hash.hmac(salted, b"Client Key")),
+            server_key: hash.hmac(salted, b"Server Key"),
+        })
+    }
+
+    /// A credential that no password matches, for a `user` who does not exist: the login then takes
+    /// the same steps as with a wrong password. Its salt depends only on the arguments, so asking
+    /// twice reveals nothing while `key` is unknown to the client.
+    #[must_use]
+    pub fn for_unknown_user(hash: ScramHash, user: &str, key: &[u8]) -> Self {
+        Self {
+            hash,
+            iterations: Self::ITERATIONS_MIN,
+            salt: hash.hmac(key, user.as_bytes())[..Self::SALT_LEN].to_vec(),
+            stored_key: vec![0; hash.output_len()],
+            server_key: vec![0; hash.output_len()],
+        }
+    }
+
+    /// The hash function.
+    #[must_use]
+    pub fn hash(&self) -> ScramHash {
+        self.hash
+    }
+
+    /// The iteration count.
+    #[must_use]
+    pub fn iterations(&self) -> u32 {
+        self.iterations
+    }
+
+    /// Whether this is the credential for `password`. Takes milliseconds.
+    #[must_use]
+    pub fn matches(&self, password: &[u8]) -> bool {
+        let salted = (self.hash).salted_password(password, &self.salt, self.iterations);
+        self.has_client_key(&self.hash.hmac(&salted, b"Client Key"))
+    }
+
+    pub(crate) fn has_client_key(&self, key: &[u8]) -> bool {
+        self.hash.digest(key).ct_eq(&self.stored_key).into()
+    }
+
+    /// The form that [`FromStr`] reads; at most 600 bytes. Source: RFC 5803, section 3.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let (mechanism, iterations) = (Mechanism::Scram(self.hash), self.iterations);
+        let [salt, stored, server] =
+            [&self.salt, &self.stored_key, &self.server_key].map(|it| BASE64.encode(it));
+        format!("{mechanism}${iterations}:{salt}${stored}:{server}")
+    }
+}
+
+impl FromStr for Credential {
+    type Err = CredentialError;
+
+    fn from_str(text: &str) -> Result<Self, CredentialError> {
+        let parse = || {
+            let (mechanism, rest) = text.split_once('$')?;
+            let Mechanism::Scram(hash) = Mechanism::from_name(mechanism)? else {
+                return None;
+            };
+            let (parameters, keys) = rest.split_once('$')?;
+            let (iterations, salt) = parameters.split_once(':')?;
+            let (stored, server) = keys.split_once(':')?;
+            let key = |it| (BASE64.decode(it).ok()).filter(|key| key.len() == hash.output_len());
+            Some(Self {
+                hash,
+                iterations: iterations.parse().ok()?,
+                salt: BASE64.decode(salt).ok()?,
+                stored_key: key(stored)?,
+                server_key: key(server)?,
+            })
+        };
+        let credential = parse().ok_or(CredentialError::Syntax)?;
+        check_parameters(&credential.salt, credential.iterations)?;
+        Ok(credential)
+    }
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credential({:?}, {})", self.hash, self.iterations)
+    }
+}
+
+pub(crate) fn check_parameters(salt: &[u8], iterations: u32) -> Result<(), CredentialError> {
+    if !(Credential::ITERATIONS_MIN..=Credential::ITERATIONS_MAX).contains(&iterations) {
+        return Err(CredentialError::Iterations);
+    }
+    if !(1..=256).contains(&salt.len()) {
+        return Err(CredentialError::Salt);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_credential_matches_only_its_password_and_survives_its_text_form() {
+        for hash in ScramHash::ALL {
+            let made = Credential::from_password(hash, b"pencil", b"salt", 4_096).unwrap();
+            let text = made.to_text();
+            let read: Credential = text.parse().unwrap();
+            assert!(read == made && read.matches(b"pencil") && !read.matches(b"pencil "));
+            assert!((0..text.len()).all(|cut| text[..cut].parse::<Credential>().is_err()));
+        }
+    }
+
+    #[test]
+    fn an_unknown_user_gets_a_stable_salt_of_its_own() {
+        let of = |user| Credential::for_unknown_user(ScramHash::Sha256, user, b"key");
+        assert_eq!(of("a").salt, of("a").salt);
+        assert_ne!(of("a").salt, of("b").salt);
+        assert!(!of("a").matches(b""));
+    }
+}
