@@ -1,13 +1,14 @@
 //! The simulated broker process: configures, starts and stops a broker.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{BrokerConfig, ClusterConfig};
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Protocol, SettingsLimits};
+use highwater_metadata::settings::{Address, NamedAddress, Protocol, SettingsLimits};
 use highwater_runtime::{Net, Runtime};
 use highwater_server::Server;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Endpoint};
 
 use crate::node::Node;
 use crate::plan::{Plan, counted};
@@ -27,7 +28,9 @@ pub const MQTT_PORT: u16 = 1883;
 
 /// Runs a broker from startup to exit and returns the reason for the exit.
 pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
-    let (server, report) = match Server::start(runtime.clone(), config(plan, node.number())).await {
+    let config = config(plan, node.number());
+    let settings = config.settings.clone();
+    let (server, report) = match Server::start(runtime.clone(), config).await {
         Ok(started) => started,
         Err(error) => return format!("cannot start: {error}"),
     };
@@ -51,8 +54,20 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
         let mqtt = (core < hubs).then_some((Protocol::Mqtt, MQTT_PORT + core));
         let mut listeners = Vec::new();
         for (protocol, port) in kafka.into_iter().chain(mqtt) {
-            match runtime.net().listen(&format!("0.0.0.0:{port}")).await {
-                Ok(listener) => listeners.push((protocol, listener)),
+            let address = Address {
+                host: String::new(),
+                port,
+            };
+            let listener = settings.listener(
+                protocol,
+                NamedAddress {
+                    name: None,
+                    address,
+                },
+            );
+            let listener = listener.expect("the simulation's settings are valid");
+            match runtime.net().listen(&listener.address.addr()).await {
+                Ok(socket) => listeners.push((Arc::new(listener), socket)),
                 Err(error) => return format!("cannot listen: {error}"),
             }
         }
@@ -139,7 +154,7 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
     let settings = StaticSettings::parse(pairs, SettingsLimits::TINY);
     BrokerConfig {
         settings: settings.expect("the simulation's settings are valid"),
-        advertised: (format!("10.0.0.{node}"), PORT),
+        endpoints: vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)],
         cluster: (plan.brokers > 1).then(|| cluster(plan)),
         tail_bytes: plan.tail_bytes,
     }

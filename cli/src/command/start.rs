@@ -6,7 +6,7 @@ use std::time::Instant;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::SettingError;
+use highwater_metadata::settings::{Protocol, SettingError, parse_listeners};
 use highwater_real_runtime::log::LogFormat;
 use highwater_real_runtime::process::{self, Options};
 use highwater_real_runtime::subscriber::LevelFilter;
@@ -40,16 +40,25 @@ pub struct StartArgs {
     #[arg(short, long, value_name = "DIR", conflicts_with = "ephemeral")]
     data_dir: Option<PathBuf>,
     /// Listen address for Kafka clients; port 0 picks a free port [default: 127.0.0.1:9092].
-    #[arg(short, long, value_name = "HOST:PORT")]
+    #[arg(short, long, value_name = "[NAME://]HOST:PORT")]
     kafka: Option<String>,
     /// Listen address for MQTT clients [default: 127.0.0.1:1883 if it is free; none with --kafka].
-    #[arg(short, long, value_name = "HOST:PORT")]
+    #[arg(short, long, value_name = "[NAME://]HOST:PORT")]
     mqtt: Option<String>,
     /// Listen address for MQTT over WebSocket [default: none].
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "[NAME://]HOST:PORT")]
     mqtt_ws: Option<String>,
+    /// Listen address for MQTT over TLS [default: none].
+    #[arg(long, value_name = "[NAME://]HOST:PORT")]
+    mqtt_tls: Option<String>,
+    /// Listen address for MQTT over WebSocket with TLS [default: none].
+    #[arg(long, value_name = "[NAME://]HOST:PORT")]
+    mqtt_wss: Option<String>,
+    /// Allow listeners without authentication on addresses other than loopback.
+    #[arg(long)]
+    insecure: bool,
     /// Address advertised to clients [default: the listen address].
-    #[arg(short, long, value_name = "HOST:PORT")]
+    #[arg(short, long, value_name = "[NAME://]HOST:PORT")]
     advertised: Option<String>,
     /// Write addresses and pid to this file as JSON when the broker is ready.
     #[arg(long, value_name = "FILE")]
@@ -130,13 +139,26 @@ impl StartArgs {
             .iter()
             .map(|(key, value)| settings_file::from_flag(key, value));
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let (mqtt_tls, mqtt_wss) = (
+            named(&self.mqtt_tls, "MQTT_TLS"),
+            named(&self.mqtt_wss, "MQTT_WSS"),
+        );
         let flags = [
             ("--kafka", "listeners", self.kafka.clone()),
-            ("--mqtt", "mqtt.listeners", self.mqtt.clone()),
-            (
-                "--mqtt-ws",
+            with_tls(
+                ("--mqtt", &self.mqtt),
+                ("--mqtt-tls", &mqtt_tls),
+                "mqtt.listeners",
+            ),
+            with_tls(
+                ("--mqtt-ws", &self.mqtt_ws),
+                ("--mqtt-wss", &mqtt_wss),
                 "mqtt.websocket.listeners",
-                self.mqtt_ws.clone(),
+            ),
+            (
+                "--insecure",
+                "insecure",
+                self.insecure.then(|| "true".to_owned()),
             ),
             (
                 "--advertised",
@@ -160,12 +182,59 @@ impl StartArgs {
         let flags = flags.into_iter();
         let flags =
             flags.filter_map(|(flag, key, value)| Some((flag.to_owned(), key.to_owned(), value?)));
-        settings_file::check(&[file, single.collect(), flags.collect()]).map_err(|errors| {
-            let lines: Vec<String> = errors.iter().map(setting_error_text).collect();
-            let all = "`highwater config default` lists every setting.";
-            Failure::usage(format!("{}\n{all}", lines.join("\n")))
-        })
+        let settings =
+            settings_file::check(&[file, single.collect(), flags.collect()]).map_err(|errors| {
+                let lines: Vec<String> = errors.iter().map(setting_error_text).collect();
+                let all = "`highwater config default` lists every setting.";
+                Failure::usage(format!("{}\n{all}", lines.join("\n")))
+            })?;
+        require_tls("--mqtt-tls", mqtt_tls.as_deref(), &settings)?;
+        require_tls("--mqtt-wss", mqtt_wss.as_deref(), &settings)?;
+        Ok(settings)
     }
+}
+
+/// The listeners of a flag, with `name` for an entry that has none.
+fn named(list: &Option<String>, name: &str) -> Option<String> {
+    let entries = list
+        .as_ref()?
+        .split(',')
+        .map(|entry| match entry.contains("://") {
+            true => entry.to_owned(),
+            false => format!("{name}://{}", entry.trim()),
+        });
+    Some(entries.collect::<Vec<_>>().join(","))
+}
+
+/// Joins the values of two flags that set `key`: one for plaintext listeners and one for TLS.
+fn with_tls(
+    plain: (&'static str, &Option<String>),
+    tls: (&'static str, &Option<String>),
+    key: &'static str,
+) -> (&'static str, &'static str, Option<String>) {
+    match (plain.1, tls.1) {
+        (Some(one), Some(other)) => (plain.0, key, Some(format!("{one},{other}"))),
+        (None, value) => (tls.0, key, value.clone()),
+        (value, None) => (plain.0, key, value.clone()),
+    }
+}
+
+/// Rejects a listener in `list` that the settings leave without the TLS that its `flag` promises.
+fn require_tls(flag: &str, list: Option<&str>, settings: &StaticSettings) -> Result<(), Failure> {
+    // Startup reports the other errors.
+    let entries = list.and_then(|list| parse_listeners(list).ok());
+    for entry in entries.into_iter().flatten() {
+        if let Ok(listener) = settings.listener(Protocol::Mqtt, entry)
+            && !listener.security.has_tls()
+        {
+            return Err(Failure::usage(format!(
+                "{flag}: listener {} is {}; map it to SSL or SASL_SSL in \
+                 listener.security.protocol.map.",
+                listener.name, listener.security
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Formats a settings error. A value passed by flag is reported under the flag's name, since the

@@ -33,7 +33,7 @@ pub struct Broker<R: Runtime> {
     pub(crate) catalog: Mutex<Arc<Catalog<R>>>,
     pub(crate) frontends: Frontends,
     pub(crate) cluster: Cluster<R>,
-    pub(crate) advertised: (String, u16),
+    pub(crate) endpoints: Vec<highwater_types::Endpoint>,
     pub(crate) tails: Arc<TailBudget>,
     pub(crate) response_memory: ResponseMemory,
     pub(crate) request_memory: RequestMemory,
@@ -103,11 +103,6 @@ impl<R: Runtime> Broker<R> {
     /// Whether the broker is stopping.
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
-    }
-
-    /// The host and port advertised to clients.
-    pub fn advertised(&self) -> (String, u16) {
-        self.advertised.clone()
     }
 
     /// Looks up the local replica of partition `index` of the topic `name`.

@@ -1,6 +1,7 @@
 //! A broker's startup configuration.
 
 use highwater_metadata::StaticSettings;
+use highwater_types::Endpoint;
 
 use crate::cluster::ClusterConfig;
 
@@ -9,8 +10,8 @@ use crate::cluster::ClusterConfig;
 pub struct BrokerConfig {
     /// Validated settings from the configuration file and the command line.
     pub settings: StaticSettings,
-    /// The host and port advertised to clients. Port 0 means the bound port.
-    pub advertised: (String, u16),
+    /// The advertised address of each Kafka listener.
+    pub endpoints: Vec<Endpoint>,
     /// The cluster settings; `None` for a single-node broker.
     pub cluster: Option<ClusterConfig>,
     /// Size of the tail cache in bytes, over all partitions; 0 disables it.

@@ -22,6 +22,7 @@
 //! | `limits` | connections, request and response memory, log rate |
 //! | `scheduler` | periodic work: retention, flush, checkpoints |
 
+mod accepted;
 pub mod access;
 mod broker;
 mod catalog;
@@ -43,6 +44,7 @@ mod scheduler;
 mod security;
 mod usage;
 
+pub use accepted::Accepted;
 pub use broker::Broker;
 pub use catalog::{Catalog, HostedPartition, PartitionLookupError, TopicEntry};
 pub use cluster::ClusterConfig;

@@ -8,7 +8,7 @@ mod security;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
+use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 
 use crate::settings::Configs;
 use crate::state::{
@@ -248,8 +248,12 @@ fn topic_id(input: &mut &[u8]) -> Option<TopicId> {
 fn put_broker(broker: &BrokerState, out: &mut Vec<u8>) {
     out.put_u32(broker.id.0);
     out.put_u64(broker.incarnation);
-    put_text(&broker.host, out);
-    out.put_u16(broker.port);
+    out.put_u16(u16::try_from(broker.endpoints.len()).expect("there are few listeners"));
+    for endpoint in &broker.endpoints {
+        put_text(&endpoint.listener, out);
+        put_text(&endpoint.host, out);
+        out.put_u16(endpoint.port);
+    }
     put_text(&broker.address, out);
     out.put_u8(u8::from(broker.rack.is_some()));
     if let Some(rack) = &broker.rack {
@@ -261,7 +265,15 @@ fn put_broker(broker: &BrokerState, out: &mut Vec<u8>) {
 fn broker(input: &mut &[u8]) -> Option<BrokerState> {
     let id = BrokerId(input.try_get_u32().ok()?);
     let incarnation = input.try_get_u64().ok()?;
-    let (host, port, address) = (text(input)?, input.try_get_u16().ok()?, text(input)?);
+    let endpoints = (0..input.try_get_u16().ok()?).map(|_| {
+        Some(Endpoint {
+            listener: text(input)?,
+            host: text(input)?,
+            port: input.try_get_u16().ok()?,
+        })
+    });
+    let endpoints = endpoints.collect::<Option<_>>()?;
+    let address = text(input)?;
     let rack = if flag(input)? {
         Some(text(input)?)
     } else {
@@ -270,8 +282,7 @@ fn broker(input: &mut &[u8]) -> Option<BrokerState> {
     Some(BrokerState {
         id,
         incarnation,
-        host,
-        port,
+        endpoints,
         address,
         rack,
         fenced: flag(input)?,

@@ -55,6 +55,17 @@ pub trait Listener: 'static {
 
 /// The receiving half of a connection. Dropping both halves closes it.
 pub trait Reader: 'static {
+    /// Completes the TLS handshake of an accepted connection, and returns the subject of the
+    /// client's verified certificate as in RFC 2253, if it presented one. Without TLS it returns
+    /// `None` at once. Call it once, under a timeout, before either half is used.
+    ///
+    /// # Errors
+    /// [`NetError::Closed`] if the client disconnected without sending anything; otherwise
+    /// [`NetError::Failed`], which says what to correct. Drop the connection.
+    fn handshake(&mut self) -> impl Future<Output = Result<Option<String>, NetError>> {
+        std::future::ready(Ok(None))
+    }
+
     /// Completes when [`Reader::read`] would not block. Needs no buffer, so an idle connection
     /// holds none.
     ///

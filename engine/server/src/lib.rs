@@ -12,7 +12,7 @@ use std::task::Poll;
 use highwater_broker::{Broker, BrokerConfig, Frontend, Security, StartError, StartReport};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
-use highwater_metadata::settings::Protocol;
+use highwater_metadata::settings::{self, Protocol};
 use highwater_runtime::{DiskError, Listener, Runtime};
 
 /// A running broker. Clones share it and may be sent to other cores.
@@ -72,10 +72,14 @@ impl<R: Runtime> Server<R> {
 
     /// Serves the clients of `listeners` on the calling core, to which `runtime` must belong, until
     /// the broker stops. Call it once per core. Dropping the future only stops accepting.
-    pub async fn serve<L: Listener>(self, runtime: R, listeners: Vec<(Protocol, L)>) {
+    pub async fn serve<L: Listener>(
+        self,
+        runtime: R,
+        listeners: Vec<(Arc<settings::Listener>, L)>,
+    ) {
         let hub = Hub::new(&self.mqtt);
-        let accept = |(protocol, listener)| -> Pin<Box<dyn Future<Output = ()>>> {
-            match protocol {
+        let accept = |listener: (Arc<settings::Listener>, L)| -> Pin<Box<dyn Future<Output = ()>>> {
+            match listener.0.protocol {
                 Protocol::Kafka => Box::pin(self.kafka.clone().serve(runtime.clone(), listener)),
                 Protocol::Mqtt => Box::pin(Rc::clone(&hub).serve::<L>(listener)),
                 Protocol::MqttWebSocket => Box::pin(Rc::clone(&hub).serve_websocket::<L>(listener)),

@@ -162,7 +162,11 @@ fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
     let config = BrokerConfig {
         cluster: None,
         settings: highwater_metadata::StaticSettings::default(),
-        advertised: ("127.0.0.1".to_owned(), 9092),
+        endpoints: vec![highwater_types::Endpoint::new(
+            "PLAINTEXT",
+            "127.0.0.1",
+            9092,
+        )],
         tail_bytes: 0,
     };
     let rejected = world.block_on(highwater_server::Server::start(world.clone(), config));

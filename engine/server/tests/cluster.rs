@@ -81,7 +81,11 @@ fn config(node: u32, nodes: u32) -> BrokerConfig {
     let address = |node| (BrokerId(node), format!("10.0.0.{node}:9093"));
     BrokerConfig {
         settings: settings.expect("tests give good settings"),
-        advertised: (format!("10.0.0.{node}"), 9092),
+        endpoints: vec![highwater_types::Endpoint::new(
+            "PLAINTEXT",
+            &format!("10.0.0.{node}"),
+            9092,
+        )],
         cluster: Some(ClusterConfig {
             nodes: (1..=nodes).map(address).collect(),
             internal: "0.0.0.0:9093".to_owned(),
@@ -100,13 +104,15 @@ fn begin_as(runtime: &TestRuntime, config: BrokerConfig) -> oneshot::Receiver<Te
     let (sender, started) = oneshot::channel();
     let on = runtime.clone();
     runtime.spawn("start", async move {
+        let listeners = config.settings.listener_settings();
+        let kafka = listeners.expect("they are consistent").listeners.remove(0);
         let (broker, _) = highwater_server::Server::start(on.clone(), config)
             .await
             .expect("it starts");
         let listener = on.net().listen("0.0.0.0:9092").await.expect("a free port");
         let server = broker.clone();
         let serves = on.clone();
-        let listeners = vec![(highwater_metadata::settings::Protocol::Kafka, listener)];
+        let listeners = vec![(std::sync::Arc::new(kafka), listener)];
         on.spawn("serve", server.serve(serves, listeners));
         assert!(sender.send(TestBroker(broker)).is_ok(), "the test waits");
     });

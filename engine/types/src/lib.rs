@@ -1,6 +1,7 @@
 //! The engine's basic types: newtypes for all numbers that could be confused with each other.
 
 mod compaction;
+mod endpoint;
 mod fetch_result;
 mod ids;
 mod isr_change;
@@ -11,6 +12,7 @@ mod sealed;
 mod transaction;
 
 pub use compaction::{CleanOffsets, CompactionState};
+pub use endpoint::Endpoint;
 pub use fetch_result::{EpochEnd, FetchResult};
 pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 
 use highwater_broker::StartReport;
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Durability, Layers};
+use highwater_metadata::settings::{Durability, Layers, Listener, Protocol};
+use highwater_types::Endpoint;
 
 use super::data_dir::Directory;
 use super::listeners::{Bound, MQTT_PORT};
@@ -30,7 +31,6 @@ pub(super) struct BannerInfo<'a> {
 /// The banner's content for each broker started by `--nodes`.
 pub(super) struct BrokerInfo {
     pub bound: Bound,
-    pub advertised: (String, u16),
     pub cluster_id: String,
     pub report: StartReport,
 }
@@ -79,28 +79,14 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
         metadata.state().cluster_id(),
         durability(facts.settings),
     );
-    let (host, port) = &node.advertised;
-    for bound in &node.bound.kafka {
-        let _ = writeln!(text, "  Kafka    {bound}   advertised as {host}:{port}");
-    }
+    kafka(&mut text, "Kafka  ", &node.bound);
     mqtt(&mut text, "MQTT   ", &node.bound);
     if let Some(members) = facts.members {
         cluster(&mut text, members, node);
     }
-    if node
-        .bound
-        .kafka
-        .iter()
-        .chain(&node.bound.mqtt)
-        .chain(&node.bound.mqtt_ws)
-        .any(|bound| !bound.ip().is_loopback())
-    {
-        text.push_str(
-            "  No authentication: any client that reaches this port can read and write.\n",
-        );
-    }
+    exposure(&mut text, &node.bound);
     recovery(&mut text, "Recovery", &node.report);
-    let flag = match node.bound.kafka.first() {
+    let flag = match node.bound.of(Protocol::Kafka).next().map(|it| it.address) {
         Some(bound) if !facts.default_port || bound.port() != 9092 => {
             format!(" -b 127.0.0.1:{}", bound.port())
         }
@@ -111,15 +97,69 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
     text
 }
 
+/// A listener's security protocol, after its name if that says more.
+fn security(listener: &Listener) -> String {
+    let (name, security) = (&*listener.name, listener.security);
+    match name == security.name() || name == listener.protocol.default_listener_name() {
+        true => security.to_string(),
+        false => format!("{name}: {security}"),
+    }
+}
+
+/// Appends a broker's Kafka listeners.
+fn kafka(text: &mut String, label: &str, bound: &Bound) {
+    for one in bound.of(Protocol::Kafka) {
+        let (address, security) = (one.address, security(&one.listener));
+        let Endpoint { host, port, .. } = one.endpoint();
+        let _ = writeln!(
+            text,
+            "  {label}  {address}   advertised as {host}:{port}   {security}"
+        );
+    }
+}
+
+/// Appends a warning for each listener beyond loopback that is not fully secured.
+fn exposure(text: &mut String, bound: &Bound) {
+    let exposed = bound.listeners.iter();
+    for one in exposed.filter(|it| !it.address.ip().is_loopback()) {
+        let name = &one.listener.name;
+        if !one.listener.authenticates() {
+            let _ = writeln!(
+                text,
+                "  INSECURE: listener {name} has no authentication: any client that reaches its \
+                 port can connect."
+            );
+        } else if !one.listener.security.has_tls() {
+            let _ = writeln!(
+                text,
+                "  Listener {name} has no TLS: logins and data cross the network unencrypted."
+            );
+        }
+    }
+}
+
 /// Appends a broker's MQTT listeners, or why it has none.
 fn mqtt(text: &mut String, label: &str, bound: &Bound) {
-    for address in &bound.mqtt {
-        let _ = writeln!(text, "  {label}  {address}   versions 3.1, 3.1.1 and 5");
+    for one in bound.of(Protocol::Mqtt) {
+        let (address, security) = (one.address, security(&one.listener));
+        let _ = writeln!(
+            text,
+            "  {label}  {address}   versions 3.1, 3.1.1 and 5   {security}"
+        );
     }
-    for address in &bound.mqtt_ws {
-        let _ = writeln!(text, "  {label}  ws://{address}   over WebSocket");
+    for one in bound.of(Protocol::MqttWebSocket) {
+        let (address, security) = (one.address, security(&one.listener));
+        let scheme = if one.listener.security.has_tls() {
+            "wss"
+        } else {
+            "ws"
+        };
+        let _ = writeln!(
+            text,
+            "  {label}  {scheme}://{address}   over WebSocket   {security}"
+        );
     }
-    if bound.mqtt.is_empty() && bound.mqtt_ws.is_empty() {
+    if bound.of(Protocol::Kafka).count() == bound.listeners.len() {
         let why = bound
             .mqtt_skipped
             .as_deref()
@@ -137,7 +177,7 @@ fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
         "Try:  echo hello | highwater produce greetings{flag}   then   \
          highwater consume greetings -o start{flag}"
     );
-    if let Some(port) = bound.mqtt.first().map(|address| address.port()) {
+    if let Some(port) = bound.of(Protocol::Mqtt).next().map(|it| it.address.port()) {
         let mqtt = match port {
             MQTT_PORT => String::new(),
             port => format!(" --mqtt 127.0.0.1:{port}"),
@@ -164,12 +204,13 @@ fn cluster(text: &mut String, members: &Members, node: &Node) {
     let address = own.map_or("", |own| &own.address);
     let numbers = numbers.join(", ");
     let _ = writeln!(text, "  Nodes    {address}   {numbers}; {controller}");
-    if members.is_on_a_network() && members::is_loopback(&node.advertised.0) {
+    let endpoints = node.bound.endpoints();
+    if members.is_on_a_network() && endpoints.iter().all(|it| members::is_loopback(&it.host)) {
         let _ = writeln!(
             text,
             "  Clients on other machines cannot reach the advertised host {}: start with --kafka \
              0.0.0.0:9092 and --advertised NAME:9092.",
-            node.advertised.0
+            endpoints[0].host
         );
     }
 }
@@ -194,15 +235,10 @@ pub(super) fn of_several(
         durability(settings),
     );
     for (one, number) in brokers.iter().zip(1..) {
-        let (host, port) = &one.advertised;
-        for bound in &one.bound.kafka {
-            let _ = writeln!(
-                text,
-                "  Broker {number}  {bound}   advertised as {host}:{port}"
-            );
-        }
+        kafka(&mut text, &format!("Broker {number}"), &one.bound);
         mqtt(&mut text, "    MQTT", &one.bound);
     }
+    exposure(&mut text, &brokers[0].bound);
     let layers = Layers::of_statics(settings);
     let replicas = layers.broker_settings().default_replication_factor;
     let in_sync = layers
@@ -221,7 +257,7 @@ pub(super) fn of_several(
             &one.report,
         );
     }
-    let addresses = brokers.iter().flat_map(|one| one.bound.kafka.first());
+    let addresses = brokers.iter().map(|one| &one.bound.listeners[0].address);
     let addresses: Vec<String> = addresses.map(ToString::to_string).collect();
     example_commands(
         &mut text,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Address, Layers, Protocol};
+use highwater_metadata::settings::{Address, Listener, Protocol};
 use highwater_types::BrokerId;
 use tokio::sync::{mpsc, watch};
 
@@ -57,24 +57,22 @@ impl LocalBroker {
         nodes: &str,
     ) -> Result<Self, ProcessError> {
         let dir = dir.path().join(format!("node-{number}"));
-        let known = Layers::of_statics(settings).broker_settings();
+        let known = listeners::settings_of(settings)?.listeners;
+        check_port_ranges(&known, count)?;
         let mut own = vec![
             ("node.id", number.to_string()),
             ("cluster.nodes", nodes.to_owned()),
             ("data_dir", dir.display().to_string()),
         ];
         for (protocol, key) in Protocol::SETTINGS {
-            let listeners = known.listeners.iter().filter(|it| it.protocol == protocol);
-            let addresses: Vec<Address> = listeners.map(|it| it.address.clone()).collect();
-            if !addresses.is_empty() {
-                own.push((key, nth(&addresses, number)?));
-            }
+            let listeners = known.iter().filter(|it| it.protocol == protocol);
+            own.push((key, nth(listeners.map(|it| (it, &it.address)), number)?));
         }
+        let advertised = known
+            .iter()
+            .filter_map(|it| Some((it, it.advertised.as_ref()?)));
+        own.push(("advertised.listeners", nth(advertised, number)?));
         let default_mqtt = listeners::default_mqtt(settings, number - 1);
-        if !known.advertised_listeners.is_empty() {
-            let reported = nth(&known.advertised_listeners, number)?;
-            own.push(("advertised.listeners", reported));
-        }
         let own = own.iter().map(|(key, value)| (*key, value.as_str()));
         let settings = settings.clone().overridden_by(own);
         let settings = settings.expect("each setting was validated or is generated here");
@@ -119,15 +117,19 @@ impl LocalBroker {
 
     /// Pins the ports that the OS assigned, so that clients find the broker again after a restart.
     pub(super) fn keep_port(&mut self, info: &BrokerInfo) {
-        let bound = [&info.bound.kafka, &info.bound.mqtt, &info.bound.mqtt_ws];
-        for ((_, key), bound) in Protocol::SETTINGS.into_iter().zip(bound) {
-            let Some(bound) = bound
-                .first()
-                .filter(|_| self.plan.settings.value(key).is_some())
-            else {
+        for (protocol, key) in Protocol::SETTINGS {
+            if self.plan.settings.value(key).is_none() {
                 continue;
-            };
-            let bound = bound.to_string();
+            }
+            let bound = info.bound.of(protocol).map(|bound| {
+                let (host, port) = (bound.listener.address.host.clone(), bound.address.port());
+                format!(
+                    "{}://{}",
+                    bound.listener.name,
+                    Address { host, port }.addr()
+                )
+            });
+            let bound = bound.collect::<Vec<_>>().join(",");
             let settings = self.plan.settings.clone();
             let settings = settings.overridden_by([(key, bound.as_str())]);
             self.plan.settings = settings.expect("the address was bound");
@@ -143,28 +145,48 @@ impl LocalBroker {
     }
 }
 
-/// The address of broker `number`: the first broker's address, from `addresses`, with the port
-/// increased by `number - 1`.
-fn nth(addresses: &[Address], number: u8) -> Result<String, ProcessError> {
-    let [address] = addresses else {
-        return Err(ProcessError::usage(
-            "--nodes takes exactly one address per protocol: the first broker's. The other brokers use \
-             the following ports.",
-        ));
-    };
-    let port = match address.port {
-        0 => Some(0),
-        port => port.checked_add(u16::from(number) - 1),
-    };
-    let port = port.ok_or_else(|| {
-        ProcessError::usage(format!(
-            "the port of broker {number} is out of range when starting at {}: choose a lower port \
-             with --kafka, --mqtt or --mqtt-ws.",
-            address.port
-        ))
-    })?;
-    let host = address.host.clone();
-    Ok(Address { host, port }.addr())
+/// The setting of broker `number` for a list of listeners: the first broker's `addresses`, with
+/// each port increased by `number - 1`. Empty, which means unset, without addresses.
+fn nth<'a>(
+    addresses: impl Iterator<Item = (&'a Listener, &'a Address)>,
+    number: u8,
+) -> Result<String, ProcessError> {
+    let mut entries = Vec::new();
+    for (Listener { name, .. }, address) in addresses {
+        let port = match address.port {
+            0 => Some(0),
+            port => port.checked_add(u16::from(number) - 1),
+        };
+        let port = port.ok_or_else(|| {
+            ProcessError::usage(format!(
+                "the port of broker {number} is out of range when starting at {}: choose a lower \
+                 port for listener {name}.",
+                address.port
+            ))
+        })?;
+        let host = address.host.clone();
+        entries.push(format!("{name}://{}", Address { host, port }.addr()));
+    }
+    Ok(entries.join(","))
+}
+
+/// Rejects two listeners whose ranges of `count` consecutive ports overlap.
+fn check_port_ranges(listeners: &[Listener], count: u8) -> Result<(), ProcessError> {
+    let fixed = || listeners.iter().filter(|it| it.address.port != 0);
+    for (index, one) in fixed().enumerate() {
+        let overlaps = |other: &&Listener| {
+            other.address.host == one.address.host
+                && other.address.port.abs_diff(one.address.port) < count.into()
+        };
+        if let Some(other) = fixed().skip(index + 1).find(overlaps) {
+            return Err(ProcessError::usage(format!(
+                "with --nodes {count}, each listener takes {count} consecutive ports: choose ports \
+                 for {} and {} that are at least {count} apart.",
+                one.name, other.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Runs one broker on the current thread until it exits.
@@ -198,7 +220,6 @@ async fn serve(
     };
     report(BrokerEvent::Up(Box::new(BrokerInfo {
         bound: node.bound.clone(),
-        advertised: node.advertised.clone(),
         cluster_id: node
             .server
             .broker()

@@ -74,6 +74,7 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
         .as_deref()
         .map(ReadyFile::new)
         .transpose()?;
+    listeners::settings_of(&settings)?;
     limits::raise_open_files();
     signals::install_sigbus_handler();
     signals::ignore_sigxfsz();
@@ -111,11 +112,12 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     on_core(started.run())
 }
 
-/// Validates the cluster settings and reads the cluster secret, as [`run`] does.
+/// Validates the listener and cluster settings and reads the cluster secret, as [`run`] does.
 ///
 /// # Errors
 /// [`ProcessError`] with the setting that the operator must correct.
 pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessError> {
+    listeners::settings_of(settings)?;
     if let Some(members) = Members::of(settings)? {
         members.config()?;
     }

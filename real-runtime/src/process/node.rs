@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use highwater_broker::{Broker, BrokerConfig, ClusterConfig, StartReport};
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Address, BrokerSettings, Layers, Protocol};
+use highwater_metadata::settings::Address;
 use highwater_runtime::Listener;
 use highwater_server::Server;
 
-use super::listeners::{self, Bound};
-use super::{ProcessError, limits, serve, start_error};
+use super::listeners::{self, Bound, Socket};
+use super::{ProcessError, serve, start_error};
 use crate::net::RealListener;
 use crate::runtime::RealRuntime;
 
@@ -47,8 +47,6 @@ pub(super) struct Node {
     pub report: StartReport,
     /// The bound addresses of the client listeners.
     pub bound: Bound,
-    /// The address advertised to clients.
-    pub advertised: (String, u16),
     cores: serve::Cores,
 }
 
@@ -64,14 +62,12 @@ impl Node {
         runtime: &RealRuntime,
         dir: &str,
     ) -> Result<Self, ProcessError> {
-        let settings = Layers::of_statics(&plan.settings).broker_settings();
         // Bind before recovery, so that a port in use is reported before the directory is modified.
         let (mut listeners, bound) =
             listeners::bind(runtime, &plan.settings, plan.default_mqtt.as_ref()).await?;
-        let advertised = advertised(&settings, &bound);
         let config = BrokerConfig {
             settings: plan.settings.clone(),
-            advertised: advertised.clone(),
+            endpoints: bound.endpoints(),
             cluster: plan.cluster.clone(),
             tail_bytes: plan.tail_bytes,
         };
@@ -114,7 +110,6 @@ impl Node {
             server,
             report,
             bound,
-            advertised,
             cores,
         })
     }
@@ -136,32 +131,9 @@ impl Node {
     }
 }
 
-/// The advertised address: `advertised.listeners` if set, otherwise the listen address. Clients
-/// cannot connect to a wildcard address, so it is replaced by the host name.
-fn advertised(settings: &BrokerSettings, bound: &Bound) -> (String, u16) {
-    let set = settings.advertised_listeners.first();
-    let port = bound.kafka.first().map_or(0, |bound| bound.port());
-    let address = set.or(settings.listeners.first().map(|it| &it.address));
-    let host = address
-        .map(|address| address.host.clone())
-        .unwrap_or_default();
-    let host = match host.as_str() {
-        "" | "0.0.0.0" | "::" => limits::host_name(),
-        _ => host,
-    };
-    let port = match set.map_or(0, |set| set.port) {
-        0 => port,
-        set => set,
-    };
-    (host, port)
-}
-
 /// Awaits `start` while closing every incoming connection. Clients then try another broker
 /// immediately, instead of hanging for as long as the quorum has no majority.
-async fn rejecting_connections<T>(
-    listeners: &mut [(Protocol, RealListener)],
-    start: impl Future<Output = T>,
-) -> T {
+async fn rejecting_connections<T>(listeners: &mut [Socket], start: impl Future<Output = T>) -> T {
     let mut rejecting: Vec<_> = listeners
         .iter_mut()
         .map(|(_, listener)| Box::pin(reject_connections(listener)))

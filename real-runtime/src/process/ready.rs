@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process;
 
+use highwater_metadata::settings::Protocol;
 use serde_json::json;
 
 use super::ProcessError;
@@ -27,18 +28,41 @@ impl ReadyFile {
     /// Atomically writes the file with the addresses of each broker in this process. An MQTT
     /// address is null if the broker has none.
     pub(super) fn write(&self, bound: &[&Bound]) -> Result<(), ProcessError> {
-        let brokers: Vec<_> = bound.iter().map(|it| it.kafka.first()).collect();
-        let mqtt: Vec<_> = bound.iter().map(|it| it.mqtt.first()).collect();
-        let mqtt_ws: Vec<_> = bound.iter().map(|it| it.mqtt_ws.first()).collect();
-        let content = json!({
-            "kafka": brokers.first(),
-            "brokers": brokers,
-            "mqtt": mqtt.first(),
-            "mqtt_brokers": mqtt,
-            "mqtt_ws": mqtt_ws.first(),
-            "mqtt_ws_brokers": mqtt_ws,
-            "pid": process::id(),
-        });
+        let mut content = json!({ "pid": process::id() });
+        for (one, all, protocol, needs_tls) in [
+            ("kafka", "brokers", Protocol::Kafka, false),
+            ("mqtt", "mqtt_brokers", Protocol::Mqtt, false),
+            ("mqtt_tls", "mqtt_tls_brokers", Protocol::Mqtt, true),
+            ("mqtt_ws", "mqtt_ws_brokers", Protocol::MqttWebSocket, false),
+            (
+                "mqtt_wss",
+                "mqtt_wss_brokers",
+                Protocol::MqttWebSocket,
+                true,
+            ),
+        ] {
+            let first = bound.iter().map(|broker| {
+                let mut listeners = broker.of(protocol);
+                let first = listeners.find(|it| !needs_tls || it.listener.security.has_tls());
+                first.map(|it| it.address)
+            });
+            let first: Vec<_> = first.collect();
+            content[one] = json!(first[0]);
+            content[all] = json!(first);
+        }
+        for first in &bound[0].listeners {
+            let name = &*first.listener.name;
+            let all = bound.iter().map(|broker| {
+                let same = broker
+                    .listeners
+                    .iter()
+                    .find(|it| *it.listener.name == *name);
+                same.map(|it| it.address)
+            });
+            content["listeners"][name] = json!(first.address);
+            content["listener_brokers"][name] = json!(all.collect::<Vec<_>>());
+            content["security_protocols"][name] = json!(first.listener.security.name());
+        }
         let mut beside = self.0.clone().into_os_string();
         beside.push(".tmp");
         fs::write(&beside, format!("{content}\n"))

@@ -4,12 +4,11 @@
 use std::io;
 use std::thread::{self, JoinHandle};
 
-use highwater_metadata::settings::Protocol;
 use highwater_server::Server;
 use tokio::sync::watch;
 
+use super::listeners::Socket;
 use super::{ProcessError, start_error};
-use crate::net::RealListener;
 use crate::runtime::{EventLoop, RealRuntime};
 
 /// The lifecycle phase of the serving threads.
@@ -41,18 +40,17 @@ impl Cores {
     pub(super) fn start(
         server: &Server<RealRuntime>,
         runtime: &RealRuntime,
-        listeners: Vec<(Protocol, RealListener)>,
+        listeners: Vec<Socket>,
         (count, is_alone): (usize, bool),
     ) -> Result<Self, ProcessError> {
         let threads = if is_alone { count - 1 } else { count };
         let loops: io::Result<Vec<EventLoop>> = (0..threads).map(|_| EventLoop::new()).collect();
         let loops = loops.map_err(|error| start_error::event_loop_failed(&error))?;
         let (phase, seen) = watch::channel(Phase::Serving);
-        let mut shares: Vec<Vec<(Protocol, RealListener)>> =
-            (0..count).map(|_| Vec::new()).collect();
-        for (protocol, listener) in listeners {
-            for (core, share) in shares.iter_mut().zip(listener.split(count)) {
-                core.push((protocol, share));
+        let mut shares: Vec<Vec<Socket>> = (0..count).map(|_| Vec::new()).collect();
+        for (listener, socket) in listeners {
+            for (core, share) in shares.iter_mut().zip(socket.split(count)) {
+                core.push((listener.clone(), share));
             }
         }
         let mut shares = shares.into_iter();
@@ -108,7 +106,7 @@ impl Drop for Cores {
 fn serve_all(
     server: &Server<RealRuntime>,
     runtime: &RealRuntime,
-    listeners: Vec<(Protocol, RealListener)>,
+    listeners: Vec<Socket>,
     seen: &watch::Receiver<Phase>,
 ) {
     use highwater_runtime::Runtime;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::BrokerState;
+use highwater_metadata::settings::ADDRESSES_MAX;
 use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, PeerRejection, Registration, Reply};
 use highwater_runtime::{Runtime, info, warn};
@@ -36,13 +37,17 @@ impl<R: Runtime> Broker<R> {
             let why = "a node can only register itself".to_owned();
             return Reply::Rejected(PeerRejection::Impossible(why));
         }
-        let texts = [Some(&asked.host), Some(&asked.address), asked.rack.as_ref()];
-        if texts
-            .into_iter()
-            .flatten()
-            .any(|text| text.len() > TEXT_MAX)
+        let is_long = |text: &String| text.len() > TEXT_MAX;
+        let mut endpoints = asked.endpoints.iter();
+        if endpoints.len() > ADDRESSES_MAX
+            || endpoints.any(|it| is_long(&it.listener) || is_long(&it.host))
+            || is_long(&asked.address)
+            || asked.rack.as_ref().is_some_and(is_long)
         {
-            let why = format!("the host, address or rack is longer than {TEXT_MAX} bytes");
+            let why = format!(
+                "there are more than {ADDRESSES_MAX} listeners, or a listener name, host, address \
+                 or rack is longer than {TEXT_MAX} bytes"
+            );
             return Reply::Rejected(PeerRejection::Impossible(why));
         }
         if asked.node != self.metadata.broker() && !self.is_registered(&self.local_caller()) {
@@ -68,8 +73,7 @@ impl<R: Runtime> Broker<R> {
             broker: BrokerState {
                 id: asked.node,
                 incarnation: asked.incarnation,
-                host: asked.host,
-                port: asked.port,
+                endpoints: asked.endpoints,
                 address: asked.address,
                 rack: asked.rack,
                 fenced: true,

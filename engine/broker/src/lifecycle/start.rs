@@ -165,7 +165,7 @@ impl<R: Runtime> Broker<R> {
             metadata,
             settings: Mutex::new(Arc::new(settings)),
             catalog: Mutex::new(Arc::new(Catalog::default())),
-            advertised: config.advertised.clone(),
+            endpoints: config.endpoints.clone(),
             tails: TailBudget::new(config.tail_bytes),
             response_memory: ResponseMemory::default(),
             request_memory: RequestMemory::default(),

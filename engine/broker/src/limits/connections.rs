@@ -1,31 +1,33 @@
 //! The accept loop of all front ends, which enforces `max.connections` and the connections' share
 //! of the file descriptors.
 
-use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use highwater_runtime::{Listener, NetError, Runtime, warn};
+use highwater_metadata::settings;
+use highwater_runtime::{Listener, LogLimiter, NetError, Runtime, warn};
 
-use crate::Broker;
+use crate::{Accepted, Broker};
 
 /// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl<R: Runtime> Broker<R> {
-    /// Accepts connections from `listener` until the broker stops, and runs `serve` for each in a
-    /// task on this core. `runtime` must belong to the calling core.
+    /// Accepts connections from `socket` until the broker stops, and runs `serve` for each in a
+    /// task on this core, after its TLS handshake. `runtime` must belong to the calling core.
     pub async fn accept<L: Listener, F: Future<Output = ()> + 'static>(
         self: &Arc<Self>,
         runtime: R,
-        mut listener: L,
-        serve: impl Fn(L::Reader, L::Writer, SocketAddr) -> F + Clone + 'static,
+        (listener, mut socket): (Arc<settings::Listener>, L),
+        serve: impl Fn(L::Reader, L::Writer, Accepted) -> F + Clone + 'static,
     ) {
         let share = runtime.limits().map_or(u64::MAX, |it| it.connections_max);
+        let handshake_log = Rc::new(LogLimiter::default());
         while !self.stopping.load(Ordering::Acquire) {
-            match listener.accept().await {
-                Ok((reader, writer, peer)) => {
+            match socket.accept().await {
+                Ok((mut reader, writer, peer)) => {
                     let broker = Arc::clone(self);
                     let max = share.min(self.settings().connections_max.into());
                     let max = usize::try_from(max).unwrap_or(usize::MAX);
@@ -35,9 +37,15 @@ impl<R: Runtime> Broker<R> {
                         self.log_max_connections(max);
                         continue;
                     }
-                    let serve = serve.clone();
+                    let (serve, log) = (serve.clone(), Rc::clone(&handshake_log));
+                    let from = (peer, Arc::clone(&listener));
                     runtime.spawn("connection", async move {
-                        serve(reader, writer, peer).await;
+                        // Boxed, so that it does not add to the size of every idle connection.
+                        let accepted =
+                            Box::pin(Accepted::establish(&broker, &mut reader, from, &log)).await;
+                        if let Some(accepted) = accepted {
+                            serve(reader, writer, accepted).await;
+                        }
                         broker.connections.fetch_sub(1, Ordering::AcqRel);
                     });
                 }

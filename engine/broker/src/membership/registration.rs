@@ -245,12 +245,10 @@ impl<R: Runtime> Broker<R> {
     }
 
     fn registered_as(&self, fenced: bool) -> BrokerState {
-        let (host, port) = self.advertised();
         BrokerState {
             id: self.metadata.broker(),
             incarnation: self.runtime.incarnation(),
-            host,
-            port,
+            endpoints: self.endpoints.clone(),
             address: self.cluster.address.clone(),
             rack: self.settings().rack.clone(),
             fenced,
@@ -265,8 +263,7 @@ impl<R: Runtime> Broker<R> {
         let registration = Registration {
             node: state.id,
             incarnation: state.incarnation,
-            host: state.host,
-            port: state.port,
+            endpoints: state.endpoints,
             address: state.address,
             rack: state.rack,
             clean,
@@ -519,13 +516,15 @@ impl<R: Runtime> Broker<R> {
         self.start_fetchers();
     }
 
-    /// The advertised host and port of `broker`.
-    pub fn endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
-        if broker == self.metadata.broker() {
-            return Some(self.advertised());
-        }
+    /// The advertised host and port of `listener` on `broker`; `None` if the broker is not
+    /// registered or has no such listener.
+    pub fn endpoint(&self, broker: BrokerId, listener: &str) -> Option<(String, u16)> {
         let state = self.metadata.state();
-        let known = state.broker(broker)?;
-        Some((known.host.clone(), known.port))
+        let endpoints = match broker == self.metadata.broker() {
+            true => &self.endpoints,
+            false => &state.broker(broker)?.endpoints,
+        };
+        let found = endpoints.iter().find(|it| it.listener == listener)?;
+        Some((found.host.clone(), found.port))
     }
 }

@@ -15,13 +15,12 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{Broker, Next, PartialRequest};
+use highwater_broker::{Accepted, Broker, Next, PartialRequest};
 use highwater_protocol_kafka::message::{FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
@@ -65,13 +64,13 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
     frontend: Arc<KafkaFrontend<R>>,
     reader: I,
     writer: O,
-    peer: SocketAddr,
+    accepted: Accepted,
 ) {
     let connection = Connection {
         frontend,
         reader,
         writer,
-        peer,
+        accepted,
         software: ClientSoftware::default(),
         input: Input::default(),
         responses: VecDeque::new(),
@@ -83,7 +82,7 @@ struct Connection<R: Runtime, I: Reader, O: Writer> {
     frontend: Arc<KafkaFrontend<R>>,
     reader: I,
     writer: O,
-    peer: SocketAddr,
+    accepted: Accepted,
     software: ClientSoftware,
     input: Input,
     responses: VecDeque<QueuedResponse>,
@@ -119,7 +118,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         // consumed.
         if self.input.last_frame_len == 0 {
             self.frontend
-                .log_other_protocol(self.peer, &self.input.bytes);
+                .log_other_protocol(self.accepted.peer, &self.input.bytes);
         }
         // Batches may have been appended although their responses were not sent. The producer sees
         // the disconnect and retries.
@@ -187,7 +186,8 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     /// Dispatches a request frame and queues its response.
     async fn handle_frame(&mut self, frame: Bytes) -> Result<(), Closed> {
         let is_fetch = frame.starts_with(&FETCH);
-        let reply = dispatch(&self.frontend, self.peer, &mut self.software, frame);
+        let (peer, listener) = (self.accepted.peer, &self.accepted.listener.name);
+        let reply = dispatch(&self.frontend, peer, listener, &mut self.software, frame);
         let reply = if is_fetch {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.

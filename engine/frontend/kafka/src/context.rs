@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::Runtime;
@@ -14,6 +15,8 @@ use crate::unsupported::{Feature, UnsupportedLog};
 pub(crate) struct Context<'a> {
     /// The client's address.
     pub(crate) peer: SocketAddr,
+    /// The name of the listener that the client is connected to.
+    pub(crate) listener: &'a Arc<str>,
     /// The request's header.
     pub(crate) header: &'a RequestHeader,
     /// The client library; unknown for a request that another node forwarded.

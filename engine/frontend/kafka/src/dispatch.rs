@@ -37,17 +37,20 @@ pub(crate) enum Reply {
 pub(crate) async fn dispatch<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     peer: SocketAddr,
+    listener: &Arc<str>,
     software: &mut ClientSoftware,
     frame: Bytes,
 ) -> Reply {
     match decode_request(&frame) {
         Ok((header, request)) if frontend.forwards(&request) => {
-            match Box::pin(frontend.forward(peer, request.key(), frame)).await {
+            match Box::pin(frontend.forward(peer, listener, request.key(), frame)).await {
                 Some(reply) => reply,
-                None => handle_request(frontend, peer, software, header, request).await,
+                None => handle_request(frontend, peer, listener, software, header, request).await,
             }
         }
-        Ok((header, request)) => handle_request(frontend, peer, software, header, request).await,
+        Ok((header, request)) => {
+            handle_request(frontend, peer, listener, software, header, request).await
+        }
         Err(MessageError::ApiVersionsTooNew { correlation_id, .. }) => {
             Reply::Now(vec![encode_api_versions_too_new(correlation_id)])
         }
@@ -83,6 +86,7 @@ macro_rules! run_handler {
 async fn handle_request<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     peer: SocketAddr,
+    listener: &Arc<str>,
     software: &mut ClientSoftware,
     header: RequestHeader,
     mut request: Request,
@@ -99,6 +103,7 @@ async fn handle_request<R: Runtime>(
     }
     let context = Context {
         peer,
+        listener,
         header: &header,
         software,
         unsupported: &frontend.unsupported,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use highwater_broker::coordinator::Coordinators;
 use highwater_broker::{Broker, Frontend, PeerResponse};
 use highwater_coordinator::groups::Event;
+use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Call;
 use highwater_runtime::{Listener, LogLimiter, Runtime, warn};
@@ -64,10 +65,15 @@ impl<R: Runtime> KafkaFrontend<R> {
 
     /// Serves the connections of `listener` until the broker stops. `runtime` must belong to the
     /// calling core.
-    pub async fn serve<L: Listener>(self: Arc<Self>, runtime: R, listener: L) {
+    pub async fn serve<L: Listener>(
+        self: Arc<Self>,
+        runtime: R,
+        listener: (Arc<settings::Listener>, L),
+    ) {
         let broker = Arc::clone(&self.broker);
-        let serve =
-            move |reader, writer, peer| connection::serve(Arc::clone(&self), reader, writer, peer);
+        let serve = move |reader, writer, accepted| {
+            connection::serve(Arc::clone(&self), reader, writer, accepted)
+        };
         broker.accept(runtime, listener, serve).await;
     }
 
@@ -161,12 +167,18 @@ impl<R: Runtime> Frontend for KafkaFrontend<R> {
         if let Call::Transaction(call) = call {
             return Some(Box::pin(transactions::handle_call(self, call.clone())));
         }
-        let Call::Forward { client, frame } = call else {
+        let Call::Forward {
+            client,
+            listener,
+            frame,
+        } = call
+        else {
             return None;
         };
-        let (client, frame) = (client.clone(), frame.clone());
+        let (client, listener, frame) = (client.clone(), listener.as_str().into(), frame.clone());
         Some(Box::pin(async move {
-            self.handle_forwarded_request(&client, frame).await
+            self.handle_forwarded_request(&client, &listener, frame)
+                .await
         }))
     }
 }

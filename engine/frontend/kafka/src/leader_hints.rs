@@ -43,11 +43,12 @@ fn leader_of<R: Runtime>(
 /// Returns the endpoints of `leaders`, which the client's metadata may lack.
 fn endpoints<R: Runtime>(
     broker: &Broker<R>,
+    listener: &str,
     leaders: BTreeSet<i32>,
 ) -> Vec<(BrokerId, StrBytes, i32)> {
     let endpoint = |id: i32| {
         let known = highwater_types::BrokerId(u32::try_from(id).ok()?);
-        let (host, port) = broker.endpoint(known)?;
+        let (host, port) = broker.endpoint(known, listener)?;
         Some((BrokerId(id), StrBytes::from_string(host), i32::from(port)))
     };
     leaders.into_iter().filter_map(endpoint).collect()
@@ -56,6 +57,7 @@ fn endpoints<R: Runtime>(
 /// Adds leader hints to the partitions that failed with NOT_LEADER_OR_FOLLOWER.
 pub(crate) fn add_produce_leader_hints<R: Runtime>(
     broker: &Broker<R>,
+    listener: &str,
     version: i16,
     response: &mut ProduceResponse,
 ) {
@@ -77,7 +79,7 @@ pub(crate) fn add_produce_leader_hints<R: Runtime>(
             }
         }
     }
-    let endpoints = endpoints(broker, leaders)
+    let endpoints = endpoints(broker, listener, leaders)
         .into_iter()
         .map(|(id, host, port)| {
             ProduceEndpoint::default()
@@ -91,6 +93,7 @@ pub(crate) fn add_produce_leader_hints<R: Runtime>(
 /// Like [`Broker::hint_producer`], for Fetch. Also covers FENCED_LEADER_EPOCH (kafka item 27).
 pub(crate) fn add_fetch_leader_hints<R: Runtime>(
     broker: &Broker<R>,
+    listener: &str,
     version: i16,
     response: &mut FetchResponse,
 ) {
@@ -116,7 +119,7 @@ pub(crate) fn add_fetch_leader_hints<R: Runtime>(
             }
         }
     }
-    let endpoints = endpoints(broker, leaders)
+    let endpoints = endpoints(broker, listener, leaders)
         .into_iter()
         .map(|(id, host, port)| {
             FetchEndpoint::default()

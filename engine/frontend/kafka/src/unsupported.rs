@@ -82,9 +82,7 @@ pub(crate) fn is_unsupported_setting(error: &AlterConfigError) -> bool {
             SettingError::UnknownKey { .. }
                 | SettingError::KafkaOnly { .. }
                 | SettingError::BadValue {
-                    why: BadValue::Unsupported { .. }
-                        | BadValue::NotOnly { .. }
-                        | BadValue::Protocol { .. },
+                    why: BadValue::Unsupported { .. } | BadValue::NotOnly { .. },
                     ..
                 }
         )

@@ -8,6 +8,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use highwater_broker::access::{Receipt, Router};
+use highwater_metadata::settings;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::{Listener, Runtime};
@@ -86,10 +87,11 @@ impl<R: Runtime> Hub<R> {
     }
 
     /// Serves the connections of `listener` until the broker stops.
-    pub async fn serve<L: Listener>(self: Rc<Self>, listener: L) {
+    pub async fn serve<L: Listener>(self: Rc<Self>, listener: (Arc<settings::Listener>, L)) {
         let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
-        let serve =
-            move |reader, writer, peer| connection::serve(Rc::clone(&self), reader, writer, peer);
+        let serve = move |reader, writer, client| {
+            connection::serve(Rc::clone(&self), reader, writer, client)
+        };
         broker.accept(runtime, listener, serve).await;
     }
 

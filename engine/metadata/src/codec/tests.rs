@@ -22,8 +22,10 @@ fn every_record() -> Vec<MetadataRecord> {
     };
     let changes = vec![change("a", Some("1")), change("b", None)];
     let broker = BrokerState {
-        host: "one.example".to_owned(),
-        port: 9092,
+        endpoints: vec![
+            Endpoint::new("IN", "one", 9092),
+            Endpoint::new("OUT", "one.example", 9094),
+        ],
         address: "10.0.0.1:9093".to_owned(),
         rack: Some("west".to_owned()),
         ..BrokerState::started(BrokerId(1), 5)

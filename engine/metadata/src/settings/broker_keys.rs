@@ -14,7 +14,7 @@ pub static BROKER_KEYS: &[Key] = &[
         "advertised.listeners",
         Kind::Listeners,
         None,
-        "The address that clients connect to; only the first of a list is used. Defaults to the address in `listeners`, with `0.0.0.0` replaced by the host name. Set it when clients reach the broker under a different name.",
+        "The address that clients of each Kafka listener are told to connect to; an entry without a name is for the first listener, and port 0 means the bound port. Defaults to the address in `listeners`, with `0.0.0.0` replaced by the host name. Set it when clients reach the broker under a different name.",
     )
     .at_start(),
     key(
@@ -157,7 +157,7 @@ pub static BROKER_KEYS: &[Key] = &[
         "listeners",
         Kind::Listeners,
         Some("PLAINTEXT://127.0.0.1:9092"),
-        "The addresses to listen on for Kafka clients. Port 0 picks a free port.",
+        "The listeners for Kafka clients; the default name is `PLAINTEXT`. Port 0 picks a free port.",
     )
     .at_start(),
     key("log.cleaner.backoff.ms", long(0), Some("15000"), "How long the log cleaner sleeps when no partition needs compaction."),
@@ -253,7 +253,7 @@ pub static BROKER_KEYS: &[Key] = &[
         "mqtt.listeners",
         Kind::Listeners,
         None,
-        "The addresses to listen on for MQTT clients. Port 0 picks a free port. If neither this nor `listeners` is set, the broker serves MQTT on 127.0.0.1:1883 when that port is free.",
+        "The listeners for MQTT clients; the default name is `MQTT`, and `MQTT_TLS` has TLS. Port 0 picks a free port. If neither this nor `listeners` is set, the broker serves MQTT on 127.0.0.1:1883 when that port is free.",
     )
     .at_start(),
     key(
@@ -293,7 +293,7 @@ pub static BROKER_KEYS: &[Key] = &[
         "mqtt.websocket.listeners",
         Kind::Listeners,
         None,
-        "The addresses to listen on for MQTT over WebSocket. Port 0 picks a free port.",
+        "The listeners for MQTT over WebSocket; the default name is `MQTT_WS`, and `MQTT_WSS` has TLS. Port 0 picks a free port.",
     )
     .at_start(),
     key("node.id", int(1), Some("1"), "The broker's id in its cluster. It must not change.")

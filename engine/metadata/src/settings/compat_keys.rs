@@ -16,13 +16,11 @@ const INTERNALS: &str = "it tunes a part of Kafka that Highwater implements diff
 const LZ4: &str = "the LZ4 compressor has one level";
 const NEW_GROUPS: &str =
     "KIP-848 consumer groups, share groups and streams groups are not implemented";
-const NO_AUTH: &str = "client authentication, ACLs and TLS are not implemented";
 const NO_METRICS: &str = "there are no metrics reporters";
 const NO_PLUGINS: &str = "the broker cannot load Java classes";
 const NO_QUOTAS: &str = "there are no quotas or replication throttles";
 const NO_TIERS: &str = "there is no tiered storage";
 const ONE_DIRECTORY: &str = "a broker has one data directory";
-const PEERS: &str = "brokers use their own protocol, authenticated by `cluster.secret.file`";
 const QUORUM: &str = "the metadata quorum has its own timeouts and log format";
 const RACKS: &str = "consumers that set `client.rack` always fetch from a replica in their rack";
 const REPLICATION: &str = "brokers replicate over their own protocol";
@@ -240,7 +238,6 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("replication.quota.window.num", int(1), Some("11"), NO_QUOTAS).at_start(),
     no_effect("replication.quota.window.size.seconds", int(1), Some("1"), NO_QUOTAS).at_start(),
     no_effect("request.timeout.ms", int(-1), Some("30000"), REPLICATION).at_start(),
-    only("security.inter.broker.protocol", Kind::Text, "PLAINTEXT", PEERS).at_start(),
     no_effect("server.max.startup.time.ms", long(0), Some(LONG_MAX), INTERNALS).at_start(),
     no_effect("share.coordinator.append.linger.ms", int(-1), Some("-1"), NEW_GROUPS).at_start(),
     no_effect("share.coordinator.cached.buffer.max.bytes", int(524288), Some("1048588"), NEW_GROUPS),
@@ -267,7 +264,6 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("socket.listen.backlog.size", int(1), Some("50"), SOCKETS).at_start(),
     no_effect("socket.receive.buffer.bytes", int(-1), Some("102400"), SOCKETS).at_start(),
     no_effect("socket.send.buffer.bytes", int(-1), Some("102400"), SOCKETS).at_start(),
-    only("ssl.client.auth", Kind::Text, "none", NO_AUTH),
     no_effect("ssl.key.password", Kind::Password, None, "private keys are read from unencrypted PEM files"),
     no_effect("ssl.keystore.password", Kind::Password, None, "private keys are read from unencrypted PEM files"),
     no_effect("telemetry.max.bytes", int(1), Some("1048576"), NO_METRICS).at_start(),

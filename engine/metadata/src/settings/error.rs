@@ -145,10 +145,24 @@ pub enum BadValue {
         /// The duplicate id.
         id: BrokerId,
     },
-    /// The listener's security protocol is not supported.
-    #[error("listener protocol {protocol:?} is not supported; use PLAINTEXT")]
-    Protocol {
-        /// The protocol as given.
-        protocol: String,
+    /// A listener name is empty, too long or has other characters.
+    #[error("{name:?} is not a listener name: use 1 to 64 letters, digits, `_` and `-`")]
+    ListenerName {
+        /// The name as given.
+        name: String,
+    },
+    /// An entry of `listener.security.protocol.map` cannot be parsed.
+    #[error("{part:?} is not NAME:PLAINTEXT, NAME:SSL, NAME:SASL_PLAINTEXT or NAME:SASL_SSL")]
+    ProtocolMap {
+        /// The invalid list entry.
+        part: String,
+    },
+    /// A rule of `ssl.principal.mapping.rules` cannot be parsed.
+    #[error("rule {number}: {why}")]
+    PrincipalRule {
+        /// The rule's position, from 1.
+        number: usize,
+        /// What is wrong with it.
+        why: String,
     },
 }

@@ -9,7 +9,6 @@ type Reason = &'static str;
 
 const NO_ZOOKEEPER: Reason = "metadata is stored in the data directory, not in ZooKeeper";
 const NO_CONTROLLER: Reason = "any broker can become the controller without configuration";
-const NO_AUTH: Reason = "authentication and TLS are not implemented yet";
 const NO_REPLICATION: Reason = "replication does not need it";
 const NO_QUOTAS: Reason = "there are no quotas";
 const NO_JAAS: Reason = "the SASL mechanisms are built in; `highwater user` manages users";
@@ -24,10 +23,12 @@ const BROKER: &[(&str, Reason)] = &[
     ("controller.quorum.bootstrap.servers", "use `cluster.nodes`"),
     ("controller.quorum.voters", "use `cluster.nodes`"),
     ("early.start.listeners", NO_CONTROLLER),
-    ("inter.broker.listener.name", NO_REPLICATION),
+    (
+        "inter.broker.listener.name",
+        "brokers connect to the addresses in `cluster.nodes`; see `security.inter.broker.protocol`",
+    ),
     ("inter.broker.protocol.version", NO_REPLICATION),
     ("leader.imbalance.per.broker.percentage", NO_REPLICATION),
-    ("listener.security.protocol.map", NO_AUTH),
     (
         "log.message.downconversion.enable",
         "old formats are converted on demand",
@@ -41,9 +42,12 @@ const BROKER: &[(&str, Reason)] = &[
         "offsets.commit.required.acks",
         "a commit always waits for the ISR",
     ),
-    ("principal.builder.class", NO_AUTH),
+    (
+        "principal.builder.class",
+        "use `ssl.principal.mapping.rules`",
+    ),
     ("reserved.broker.max.id", "set `node.id`"),
-    ("security.providers", NO_AUTH),
+    ("security.providers", "there are no Java plugins"),
 ];
 
 /// Prefixes of broker keys, sorted.
@@ -55,6 +59,10 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
     ),
     ("follower.replication.", NO_QUOTAS),
     ("leader.replication.", NO_QUOTAS),
+    (
+        "listener.name.",
+        "a listener can override `sasl.enabled.mechanisms` and the `ssl.` settings only",
+    ),
     (
         "metadata.log.dir",
         "metadata is stored in the data directory",
@@ -70,7 +78,10 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
         "brokers authenticate each other with `cluster.secret.file`",
     ),
     ("sasl.server.callback.", NO_JAAS),
-    ("ssl.", NO_AUTH),
+    (
+        "ssl.",
+        "TLS 1.2 and 1.3 are served from PEM files: see docs/listeners.md",
+    ),
     ("zookeeper.", NO_ZOOKEEPER),
 ];
 

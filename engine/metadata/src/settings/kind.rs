@@ -32,6 +32,11 @@ pub enum Kind {
         /// The supported values.
         supported: &'static [&'static str],
     },
+    /// A non-empty list of strings from a fixed set.
+    Choices {
+        /// The supported values.
+        supported: &'static [&'static str],
+    },
     /// A list of `delete` and `compact`; may be empty.
     CleanupPolicy,
     /// A non-negative decimal number.
@@ -41,6 +46,10 @@ pub enum Kind {
     },
     /// Addresses to bind or advertise, such as `PLAINTEXT://127.0.0.1:9092`.
     Listeners,
+    /// Listener names with their security protocols, such as `EXTERNAL:SASL_SSL`.
+    ProtocolMap,
+    /// Rules for the subjects of client certificates: see [`super::PrincipalMapping`].
+    PrincipalMapping,
     /// One address to listen on, with a fixed port that other nodes know.
     Address,
     /// The nodes of a cluster, such as `1@10.0.0.1:7001,2@10.0.0.2:7001`.
@@ -90,6 +99,8 @@ impl Kind {
             Self::Long { .. } => ValueType::Long,
             Self::Double { .. } => ValueType::Double,
             Self::CleanupPolicy | Self::Listeners | Self::Nodes => ValueType::List,
+            Self::Choices { .. } => ValueType::List,
+            Self::ProtocolMap | Self::PrincipalMapping => ValueType::String,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
             Self::List | Self::MappingRules => ValueType::List,
             Self::Principals => ValueType::String,
@@ -135,6 +146,18 @@ impl Kind {
             },
             Self::Choice { supported } if supported.contains(&value) => Ok(value.to_owned()),
             Self::Choice { supported } => Err(BadValue::NotOneOf { supported }),
+            Self::Choices { supported } => match items(value).collect::<Vec<_>>() {
+                chosen if chosen.is_empty() => Err(BadValue::Empty),
+                chosen if chosen.iter().all(|it| supported.contains(it)) => Ok(chosen.join(",")),
+                _ => Err(BadValue::NotOneOf { supported }),
+            },
+            Self::ProtocolMap => {
+                super::listener_settings::parse_protocol_map(value).map(|_| value.to_owned())
+            }
+            Self::PrincipalMapping => {
+                value.parse::<super::PrincipalMapping>()?;
+                Ok(value.to_owned())
+            }
             Self::CleanupPolicy => check_cleanup_policy(value),
             Self::Double { is_ratio } => {
                 let max = if is_ratio { 1.0 } else { f64::MAX };
@@ -145,10 +168,10 @@ impl Kind {
                 Ok(format!("{number:?}").replace('e', "E"))
             }
             Self::Listeners => {
-                super::listeners::parse(value)?;
+                super::address::parse(value)?;
                 Ok(value.to_owned())
             }
-            Self::Address => match super::listeners::parse_one(value)?.port {
+            Self::Address => match super::address::parse_one(value)?.port {
                 0 => Err(BadValue::Unsupported {
                     why: "the port cannot be 0, because the other nodes must know it",
                 }),
@@ -198,10 +221,21 @@ impl Kind {
                 .map(|word| format!("`{word}`"))
                 .collect::<Vec<_>>()
                 .join(", "),
+            Self::Choices { supported } => {
+                format!(
+                    "comma-separated {}",
+                    Self::Choice { supported }.bounds_text()
+                )
+            }
+            Self::ProtocolMap => "comma-separated `NAME:PROTOCOL`".to_owned(),
+            Self::PrincipalMapping => {
+                "comma-separated `DEFAULT` or `RULE:PATTERN/REPLACEMENT/`, then `L` or `U`"
+                    .to_owned()
+            }
             Self::CleanupPolicy => "`delete`, `compact`, both, or empty".to_owned(),
             Self::Double { is_ratio: true } => "0.0 to 1.0".to_owned(),
             Self::Double { is_ratio: false } => "0.0 or more".to_owned(),
-            Self::Listeners => "comma-separated `PLAINTEXT://HOST:PORT` or `HOST:PORT`".to_owned(),
+            Self::Listeners => "comma-separated `NAME://HOST:PORT` or `HOST:PORT`".to_owned(),
             Self::Address => "`HOST:PORT`".to_owned(),
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Directory | Self::Text => "text".to_owned(),
@@ -259,7 +293,7 @@ fn check_cleanup_policy(value: &str) -> Result<String, BadValue> {
 }
 
 /// The non-empty items of a comma-separated list, trimmed.
-fn items(list: &str) -> impl Iterator<Item = &str> {
+pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     let items = list.split(',').map(str::trim);
     items.filter(|item| !item.is_empty())
 }

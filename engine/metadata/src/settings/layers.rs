@@ -74,7 +74,8 @@ impl<'a> Layers<'a> {
     pub fn overridden(&self) -> impl Iterator<Item = SourcedValue> {
         let given = self.statics.values().iter();
         given.filter_map(|(name, value)| {
-            let effective = self.broker_value(broker_key(name).ok()?.name)?;
+            let key = broker_key(name).ok().filter(|key| key.name == name)?;
+            let effective = self.broker_value(key.name)?;
             (effective.value != *value).then_some(effective)
         })
     }

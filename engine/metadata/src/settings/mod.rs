@@ -1,5 +1,6 @@
 //! The settings registry: the supported keys, their validation, and their effective values.
 
+mod address;
 mod broker_keys;
 mod compat_keys;
 mod coordinators;
@@ -10,9 +11,12 @@ mod kafka_only;
 mod key;
 mod kind;
 mod layers;
-mod listeners;
+mod listener;
+mod listener_keys;
+mod listener_settings;
 mod nearest;
 mod nodes;
+mod principal_mapping;
 mod registry;
 mod security_keys;
 mod statics;
@@ -21,6 +25,7 @@ mod tests;
 mod topic_keys;
 mod view;
 
+pub use address::{ADDRESSES_MAX, Address, NamedAddress, parse as parse_listeners};
 pub use broker_keys::BROKER_KEYS;
 pub use coordinators::{InternalTopicSettings, TransactionSettings};
 pub use describe::SettingDescription;
@@ -29,9 +34,12 @@ pub use error::{BadValue, SettingError};
 pub use key::{Key, SettingsLimits, Support, Synonym, Update};
 pub use kind::{Kind, ValueType};
 pub use layers::{Layers, Source, SourcedValue};
-pub use listeners::{Address, Listener, Protocol, parse as parse_listeners};
+pub use listener::{ClientAuth, Listener, Protocol, SecurityProtocol, TlsSettings};
+pub use listener_keys::LISTENER_KEYS;
+pub use listener_settings::{ListenerError, ListenerSettings};
 pub use nearest::nearest;
 pub use nodes::{ClusterNode, parse as parse_nodes};
+pub use principal_mapping::PrincipalMapping;
 pub use registry::{broker_key, shown_value, topic_key};
 pub use security_keys::SecuritySettings;
 pub use statics::{Configs, StaticSettings};

@@ -2,8 +2,8 @@
 
 use highwater_types::BrokerId;
 
+use super::address::{self, Address};
 use super::error::BadValue;
-use super::listeners::{self, Address};
 
 /// One node of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ fn parse_one(part: &str) -> Result<ClusterNode, BadValue> {
     let id: i32 = id.parse().map_err(|_| bad())?;
     let id = u32::try_from(id).ok().filter(|id| *id > 0);
     let id = BrokerId(id.ok_or_else(bad)?);
-    let address = listeners::parse_one(address).map_err(|_| bad())?;
+    let address = address::parse_one(address).map_err(|_| bad())?;
     // Other nodes must be able to connect to this address.
     let everywhere = matches!(address.host.as_str(), "" | "0.0.0.0" | "::");
     if address.port == 0 || everywhere {

@@ -3,6 +3,7 @@
 use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;
 use super::key::{HIDDEN, Key};
+use super::listener_keys::{LISTENER_KEYS, split_override};
 use super::nearest::nearest;
 use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
@@ -17,12 +18,15 @@ pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
     find(topic_keys(), "topic", kafka_only::topic, name)
 }
 
-/// Finds a broker key.
+/// Finds a broker key. For a listener's override, finds the key that it overrides.
 ///
 /// # Errors
 /// [`SettingError::KafkaOnly`] for a key that only Kafka has, else [`SettingError::UnknownKey`]
 /// with the nearest match.
 pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
+    if let Some((_, key)) = split_override(name) {
+        return Ok(key);
+    }
     let mut found = find(broker_keys(), "broker", kafka_only::broker, name);
     // The name that is spelled most like a topic key is often not its broker default.
     if let Err(SettingError::UnknownKey { nearest, .. }) = &mut found
@@ -59,6 +63,7 @@ pub(super) fn broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
     BROKER_KEYS
         .iter()
         .chain(SECURITY_KEYS)
+        .chain(LISTENER_KEYS)
         .chain(compat_keys::BROKER)
 }
 

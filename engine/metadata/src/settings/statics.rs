@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::error::SettingError;
-use super::key::SettingsLimits;
+use super::key::{Key, SettingsLimits};
 use super::layers::Layers;
+use super::listener_keys::split_override;
 use super::registry::broker_key;
 
 /// Validated settings, by canonical name.
@@ -50,16 +51,20 @@ impl StaticSettings {
                 key.check_static(value, self.limits)
                     .map(|value| (key, value))
             });
+            let stored_name = |key: &Key| match split_override(name.trim()) {
+                Some(_) => name.trim().to_ascii_lowercase(),
+                None => key.name.to_owned(),
+            };
             match checked {
                 Ok((key, None)) => {
-                    self.values.remove(key.name);
-                    added.remove(key.name);
+                    self.values.remove(&stored_name(key));
+                    added.remove(&stored_name(key));
                 }
                 Ok((key, Some(value))) => {
                     for synonym in key.synonyms {
                         self.values.remove(synonym.key);
                     }
-                    added.insert(key.name.to_owned(), value);
+                    added.insert(stored_name(key), value);
                 }
                 Err(error) => errors.push(error),
             }

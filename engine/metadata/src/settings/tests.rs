@@ -24,6 +24,7 @@ fn tables_are_sorted_with_valid_defaults_and_synonyms() {
     for table in [
         TOPIC_KEYS,
         BROKER_KEYS,
+        LISTENER_KEYS,
         compat_keys::TOPIC,
         compat_keys::BROKER,
     ] {
@@ -146,8 +147,8 @@ fn errors_explain_the_problem_and_suggest_the_nearest_key() {
         ),
         (
             "listeners",
-            "SSL://a:1",
-            "Invalid value \"SSL://a:1\" for setting listeners: listener protocol \"SSL\" is not supported; use PLAINTEXT",
+            "a.b://a:1",
+            "Invalid value \"a.b://a:1\" for setting listeners: \"a.b\" is not a listener name: use 1 to 64 letters, digits, `_` and `-`",
         ),
     ] {
         assert_eq!(errors(&[(key, value)]), [text]);

@@ -1,8 +1,8 @@
 //! Typed views of the effective topic and broker settings.
 
+use super::address::{self, Address};
 use super::coordinators::{InternalTopicSettings, TransactionSettings};
 use super::layers::Layers;
-use super::listeners::{self, Address, Listener, Protocol};
 use super::nodes::{self, ClusterNode};
 use super::security_keys::SecuritySettings;
 use super::statics::Configs;
@@ -113,8 +113,8 @@ pub struct TopicSettings {
 /// The effective settings of a broker, excluding the topic defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSettings {
-    /// `advertised.listeners`; empty means the bound addresses.
-    pub advertised_listeners: Vec<Address>,
+    /// `connection.authentication.timeout.ms`.
+    pub authentication_timeout_ms: u64,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
     /// `auto.leader.rebalance.enable`.
@@ -157,8 +157,6 @@ pub struct BrokerSettings {
     pub group_size_max: u32,
     /// `internal.listener`.
     pub internal_listener: Option<Address>,
-    /// `listeners`, then `mqtt.listeners`, then `mqtt.websocket.listeners`.
-    pub listeners: Vec<Listener>,
     /// `log.flush.interval.ms`.
     pub flush_interval_ms: u64,
     /// `log.flush.offset.checkpoint.interval.ms`.
@@ -303,17 +301,15 @@ impl Layers<'_> {
         let flag = |name| text(name) == "true";
         let count = |name| u64::try_from(self.number(name)).expect("the bounds keep it positive");
         let optional = |name| self.broker_value(name).map(|_| count(name));
-        let listeners = |name| -> Vec<Address> {
-            self.broker_value(name).map_or_else(Vec::new, |sourced| {
-                listeners::parse(&sourced.value).expect("values are checked when they are set")
-            })
-        };
+        let internal_listener = self.broker_value("internal.listener").map(|sourced| {
+            address::parse_one(&sourced.value).expect("values are checked when they are set")
+        });
         let cluster_nodes = self.broker_value("cluster.nodes").map(|sourced| {
             nodes::parse(&sourced.value).expect("values are checked when they are set")
         });
         let secret_file = self.broker_value("cluster.secret.file");
         BrokerSettings {
-            advertised_listeners: listeners("advertised.listeners"),
+            authentication_timeout_ms: count("connection.authentication.timeout.ms"),
             auto_create_topics: flag("auto.create.topics.enable"),
             leader_rebalance: flag("auto.leader.rebalance.enable"),
             leader_check_interval_s: count("leader.imbalance.check.interval.seconds"),
@@ -341,15 +337,7 @@ impl Layers<'_> {
             group_session_timeout_ms_max: count("group.max.session.timeout.ms"),
             group_session_timeout_ms_min: count("group.min.session.timeout.ms"),
             group_size_max: narrow(self.number("group.max.size")),
-            internal_listener: listeners("internal.listener").into_iter().next(),
-            listeners: Protocol::SETTINGS
-                .into_iter()
-                .flat_map(|(protocol, key)| {
-                    listeners(key)
-                        .into_iter()
-                        .map(move |address| Listener::new(protocol, address))
-                })
-                .collect(),
+            internal_listener,
             mqtt: MqttSettings {
                 client_id_header: flag("mqtt.client.id.header"),
                 packet_bytes_max: count("mqtt.max.packet.bytes") as usize,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SealedSegment, TopicId};
+use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, TopicId};
 
 use crate::CredentialChange;
 use crate::acl::Acl;
@@ -173,10 +173,8 @@ pub struct BrokerState {
     pub id: BrokerId,
     /// The current incarnation, which differs from every earlier one.
     pub incarnation: u64,
-    /// The host advertised to clients.
-    pub host: String,
-    /// The port advertised to clients.
-    pub port: u16,
+    /// The advertised address of each Kafka listener.
+    pub endpoints: Vec<Endpoint>,
     /// The peer listener, as `host:port`; empty if there is none.
     pub address: String,
     /// The broker's rack, if configured.
@@ -196,8 +194,7 @@ impl BrokerState {
         Self {
             id,
             incarnation,
-            host: String::new(),
-            port: 0,
+            endpoints: Vec::new(),
             address: String::new(),
             rack: None,
             fenced: true,

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
-    EndTransaction, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
+    EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
     ProducerId, ProducerIdAndEpoch, SaveSession, SealedReport, SegmentNo, SessionInfo,
     SessionRequest, SessionResponse, SessionWill, TopicId, TransactionSequence,
 };
@@ -101,7 +101,7 @@ tagged!(Call {
     4 Heartbeat(heartbeat),
     5 AlterIsr(changes),
     6 ProducerIds,
-    7 Forward { client, frame },
+    7 Forward { client, listener, frame },
     8 Fetch(fetch),
     9 Sealed(reports),
     10 Segment(fetch),
@@ -351,11 +351,16 @@ tagged!(FetchResult {
     5 Unavailable,
 });
 
+fields!(Endpoint {
+    listener: String,
+    host: String,
+    port: u16,
+});
+
 fields!(Registration {
     node: BrokerId,
     incarnation: u64,
-    host: String,
-    port: u16,
+    endpoints: Vec<Endpoint>,
     address: String,
     rack: Option<String>,
     clean: bool,

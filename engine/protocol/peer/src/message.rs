@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, CompactionState, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerIdAndEpoch,
-    SealedReport, SegmentNo, SessionInfo, SessionResponse, TopicId,
+    BrokerId, CompactionState, Endpoint, FetchResult, IsrChange, LeaderEpoch, Offset,
+    ProducerIdAndEpoch, SealedReport, SegmentNo, SessionInfo, SessionResponse, TopicId,
 };
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
 
@@ -38,6 +38,8 @@ pub enum Call {
     Forward {
         /// The client's address.
         client: String,
+        /// The name of the listener that the client is connected to.
+        listener: String,
         /// The request without its length prefix.
         frame: Bytes,
     },
@@ -269,10 +271,8 @@ pub struct Registration {
     pub node: BrokerId,
     /// The incarnation id.
     pub incarnation: u64,
-    /// The advertised host for clients.
-    pub host: String,
-    /// The advertised port for clients.
-    pub port: u16,
+    /// The advertised address of each Kafka listener.
+    pub endpoints: Vec<Endpoint>,
     /// The peer address, `host:port`; empty for a single-node broker.
     pub address: String,
     /// The broker's rack, if configured.

@@ -59,10 +59,16 @@ pub async fn start_with_tail_cache(
     let settings = StaticSettings::parse(pairs.iter().copied(), SettingsLimits::default());
     let config = BrokerConfig {
         settings: settings.expect("tests give good settings"),
-        advertised: ("127.0.0.1".to_owned(), 9092),
+        endpoints: vec![highwater_types::Endpoint::new(
+            "PLAINTEXT",
+            "127.0.0.1",
+            9092,
+        )],
         cluster: None,
         tail_bytes,
     };
+    let listeners = config.settings.listener_settings();
+    let kafka = listeners.expect("they are consistent").listeners.remove(0);
     let (broker, report) = highwater_server::Server::start(runtime.clone(), config)
         .await
         .expect("it starts");
@@ -74,7 +80,7 @@ pub async fn start_with_tail_cache(
     let address = listener.local_addr().to_string();
     let server = broker.clone();
     let on = runtime.clone();
-    let listeners = vec![(highwater_metadata::settings::Protocol::Kafka, listener)];
+    let listeners = vec![(std::sync::Arc::new(kafka), listener)];
     runtime.spawn("serve", server.serve(on, listeners));
     (TestBroker(broker), report, address)
 }

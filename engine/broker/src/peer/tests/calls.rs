@@ -80,6 +80,7 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
 
         let call = Call::Forward {
             client: String::new(),
+            listener: String::new(),
             frame: vec![0; 70_000_000].into(),
         };
         let got = pair.peers.call(TWO, call, LONG).await;

@@ -67,7 +67,7 @@ impl Service for TestService {
     fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
         let (service, node) = (Arc::clone(self), from.node);
         async move {
-            let Call::Forward { client, frame } = call else {
+            let Call::Forward { client, frame, .. } = call else {
                 service.see(format!("{node} asks {call:?}"));
                 return Reply::Rejected(PeerRejection::NotController(None));
             };
@@ -103,6 +103,7 @@ impl Service for TestService {
 pub(super) fn ask(what: &str, frame: &'static [u8]) -> Call {
     Call::Forward {
         client: what.to_owned(),
+        listener: String::new(),
         frame: Bytes::from_static(frame),
     }
 }

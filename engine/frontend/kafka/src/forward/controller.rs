@@ -65,11 +65,13 @@ impl<R: Runtime> KafkaFrontend<R> {
     pub(crate) async fn forward(
         self: &Arc<Self>,
         client: SocketAddr,
+        listener: &Arc<str>,
         key: ApiKey,
         frame: Bytes,
     ) -> Option<Reply> {
         let call = Call::Forward {
             client: client.to_string(),
+            listener: listener.to_string(),
             frame: frame.clone(),
         };
         let looks = matches!(
@@ -88,6 +90,7 @@ impl<R: Runtime> KafkaFrontend<R> {
                 Box::pin(dispatch(
                     self,
                     client,
+                    listener,
                     &mut ClientSoftware::default(),
                     frame,
                 ))
@@ -110,6 +113,7 @@ impl<R: Runtime> KafkaFrontend<R> {
     pub(crate) async fn handle_forwarded_request(
         self: &Arc<Self>,
         client: &str,
+        listener: &Arc<str>,
         frame: Bytes,
     ) -> PeerReply {
         let Ok(client) = client.parse() else {
@@ -126,6 +130,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             Ok((header, Request::Produce(body))) => {
                 let context = Context {
                     peer: client,
+                    listener,
                     header: &header,
                     software: &ClientSoftware::default(),
                     unsupported: &self.unsupported,
@@ -143,6 +148,7 @@ impl<R: Runtime> KafkaFrontend<R> {
                 Box::pin(dispatch(
                     self,
                     client,
+                    listener,
                     &mut ClientSoftware::default(),
                     frame,
                 ))

@@ -164,6 +164,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             });
         }
         let (broker, header) = (Arc::clone(&self.broker), context.header.clone());
+        let listener = Arc::clone(context.listener);
         Reply::Later(Box::pin(async move {
             let mut responses: BTreeMap<(String, uuid::Uuid, i32), PartitionProduceResponse> =
                 BTreeMap::new();
@@ -189,7 +190,12 @@ impl<R: Runtime> KafkaFrontend<R> {
                     .with_partition_responses(partitions)
             });
             let mut response = ProduceResponse::default().with_responses(topics.collect());
-            crate::leader_hints::add_produce_leader_hints(&broker, version, &mut response);
+            crate::leader_hints::add_produce_leader_hints(
+                &broker,
+                &listener,
+                version,
+                &mut response,
+            );
             encoded(&broker, &header, &response)
         }))
     }
@@ -286,6 +292,8 @@ impl<R: Runtime> KafkaFrontend<R> {
         };
         let call = Call::Forward {
             client: "127.0.0.1:0".to_owned(),
+            // This broker adds the endpoints to the response itself.
+            listener: String::new(),
             frame,
         };
         let response = peers.call(leader, call, limit);

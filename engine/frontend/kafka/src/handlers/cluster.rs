@@ -32,7 +32,7 @@ const CONTROLLERS: i8 = 2;
 /// request. Source: KIP-700, KIP-1073.
 pub(crate) async fn describe<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let rejected = |error: ResponseError, message: String| {
@@ -52,24 +52,27 @@ pub(crate) async fn describe<R: Runtime>(
             return rejected(ResponseError::UnsupportedEndpointType, message);
         }
     }
-    let live = live_brokers(broker).into_iter().map(|node| {
-        DescribeClusterBroker::default()
-            .with_broker_id(node.id)
-            .with_host(StrBytes::from_string(node.host))
-            .with_port(node.port)
-            .with_rack(node.rack.map(StrBytes::from_string))
-    });
+    let live = live_brokers(broker, context.listener)
+        .into_iter()
+        .map(|node| {
+            DescribeClusterBroker::default()
+                .with_broker_id(node.id)
+                .with_host(StrBytes::from_string(node.host))
+                .with_port(node.port)
+                .with_rack(node.rack.map(StrBytes::from_string))
+        });
     let mut nodes: Vec<DescribeClusterBroker> = live.collect();
     if request.include_fenced_brokers {
         let state = broker.metadata().state();
         let fenced = state.brokers().filter(|one| one.fenced);
-        let fenced = fenced.map(|one| {
-            DescribeClusterBroker::default()
+        let fenced = fenced.filter_map(|one| {
+            let (host, port) = broker.endpoint(one.id, context.listener)?;
+            let described = DescribeClusterBroker::default()
                 .with_broker_id(BrokerId(one.id.0.cast_signed()))
-                .with_host(StrBytes::from_string(one.host.clone()))
-                .with_port(i32::from(one.port))
-                .with_rack(one.rack.clone().map(StrBytes::from_string))
-                .with_is_fenced(true)
+                .with_host(StrBytes::from_string(host))
+                .with_port(i32::from(port))
+                .with_rack(one.rack.clone().map(StrBytes::from_string));
+            Some(described.with_is_fenced(true))
         });
         // This broker is already listed as live even if it is fenced, since it is responding.
         let fenced = fenced.filter(|one| nodes.iter().all(|live| live.broker_id != one.broker_id));

@@ -9,7 +9,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_runtime::Runtime;
 
 use super::configs::{BROKER, TOPIC};
-use super::metadata::live_brokers;
+use super::metadata::live_broker_ids;
 use super::topics::text;
 use crate::context::Context;
 use crate::error_code::ResponseError;
@@ -40,7 +40,7 @@ pub(crate) fn list<R: Runtime>(
     };
     let mut resources = Vec::new();
     if is_selected(BROKER) {
-        let ids = live_brokers(broker).into_iter().map(|node| node.id.0);
+        let ids = live_broker_ids(broker).into_iter().map(|id| id.0);
         resources.extend(ids.map(|id| resource(BROKER, StrBytes::from_string(id.to_string()))));
     }
     if is_selected(TOPIC) {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::{NewTopic, PartitionState, Topic, check_topic_name};
-use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
@@ -19,6 +18,7 @@ use highwater_protocol_kafka::message::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
     MetadataResponse, TopicName,
 };
+use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
@@ -47,20 +47,22 @@ pub(crate) async fn handle<R: Runtime>(
             if let TopicSelection::Names(names) = &wanted {
                 auto_create_missing(broker, names, request.allow_auto_topic_creation).await;
             }
-            let view = View::of(broker, with_topic_operations);
+            let view = View::of(broker, context, with_topic_operations);
             wanted.describe(&view)
         }
     };
-    let nodes = live_brokers(broker).into_iter().map(|node| {
-        let answer = MetadataResponseBroker::default()
-            .with_node_id(node.id)
-            .with_host(StrBytes::from_string(node.host))
-            .with_port(node.port);
-        match node.rack {
-            Some(rack) if version >= 1 => answer.with_rack(Some(StrBytes::from_string(rack))),
-            _ => answer,
-        }
-    });
+    let nodes = live_brokers(broker, context.listener)
+        .into_iter()
+        .map(|node| {
+            let answer = MetadataResponseBroker::default()
+                .with_node_id(node.id)
+                .with_host(StrBytes::from_string(node.host))
+                .with_port(node.port);
+            match node.rack {
+                Some(rack) if version >= 1 => answer.with_rack(Some(StrBytes::from_string(rack))),
+                _ => answer,
+            }
+        });
     let mut response = MetadataResponse::default()
         .with_brokers(nodes.collect())
         // Clients may send admin requests to any broker, which forwards them to the controller
@@ -82,19 +84,23 @@ pub(crate) struct LiveBroker {
     pub(crate) rack: Option<String>,
 }
 
-/// Returns this broker and every unfenced broker.
-pub(crate) fn live_brokers<R: Runtime>(broker: &Broker<R>) -> Vec<LiveBroker> {
+/// Returns the ids of this broker and of every unfenced broker.
+pub(crate) fn live_broker_ids<R: Runtime>(
+    broker: &Broker<R>,
+) -> BTreeSet<highwater_types::BrokerId> {
     let state = broker.metadata().state();
-    let me = broker.metadata().broker();
-    let mut ids: BTreeSet<highwater_types::BrokerId> = state
-        .brokers()
-        .filter(|broker| !broker.fenced)
-        .map(|broker| broker.id)
-        .collect();
-    ids.insert(me);
-    ids.into_iter()
+    let unfenced = state.brokers().filter(|broker| !broker.fenced);
+    let ids = unfenced.map(|broker| broker.id);
+    ids.chain([broker.metadata().broker()]).collect()
+}
+
+/// Returns the live brokers that have `listener`, with its advertised addresses.
+pub(crate) fn live_brokers<R: Runtime>(broker: &Broker<R>, listener: &str) -> Vec<LiveBroker> {
+    let state = broker.metadata().state();
+    live_broker_ids(broker)
+        .into_iter()
         .filter_map(|id| {
-            let (host, port) = broker.endpoint(id)?;
+            let (host, port) = broker.endpoint(id, listener)?;
             Some(LiveBroker {
                 id: BrokerId(id.0.cast_signed()),
                 host,
@@ -228,13 +234,29 @@ struct View<'a, R: Runtime> {
     operations: bool,
     /// This broker's lease has expired, and other replicas are about to take over its leaderships.
     awaits_successors: bool,
+    /// The other brokers that lack the client's listener.
+    unreachable: Vec<highwater_types::BrokerId>,
+    /// The error of a partition whose leader is one of those (kafka rule 122).
+    unreachable_error: ResponseError,
 }
 
 impl<'a, R: Runtime> View<'a, R> {
-    fn of(broker: &'a Broker<R>, operations: bool) -> Self {
+    fn of(broker: &'a Broker<R>, context: &Context<'_>, operations: bool) -> Self {
         let (catalog, state) = (broker.catalog(), broker.metadata().state());
+        let others = state
+            .brokers()
+            .filter(|it| it.id != broker.metadata().broker());
+        let unreachable = others.filter(|other| {
+            let mut endpoints = other.endpoints.iter();
+            !endpoints.any(|endpoint| endpoint.listener == **context.listener)
+        });
         Self {
             broker,
+            unreachable: unreachable.map(|other| other.id).collect(),
+            unreachable_error: match context.header.key {
+                ApiKey::Metadata if context.version() >= 6 => ResponseError::ListenerNotFound,
+                _ => ResponseError::LeaderNotAvailable,
+            },
             state,
             catalog,
             operations,
@@ -312,11 +334,17 @@ impl<'a, R: Runtime> View<'a, R> {
         let (mut eligible, in_sync): (Vec<_>, Vec<_>) =
             state.in_sync.iter().copied().partition(is_down);
         eligible.extend(&state.eligible);
+        let (leader, error) = match leader {
+            Some(leader) if self.unreachable.contains(&leader) => {
+                (None, self.unreachable_error.code())
+            }
+            Some(leader) => (Some(leader), 0),
+            None => (None, ResponseError::LeaderNotAvailable.code()),
+        };
+        let is_offline = |id: &&_| offline.contains(*id) || self.unreachable.contains(*id);
+        let offline: Vec<_> = state.replicas.iter().filter(is_offline).copied().collect();
         PartitionInfo {
-            error: match leader {
-                Some(_) => 0,
-                None => ResponseError::LeaderNotAvailable.code(),
-            },
+            error,
             leader: BrokerId(leader.map_or(-1, |leader| leader.0.cast_signed())),
             offline: wire(&offline),
             elr: wire(&eligible),
@@ -364,7 +392,7 @@ struct PartitionInfo {
 /// Source: KIP-966.
 pub(crate) async fn describe_partitions<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     if !has_valid_cursor(&request) {
@@ -372,7 +400,7 @@ pub(crate) async fn describe_partitions<R: Runtime>(
         let topics = topics.map(|topic| failed_page(topic.name, ResponseError::InvalidRequest));
         return DescribeTopicPartitionsResponse::default().with_topics(topics.collect());
     }
-    let view = View::of(broker, true);
+    let view = View::of(broker, context, true);
     let cursor = request.cursor.as_ref();
     let from = cursor.map_or("", |cursor| cursor.topic_name.as_str());
     let first = cursor.map_or(0, |cursor| {

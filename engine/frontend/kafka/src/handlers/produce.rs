@@ -185,15 +185,21 @@ impl<'a, R: Runtime> Produce<'a, R> {
         let undecided = self.pending;
         let mut response = ProduceResponse::default().with_responses(self.responses);
         if undecided.acks.is_empty() && undecided.unconfirmed_errors.is_empty() {
-            crate::leader_hints::add_produce_leader_hints(broker, context.version(), &mut response);
+            crate::leader_hints::add_produce_leader_hints(
+                broker,
+                context.listener,
+                context.version(),
+                &mut response,
+            );
             return encoded(broker, context.header, &response);
         }
         let wait = Duration::from_millis(u64::try_from(self.request.timeout_ms).unwrap_or(0));
         // Computed now, because the future below is first polled after earlier responses are sent.
         let deadline = broker.runtime().mono() + wait;
         let (broker, header) = (Arc::clone(broker), context.header.clone());
+        let listener = Arc::clone(context.listener);
         Reply::Later(Box::pin(async move {
-            await_acks(&broker, &header, response, undecided, deadline).await
+            await_acks(&broker, &listener, &header, response, undecided, deadline).await
         }))
     }
 }

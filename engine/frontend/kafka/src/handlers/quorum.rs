@@ -28,9 +28,6 @@ use crate::handlers::topics::ApiError;
 /// Kafka's topic name for the metadata log.
 const TOPIC: &str = "__cluster_metadata";
 
-/// The name of the inter-broker listener, as shown by Kafka's tools.
-const LISTENER: &str = "INTERNAL";
-
 /// Maximum number of topics listed in an error message.
 const TOPICS_NAMED_MAX: usize = 5;
 
@@ -95,18 +92,15 @@ pub(crate) async fn describe<R: Runtime>(
     if version < 2 {
         return response;
     }
-    let state = broker.metadata().state();
     let nodes = status.members.iter().map(|member| {
-        let address = state.broker(member.id).map(|broker| &broker.address);
-        let listener = address.and_then(|address| {
-            let (host, port) = address.rsplit_once(':')?;
-            Some(
+        let listener = broker
+            .endpoint(member.id, context.listener)
+            .map(|(host, port)| {
                 Listener::default()
-                    .with_name(StrBytes::from_static_str(LISTENER))
-                    .with_host(StrBytes::from_string(host.to_owned()))
-                    .with_port(port.parse().ok()?),
-            )
-        });
+                    .with_name(StrBytes::from_string(context.listener.to_string()))
+                    .with_host(StrBytes::from_string(host))
+                    .with_port(port)
+            });
         Node::default()
             .with_node_id(wire(member.id))
             .with_listeners(listener.into_iter().collect())

@@ -61,8 +61,9 @@ pub(super) async fn accept<R: Runtime>(
     hub: &Rc<Hub<R>>,
     input: &mut Input<impl Reader>,
     writer: &mut impl Writer,
-    peer: SocketAddr,
+    client: &highwater_broker::Accepted,
 ) -> Option<Box<Accepted>> {
+    let peer = client.peer;
     let len = timeout(
         hub.runtime(),
         CONNECT_TIMEOUT,

@@ -128,13 +128,14 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
     hub: Rc<Hub<R>>,
     reader: I,
     mut writer: O,
-    peer: SocketAddr,
+    client: highwater_broker::Accepted,
 ) {
     let mut input = Input::new(reader);
     // The rare paths are boxed, so that they do not add to the size of every idle connection.
-    if let Some(accepted) = Box::pin(connect::accept(&hub, &mut input, &mut writer, peer)).await {
+    if let Some(accepted) = Box::pin(connect::accept(&hub, &mut input, &mut writer, &client)).await
+    {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-        let (connection, registration) = Connection::new(&hub, *accepted, peer, waker);
+        let (connection, registration) = Connection::new(&hub, *accepted, client.peer, waker);
         connection.run(&mut input, &mut writer, registration).await;
     }
     Box::pin(timeout(hub.runtime(), LINGER, async {

@@ -18,6 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use highwater_broker::Accepted;
+use highwater_metadata::settings;
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{Listener, Reader, Runtime, Writer};
 
@@ -35,9 +37,12 @@ const READ_BYTES: usize = 2 << 10;
 
 impl<R: Runtime> Hub<R> {
     /// Serves the WebSocket connections of `listener` until the broker stops.
-    pub async fn serve_websocket<L: Listener>(self: Rc<Self>, listener: L) {
+    pub async fn serve_websocket<L: Listener>(
+        self: Rc<Self>,
+        listener: (Arc<settings::Listener>, L),
+    ) {
         let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
-        let serve = move |reader, writer, peer| serve(Rc::clone(&self), reader, writer, peer);
+        let serve = move |reader, writer, client| serve(Rc::clone(&self), reader, writer, client);
         broker.accept(runtime, listener, serve).await;
     }
 }
@@ -47,13 +52,14 @@ async fn serve<R: Runtime, I: Reader, O: Writer>(
     hub: Rc<Hub<R>>,
     mut reader: I,
     mut writer: O,
-    peer: SocketAddr,
+    client: Accepted,
 ) {
+    let peer = client.peer;
     let Some(early) = Box::pin(upgrade(&hub, &mut reader, &mut writer, peer)).await else {
         return;
     };
     let (reader, writer, output) = stream::split(reader, writer, early);
-    let connection = Box::pin(connection::serve(Rc::clone(&hub), reader, writer, peer));
+    let connection = Box::pin(connection::serve(Rc::clone(&hub), reader, writer, client));
     select_biased(connection, output.send_pongs()).await;
     if let Some(error) = output.frame_error() {
         hub.frontend.client_log.unsupported(peer, "", error.text());

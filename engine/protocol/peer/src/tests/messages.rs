@@ -66,8 +66,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     let registration = Registration {
         node,
         incarnation: 9,
-        host: "a.example".to_owned(),
-        port: 9092,
+        endpoints: vec![highwater_types::Endpoint::new("SSL", "a.example", 9092)],
         address: "a:9093".to_owned(),
         rack: Some("r1".to_owned()),
         clean: true,
@@ -87,6 +86,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     }]);
     let forward = Call::Forward {
         client: "10.0.0.9:4000".to_owned(),
+        listener: "SSL".to_owned(),
         frame: Bytes::from_static(b"request"),
     };
     let heartbeat = Heartbeat {
@@ -534,6 +534,7 @@ pub(super) fn any_frame(draw: &mut Draw) -> Frame {
         1 | 2 => reply(Reply::Fetched(list(draw, any_partition_response))),
         3 => call(Call::Forward {
             client: text(draw),
+            listener: text(draw),
             frame: bytes(draw),
         }),
         4 => call(Call::AlterIsr(list(draw, any_change))),

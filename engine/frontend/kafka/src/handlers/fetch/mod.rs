@@ -73,6 +73,7 @@ pub(crate) async fn handle<R: Runtime>(
         frontend,
         broker,
         peer: context.peer,
+        listener: context.listener,
         version,
         plan,
         isolation: match request.isolation_level {
@@ -332,6 +333,7 @@ struct Fetch<'a, R: Runtime> {
     frontend: &'a KafkaFrontend<R>,
     broker: &'a Arc<Broker<R>>,
     peer: SocketAddr,
+    listener: &'a str,
     version: i16,
     plan: Vec<FetchTarget<R>>,
     isolation: Isolation,

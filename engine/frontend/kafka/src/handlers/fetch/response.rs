@@ -49,7 +49,12 @@ impl<R: Runtime> Fetch<'_, R> {
         if !uncompressed.is_empty() {
             Box::pin(self.compress(uncompressed, &mut response, &mut records)).await;
         }
-        crate::leader_hints::add_fetch_leader_hints(self.broker, self.version, &mut response);
+        crate::leader_hints::add_fetch_leader_hints(
+            self.broker,
+            self.listener,
+            self.version,
+            &mut response,
+        );
         Ok((response, records))
     }
 

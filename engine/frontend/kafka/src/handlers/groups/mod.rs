@@ -97,7 +97,7 @@ async fn coordinator<R: Runtime>(
     };
     match found {
         Ok(id) => {
-            let endpoint = broker.endpoint(id);
+            let endpoint = broker.endpoint(id, context.listener);
             let (host, port) =
                 endpoint.ok_or((ResponseError::CoordinatorNotAvailable, not_served))?;
             Ok((BrokerId(id.0.cast_signed()), host, i32::from(port)))

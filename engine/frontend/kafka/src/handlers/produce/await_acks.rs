@@ -42,6 +42,7 @@ pub(super) struct PendingResponses {
 /// (kafka rule 50).
 pub(super) async fn await_acks<R: Runtime>(
     broker: &Arc<Broker<R>>,
+    listener: &str,
     header: &RequestHeader,
     mut response: ProduceResponse,
     undecided: PendingResponses,
@@ -89,7 +90,7 @@ pub(super) async fn await_acks<R: Runtime>(
         response.responses[topic].partition_responses[partition] =
             rejected(header.version, index, BatchRejection::new(error, message));
     }
-    crate::leader_hints::add_produce_leader_hints(broker, header.version, &mut response);
+    crate::leader_hints::add_produce_leader_hints(broker, listener, header.version, &mut response);
     encoded(broker, header, &response)
 }
 

@@ -1,0 +1,90 @@
+//! What is known about a client connection before its first request, and the TLS handshake that
+//! establishes it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_metadata::settings::Listener;
+use highwater_runtime::task::timeout;
+use highwater_runtime::{LogLimiter, NetError, Reader, Runtime, warn};
+
+use crate::Broker;
+
+/// Minimum interval between log lines about failed handshakes: anyone who can reach the port may
+/// reconnect continuously.
+const LOG_PAUSE: Duration = Duration::from_secs(10);
+
+/// A client connection that is ready for its first request.
+#[derive(Clone, Debug)]
+pub struct Accepted {
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// The listener that accepted the connection.
+    pub listener: Arc<Listener>,
+    /// The user that the client's certificate names, after `ssl.principal.mapping.rules` and
+    /// without `User:`. `None` without a certificate, and on a SASL listener, where the login
+    /// decides.
+    pub certificate_user: Option<String>,
+}
+
+impl Accepted {
+    /// Completes the TLS handshake, if the listener has TLS. Returns `None` if the connection must
+    /// be closed; the reason is logged as far as `log` allows.
+    pub(crate) async fn establish<R: Runtime>(
+        broker: &Broker<R>,
+        reader: &mut impl Reader,
+        (peer, listener): (SocketAddr, Arc<Listener>),
+        log: &LogLimiter,
+    ) -> Option<Self> {
+        let runtime = broker.runtime();
+        match certificate_user(broker, reader, &listener).await {
+            Ok(certificate_user) => Some(Self {
+                peer,
+                listener,
+                certificate_user,
+            }),
+            // Health checks connect and disconnect without a handshake.
+            Err(NetError::Closed) => None,
+            Err(why) => {
+                let suppressed = log.try_log(runtime.mono(), LOG_PAUSE)?;
+                let name = &*listener.name;
+                warn!(
+                    runtime,
+                    client_address = %peer,
+                    listener = name,
+                    suppressed = suppressed,
+                    "TLS handshake with {peer} on listener {name} failed: {why}"
+                );
+                None
+            }
+        }
+    }
+}
+
+async fn certificate_user<R: Runtime>(
+    broker: &Broker<R>,
+    reader: &mut impl Reader,
+    listener: &Listener,
+) -> Result<Option<String>, NetError> {
+    let Some(tls) = &listener.tls else {
+        return Ok(None);
+    };
+    let limit_ms = broker.settings().authentication_timeout_ms;
+    let limit = Duration::from_millis(limit_ms);
+    let subject = timeout(broker.runtime(), limit, reader.handshake()).await;
+    let subject = subject.unwrap_or_else(|| {
+        Err(NetError::Failed(format!(
+            "it took more than {limit_ms} ms (connection.authentication.timeout.ms)"
+        )))
+    })?;
+    let Some(subject) = subject.filter(|_| !listener.security.has_sasl()) else {
+        return Ok(None);
+    };
+    match tls.principal_mapping.user_of(&subject) {
+        Some(user) => Ok(Some(user)),
+        None => Err(NetError::Failed(format!(
+            "ssl.principal.mapping.rules gives no user name for the certificate subject {subject:?}"
+        ))),
+    }
+}

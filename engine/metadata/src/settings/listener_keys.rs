@@ -1,0 +1,103 @@
+//! The table of the settings that secure listeners, and their overrides for one listener.
+
+use super::address::listener_name;
+use super::key::{Key, Support, bool, key};
+use super::kind::Kind;
+
+/// The start of the name of an override: `listener.name.<listener in lower case>.<key>`.
+pub(super) const OVERRIDE_PREFIX: &str = "listener.name.";
+
+/// The SASL mechanisms that a listener may enable.
+pub(super) const MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+
+/// The keys, sorted by name.
+pub static LISTENER_KEYS: &[Key] = &[
+    key(
+        "connection.authentication.timeout.ms",
+        Kind::Int { min: 100, max: 600_000 },
+        Some("5000"),
+        "How long a new connection may take for its TLS handshake, and again for its login.",
+    )
+    .at_start(),
+    key(
+        "insecure",
+        bool(),
+        Some("false"),
+        "Allows a listener that authenticates no one on an address other than loopback. Anyone who reaches its port can use the broker.",
+    )
+    .at_start(),
+    key(
+        "listener.security.protocol.map",
+        Kind::ProtocolMap,
+        None,
+        "The security protocol of each listener name. The names of the four protocols map to themselves. `MQTT` and `MQTT_WS` default to `PLAINTEXT`, and `MQTT_TLS` and `MQTT_WSS` to `SSL`; if any Kafka listener uses SASL, they default to `SASL_PLAINTEXT` and `SASL_SSL`.",
+    )
+    .at_start(),
+    key(
+        "sasl.enabled.mechanisms",
+        Kind::Choices { supported: MECHANISMS },
+        Some("SCRAM-SHA-256,SCRAM-SHA-512,PLAIN"),
+        "The mechanisms by which clients log in on `SASL_PLAINTEXT` and `SASL_SSL` listeners. `listener.name.NAME.` before this or an `ssl.` key, with the name in lower case, overrides it for one listener.",
+    )
+    .at_start(),
+    key(
+        "security.inter.broker.protocol",
+        Kind::Choice { supported: &["PLAINTEXT", "SSL"] },
+        Some("PLAINTEXT"),
+        "With `SSL`, brokers connect to each other by mutual TLS with the keystore and the truststore, in addition to proving the cluster secret. It must be the same on all nodes.",
+    )
+    .at_start(),
+    key(
+        "ssl.client.auth",
+        Kind::Choice { supported: &["none", "requested", "required"] },
+        Some("none"),
+        "Whether TLS clients present a certificate that a CA of the truststore has signed. It also applies to `SASL_SSL` listeners.",
+    )
+    .at_start(),
+    key(
+        "ssl.key.location",
+        Kind::Text,
+        None,
+        "A PEM file with the unencrypted private key, if the keystore does not hold it.",
+    )
+    .at_start(),
+    key(
+        "ssl.keystore.location",
+        Kind::Text,
+        None,
+        "A PEM file with the broker's certificate, then any intermediate certificates, and the unencrypted private key. It is read again when it changes.",
+    )
+    .at_start(),
+    pem_only("ssl.keystore.type"),
+    key(
+        "ssl.principal.mapping.rules",
+        Kind::PrincipalMapping,
+        Some("DEFAULT"),
+        "Turns the subject of a client certificate into a user name. The first rule that matches applies; `DEFAULT` is the whole subject, as in RFC 2253.",
+    )
+    .at_start(),
+    key(
+        "ssl.truststore.location",
+        Kind::Text,
+        None,
+        "A PEM file with the CAs that sign the certificates of clients and of other brokers. It is read again when it changes.",
+    )
+    .at_start(),
+    pem_only("ssl.truststore.type"),
+];
+
+const fn pem_only(name: &'static str) -> Key {
+    let why = "convert JKS and PKCS #12 files with `keytool` and `openssl pkcs12`";
+    let mut key = key(name, Kind::Text, Some("PEM"), why).at_start();
+    key.support = Support::Only("PEM");
+    key
+}
+
+/// Splits the name of an override into the listener's name, in upper case, and the key that it
+/// overrides. `None` if `name` is not an override.
+pub(super) fn split_override(name: &str) -> Option<(String, &'static Key)> {
+    let (listener, name) = name.strip_prefix(OVERRIDE_PREFIX)?.split_once('.')?;
+    let key = LISTENER_KEYS.iter().find(|key| key.name == name)?;
+    let is_overridable = name.starts_with("ssl.") || name == "sasl.enabled.mechanisms";
+    is_overridable.then_some((listener_name(listener).ok()?, key))
+}
