@@ -1,0 +1,1 @@
+"""A script of allowed and denied Kafka requests, compared with what Apache Kafka returns."""

@@ -1,0 +1,1 @@
+"""Login, TLS, ACL and quota cases with real clients."""
