@@ -3,6 +3,7 @@
 //! Specified in `docs/format/metadata.md`; a change here changes that page and the version.
 
 mod mapping;
+mod quotas;
 mod security;
 
 use std::sync::Arc;
@@ -31,6 +32,7 @@ const MAPPING_CHANGED: u8 = 14;
 const ACL_CHANGED: u8 = 15;
 const CREDENTIAL_CHANGED: u8 = 16;
 const USERS_INITIALIZED: u8 = 17;
+const QUOTAS_CHANGED: u8 = 18;
 
 /// The version that this code writes and reads.
 pub const VERSION: u8 = 5;
@@ -82,6 +84,10 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             out.put_u8(BROKER_CONFIGURED);
             out.put_u32(broker.map_or(NO_BROKER, |broker| broker.0));
             put_changes(changes, out);
+        }
+        MetadataRecord::QuotasChanged { entity, values } => {
+            out.put_u8(QUOTAS_CHANGED);
+            quotas::put_quotas(entity, values, out);
         }
         MetadataRecord::ProducerIdsAllocated { first, end } => {
             out.put_u8(PRODUCER_IDS_ALLOCATED);
@@ -189,6 +195,10 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
             broker: optional_broker(input)?,
             changes: changes(input)?,
         },
+        QUOTAS_CHANGED => {
+            let (entity, values) = quotas::quotas(input)?;
+            MetadataRecord::QuotasChanged { entity, values }
+        }
         PRODUCER_IDS_ALLOCATED => MetadataRecord::ProducerIdsAllocated {
             first: input.try_get_i64().ok()?,
             end: input.try_get_i64().ok()?,

@@ -9,6 +9,7 @@ mod changes;
 mod codec;
 pub mod mapping;
 mod metadata;
+pub mod quotas;
 pub mod settings;
 pub mod state;
 mod state_machine;

@@ -21,6 +21,7 @@ use crate::state_machine::{
 mod cluster;
 mod open;
 mod producers;
+mod quotas;
 mod security;
 #[cfg(test)]
 mod tests;

@@ -67,6 +67,9 @@ impl<R: Runtime> Broker<R> {
                     "{mechanism} credential of user {user:?} {what}"
                 );
             }
+            MetadataRecord::QuotasChanged { entity, values } => {
+                info!(self.runtime, "quotas of {entity} changed: {values}");
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 info!(
                     self.runtime,

@@ -33,18 +33,30 @@ impl NoEffectLog {
             MetadataRecord::BrokerConfigured { changes, .. } => {
                 self.log(runtime, "broker", names_set(changes).flat_map(broker_key));
             }
+            MetadataRecord::QuotasChanged { values, .. } => {
+                let keys = values.iter().filter(|(key, _)| !key.is_enforced());
+                for name in keys.map(|(key, _)| key.name()) {
+                    if self.is_first(name) {
+                        info!(runtime, "the quota {name} is stored but has no effect");
+                    }
+                }
+            }
             _ => {}
         }
     }
 
     fn log<R: Runtime>(&self, runtime: &R, level: &str, keys: impl Iterator<Item = &'static Key>) {
         for key in keys.filter(|key| key.support == Support::NoEffect) {
-            let mut logged = self.logged.lock().expect("the lock is not poisoned");
-            if logged.insert(key.name) {
+            if self.is_first(key.name) {
                 let (name, why) = (key.name, key.doc);
                 info!(runtime, "the {level} setting {name} has no effect: {why}");
             }
         }
+    }
+
+    fn is_first(&self, name: &'static str) -> bool {
+        let mut logged = self.logged.lock().expect("the lock is not poisoned");
+        logged.insert(name)
     }
 }
 

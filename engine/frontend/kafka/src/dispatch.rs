@@ -172,6 +172,12 @@ async fn handle_request<R: Runtime>(
         Request::AlterConfigs(body) => {
             run_handler!(broker, context, h::configs::alter(broker, &context, body))
         }
+        Request::DescribeClientQuotas(body) => {
+            encoded(broker, &header, &h::quotas::describe(broker, &body))
+        }
+        Request::AlterClientQuotas(body) => {
+            run_handler!(broker, context, h::quotas::alter(broker, body))
+        }
         Request::DescribeCluster(body) => run_handler!(
             broker,
             context,

@@ -10,7 +10,7 @@ use highwater_partition::{AckError, OffsetError, ProduceError};
 use highwater_protocol_kafka::batch::BatchError;
 pub(crate) use kafka_protocol::ResponseError;
 
-pub(crate) use admin::{broker_config, topic_config};
+pub(crate) use admin::{broker_config, quota_filter, topic_config};
 
 use crate::fetch_session::SessionError;
 

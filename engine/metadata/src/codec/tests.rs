@@ -9,6 +9,7 @@ use super::*;
 use crate::CredentialChange;
 use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::mapping::{Mapping, TopicHistory, Version};
+use crate::quotas::{QuotaEntity, QuotaKey};
 use crate::state::MetadataState;
 
 const ROUNDS: u64 = 50_000;
@@ -126,6 +127,7 @@ fn every_record() -> Vec<MetadataRecord> {
             broker: BrokerId(1),
         },
         MetadataRecord::TopicDeleted { id },
+        quotas_changed(),
     ]
 }
 
@@ -143,6 +145,14 @@ fn mapping_of(id: TopicId) -> Mapping {
         rules: history.versions[1].rules.clone(),
         topics: [(id, Arc::new(history))].into(),
     }
+}
+
+fn quotas_changed() -> MetadataRecord {
+    let entity = QuotaEntity::parse([("user", Some("u")), ("client-id", None)]).expect("valid");
+    let keys = [QuotaKey::ProducerByteRate, QuotaKey::RequestPercentage];
+    let values = keys.map(|key| (key, key.check(&entity, 2.0).expect("valid")));
+    let values = values.into_iter().collect();
+    MetadataRecord::QuotasChanged { entity, values }
 }
 
 fn sealed(no: u64, start: u64, end: u64) -> SealedSegment {
@@ -190,6 +200,15 @@ fn bytes_of_a_commit_are_golden() {
     }
     expected.extend([0, 0, 1, 2, 0xff, 0xfe, 0xfd, 0xfc]);
     assert_eq!(encode_all(&[record]), expected);
+}
+
+#[test]
+fn bytes_of_quotas_are_golden() {
+    let mut bytes = Vec::new();
+    encode(&quotas_changed(), &mut bytes);
+    let two = [0x40, 0, 0, 0, 0, 0, 0, 0];
+    let expected = [&[18, 2, 0, 1, b'u', 1, 0, 2, 1][..], &two, &[3], &two];
+    assert_eq!(bytes, expected.concat());
 }
 
 #[test]

@@ -115,6 +115,9 @@ impl MetadataState {
             MetadataRecord::TopicConfigured { id, changes } => {
                 configure(&mut self.topic_mut(*id)?.configs, changes);
             }
+            MetadataRecord::QuotasChanged { entity, values } => {
+                Arc::make_mut(&mut self.quotas).set(entity, values);
+            }
             MetadataRecord::BrokerConfigured { broker, changes } => {
                 self.configure_broker(*broker, changes);
             }
@@ -207,6 +210,7 @@ impl MetadataState {
                     topic: topic.clone(),
                 }),
         );
+        records.extend(self.quotas.records());
         records.extend(self.sealed.records());
         records.extend(self.acls.iter().map(|acl| MetadataRecord::AclChanged {
             acl: Arc::clone(acl),

@@ -26,6 +26,7 @@ use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 use crate::Users;
 use crate::acl::Acls;
 use crate::mapping::Mapping;
+use crate::quotas::Quotas;
 use crate::settings::{Configs, Layers, StaticSettings};
 use sealed::Sealed;
 
@@ -63,6 +64,7 @@ pub struct MetadataState {
     partition_count: u64,
     cluster_configs: Configs,
     broker_configs: BTreeMap<BrokerId, Configs>,
+    quotas: Arc<Quotas>,
     next_producer_id: i64,
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,
     /// Stored separately from the partitions, which are copied on every change to their topic.
@@ -174,6 +176,12 @@ impl MetadataState {
     pub fn broker_configs(&self, broker: BrokerId) -> &Configs {
         static NONE: Configs = Configs::new();
         self.broker_configs.get(&broker).unwrap_or(&NONE)
+    }
+
+    /// The client quotas.
+    #[must_use]
+    pub fn quotas(&self) -> &Arc<Quotas> {
+        &self.quotas
     }
 
     /// All dynamic settings, each with the name of its owner.

@@ -7,6 +7,7 @@ use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, To
 use crate::CredentialChange;
 use crate::acl::Acl;
 use crate::mapping::Mapping;
+use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::settings::Configs;
 
 /// One metadata change. The encoding is specified in `docs/format/metadata.md`.
@@ -58,6 +59,13 @@ pub enum MetadataRecord {
         broker: Option<BrokerId>,
         /// What changed.
         changes: Vec<ConfigChange>,
+    },
+    /// The client quotas of an entity changed.
+    QuotasChanged {
+        /// The entity.
+        entity: QuotaEntity,
+        /// All of its quotas from now on; empty if it has none.
+        values: QuotaValues,
     },
     /// A block of producer ids was allocated to a broker.
     ProducerIdsAllocated {
@@ -128,6 +136,7 @@ impl MetadataRecord {
             | Self::PartitionsAdded { .. }
             | Self::PartitionChanged { .. }
             | Self::TopicConfigured { .. }
+            | Self::QuotasChanged { .. }
             | Self::BrokerConfigured { .. }
             | Self::MappingChanged { .. } => true,
             Self::AclChanged { .. } | Self::CredentialChanged { .. } => true,

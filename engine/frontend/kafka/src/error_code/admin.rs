@@ -1,6 +1,7 @@
 //! Kafka error codes for metadata errors.
 
 use highwater_metadata::CommitError;
+use highwater_metadata::quotas::QuotaError;
 use highwater_metadata::state::{
     AlterConfigError, AssignmentError, CreatePartitionsError, CreateTopicError, DeleteTopicError,
     ElectError, NameError, ReassignError, UnknownTopic,
@@ -121,6 +122,33 @@ impl WireCode for ReassignError {
             Self::Assignment(error) => error.wire(),
             Self::NothingToCancel => ResponseError::NoReassignmentInProgress,
         }
+    }
+}
+
+impl WireCode for QuotaError {
+    fn wire(&self) -> ResponseError {
+        match self {
+            Self::EmptyEntity
+            | Self::UnknownEntityType(_)
+            | Self::DuplicateEntityType(_)
+            | Self::IpWithOtherType
+            | Self::NameLength(_)
+            | Self::InvalidIp(_)
+            | Self::UnknownKey(_)
+            | Self::DuplicateKey(_)
+            | Self::KeyOfOtherEntity(_)
+            | Self::NotPositive(_)
+            | Self::NotWhole { .. } => ResponseError::InvalidRequest,
+            Self::TooManyEntities => ResponseError::PolicyViolation,
+        }
+    }
+}
+
+/// Returns the error code for a rejected filter of DescribeClientQuotas (kafka item 47).
+pub(crate) fn quota_filter(error: &QuotaError) -> ResponseError {
+    match error {
+        QuotaError::UnknownEntityType(_) => ResponseError::UnsupportedVersion,
+        other => other.wire(),
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod offsets;
 pub(crate) mod produce;
 pub(crate) mod producers;
 pub(crate) mod quorum;
+pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod replicas;
 pub(crate) mod topics;

@@ -60,7 +60,7 @@ const NEVER: i16 = i16::MAX;
 /// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
 /// compress only if the lowest advertised version is not above the one that the codec needs (kafka
 /// rule 127).
-pub static APIS: [Api; 45] = [
+pub static APIS: [Api; 47] = [
     Api {
         advertised_min: 0,
         ..api(ApiKey::Produce, 3, 13, 9)
@@ -99,6 +99,8 @@ pub static APIS: [Api; 45] = [
     api(ApiKey::AlterPartitionReassignments, 0, 1, 0),
     api(ApiKey::ListPartitionReassignments, 0, 0, 0),
     api(ApiKey::OffsetDelete, 0, 0, NEVER),
+    api(ApiKey::DescribeClientQuotas, 0, 1, 1),
+    api(ApiKey::AlterClientQuotas, 0, 1, 1),
     api(ApiKey::DescribeQuorum, 0, 2, 0),
     api(ApiKey::DescribeCluster, 0, 2, 0),
     api(ApiKey::DescribeProducers, 0, 0, 0),

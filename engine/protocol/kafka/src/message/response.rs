@@ -49,6 +49,7 @@ responses! {
     DeleteTopicsResponse, DeleteRecordsResponse, InitProducerIdResponse,
     OffsetForLeaderEpochResponse, DescribeConfigsResponse, AlterConfigsResponse,
     ListConfigResourcesResponse, AlterReplicaLogDirsResponse,
+    DescribeClientQuotasResponse, AlterClientQuotasResponse,
     CreatePartitionsResponse, DeleteGroupsResponse,
     IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, OffsetDeleteResponse,
     DescribeClusterResponse, DescribeTopicPartitionsResponse, ElectLeadersResponse,

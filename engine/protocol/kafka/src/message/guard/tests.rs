@@ -64,11 +64,11 @@ fn a_request_decodes_with_trailing_bytes_but_not_when_truncated() {
             assert_eq!(whole.key(), key);
             let mut longer = body.to_vec();
             longer.extend_from_slice(b"junk");
-            assert_eq!(
-                decode_request(&frame(key, version, &longer))
-                    .expect(&place)
-                    .1,
-                whole
+            let padded = decode_request(&frame(key, version, &longer)).expect(&place);
+            // A quota may be NaN, which differs from itself.
+            assert!(
+                padded.1 == whole || format!("{:?}", padded.1) == format!("{whole:?}"),
+                "{place}"
             );
             for cut in 0..body.len().min(400) {
                 let cut_body = &body[..cut];

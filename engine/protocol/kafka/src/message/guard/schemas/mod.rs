@@ -7,6 +7,7 @@ mod admin;
 mod cluster;
 mod data;
 mod groups;
+mod quotas;
 mod transactions;
 
 use super::schema::Struct;
@@ -57,6 +58,8 @@ pub(super) fn of(key: ApiKey) -> &'static Struct {
         ApiKey::DescribeCluster => &admin::DESCRIBE_CLUSTER,
         ApiKey::DescribeTopicPartitions => &admin::DESCRIBE_TOPIC_PARTITIONS,
         ApiKey::ListPartitionReassignments => &admin::LIST_PARTITION_REASSIGNMENTS,
+        ApiKey::DescribeClientQuotas => &quotas::DESCRIBE_CLIENT_QUOTAS,
+        ApiKey::AlterClientQuotas => &quotas::ALTER_CLIENT_QUOTAS,
         ApiKey::ElectLeaders => &cluster::ELECT_LEADERS,
         ApiKey::AlterPartitionReassignments => &cluster::ALTER_PARTITION_REASSIGNMENTS,
         ApiKey::DescribeQuorum => &cluster::DESCRIBE_QUORUM,

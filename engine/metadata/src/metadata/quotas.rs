@@ -1,0 +1,33 @@
+//! The command that changes client quotas.
+
+use std::convert::Infallible;
+
+use highwater_runtime::Runtime;
+
+use super::{CommitError, Metadata};
+use crate::quotas::{QuotaAlteration, QuotaError};
+use crate::state_machine::Draft;
+
+impl<R: Runtime> Metadata<R> {
+    /// Changes the quotas of entities, each independently, in one commit. With `validate_only`,
+    /// returns the results without changing anything.
+    ///
+    /// # Errors
+    /// [`CommitError`]: nothing changed, or the outcome is unknown.
+    pub async fn alter_quotas(
+        &self,
+        alterations: &[QuotaAlteration],
+        validate_only: bool,
+    ) -> Result<Vec<Result<(), QuotaError>>, CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let results = alterations.iter().map(|alteration| {
+                if let Some(record) = draft.state().quotas().alter(alteration)? {
+                    draft.add(record);
+                }
+                Ok(())
+            });
+            Ok(results.collect())
+        };
+        Ok(self.run(command, validate_only).await?.0)
+    }
+}
