@@ -19,6 +19,7 @@ use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::peer::Peers;
 use crate::publisher::no_effect_log::NoEffectLog;
+use crate::quotas::AddressLimits;
 
 /// How many corruption messages are remembered, so that each is logged once.
 const LOGGED_CORRUPTIONS_MAX: usize = 1_000;
@@ -40,6 +41,7 @@ pub struct Broker<R: Runtime> {
     pub(crate) connections: AtomicUsize,
     /// Rate limit for the log line about connections rejected at `max.connections`.
     pub(crate) max_connections_log: LogLimiter,
+    pub(crate) address_limits: Arc<AddressLimits>,
     /// Rate limit for the log line about topics rejected at a resource limit.
     pub(crate) capacity_log: LogLimiter,
     pub(crate) no_effect_log: NoEffectLog,

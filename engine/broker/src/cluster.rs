@@ -16,6 +16,7 @@ use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use crate::repair::Unrepaired;
 use crate::replication::follower_fetch::FollowerSession;
+use crate::replication::throttle::ReplicationThrottle;
 
 use crate::controller::sessions::Sessions;
 use crate::peer::Peers;
@@ -58,6 +59,10 @@ pub(crate) struct Cluster<R: Runtime> {
     pub(crate) follower_sessions: Mutex<BTreeMap<u64, Arc<FollowerSession>>>,
     /// The leaders that this broker fetches from, each with the ready set that wakes its fetcher.
     pub(crate) fetchers: Mutex<BTreeMap<BrokerId, Arc<ReadySet>>>,
+    /// Enforces `leader.replication.throttled.rate`.
+    pub(crate) leader_throttle: ReplicationThrottle,
+    /// Enforces `follower.replication.throttled.rate`.
+    pub(crate) follower_throttle: ReplicationThrottle,
     /// Partitions whose ISR may have to change now.
     pub(crate) isr_changes: Arc<ReadySet>,
     /// Partitions with a sealed segment that may be corrupt.
@@ -81,6 +86,8 @@ impl<R: Runtime> Cluster<R> {
             sessions: Mutex::default(),
             follower_sessions: Mutex::default(),
             fetchers: Mutex::default(),
+            leader_throttle: ReplicationThrottle::default(),
+            follower_throttle: ReplicationThrottle::default(),
             isr_changes: ReadySet::new(),
             corruption: ReadySet::new(),
             unrepaired: Mutex::default(),

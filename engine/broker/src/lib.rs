@@ -20,6 +20,7 @@
 //! | `peer` | connections and calls between brokers |
 //! | `security` | logins and authorization, for all front ends |
 //! | `limits` | connections, request and response memory, log rate |
+//! | `quotas` | client quotas, connection limits by address |
 //! | `scheduler` | periodic work: retention, flush, checkpoints |
 
 mod accepted;
@@ -37,6 +38,7 @@ mod limits;
 mod membership;
 mod peer;
 mod publisher;
+mod quotas;
 mod recovery;
 mod repair;
 mod replication;
@@ -56,5 +58,6 @@ pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use limits::response_memory::ResponseMemory;
 pub use membership::registration::ControllerCallError;
 pub use peer::{PeerError, Peers};
+pub use quotas::{ClientQuotas, QuotaClient, Throttle};
 pub use security::{Authenticated, Login, LoginFailed, Security, Step};
 pub use usage::Usage;

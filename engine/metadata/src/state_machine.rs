@@ -10,6 +10,7 @@
 //! waits until the log shows which.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -50,6 +51,8 @@ pub(crate) enum Availability {
 pub struct MetadataStateMachine {
     me: BrokerId,
     changes: Arc<ChangeQueue>,
+    /// See [`crate::Metadata::quotas_version`]. Changed only under the lock.
+    pub(crate) quotas_version: AtomicU64,
     inner: Mutex<Inner>,
 }
 
@@ -143,6 +146,7 @@ impl MetadataStateMachine {
         Self {
             me,
             changes,
+            quotas_version: AtomicU64::new(0),
             inner: Mutex::new(inner),
         }
     }
@@ -378,6 +382,9 @@ impl Machine for MetadataStateMachine {
             if let Some(broker) = deposed_by(record, visible) {
                 inner.deposed_at.insert(broker, entry.index);
             }
+            if matches!(record, MetadataRecord::QuotasChanged { .. }) {
+                self.quotas_version.fetch_add(1, Ordering::Relaxed);
+            }
             visible
                 .apply(record)
                 .expect("committed records are consistent: every node applies the same log");
@@ -410,6 +417,7 @@ impl Machine for MetadataStateMachine {
         }
         let mut inner = self.lock();
         inner.visible = Arc::new(state);
+        self.quotas_version.fetch_add(1, Ordering::Relaxed);
         inner.applied = index;
         inner.complete_matching(ProposalOutcome::Unknown, |_| true);
         self.changes.push(Commit {

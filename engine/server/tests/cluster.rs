@@ -2,6 +2,8 @@
 
 #[path = "cluster/compaction.rs"]
 mod compaction;
+#[path = "cluster/connection_limits.rs"]
+mod connection_limits;
 #[path = "cluster/corrupt_tail.rs"]
 mod corrupt_tail;
 #[path = "cluster/deposed.rs"]
@@ -28,6 +30,8 @@ mod scrub;
 mod sequence_gaps;
 #[allow(dead_code, reason = "other tests use the rest")]
 mod support;
+#[path = "cluster/throttles.rs"]
+mod throttles;
 #[path = "cluster/unknown_outcome.rs"]
 mod unknown_outcome;
 #[path = "cluster/unreadable.rs"]

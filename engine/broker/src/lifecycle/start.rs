@@ -172,6 +172,7 @@ impl<R: Runtime> Broker<R> {
             connections: AtomicUsize::new(0),
             max_connections_log: LogLimiter::default(),
             capacity_log: LogLimiter::default(),
+            address_limits: Arc::default(),
             no_effect_log: NoEffectLog::default(),
             disk_space: DiskSpace::default(),
             page_cache: Arc::default(),

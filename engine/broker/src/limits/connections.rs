@@ -1,5 +1,5 @@
-//! The accept loop of all front ends, which enforces `max.connections` and the connections' share
-//! of the file descriptors.
+//! The accept loop of all front ends, which enforces `max.connections`, the limits by address and
+//! the connections' share of the file descriptors.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,6 +28,9 @@ impl<R: Runtime> Broker<R> {
         while !self.stopping.load(Ordering::Acquire) {
             match socket.accept().await {
                 Ok((mut reader, writer, peer)) => {
+                    let Some(admission) = self.address_limits.admit(self, peer.ip()) else {
+                        continue;
+                    };
                     let broker = Arc::clone(self);
                     let max = share.min(self.settings().connections_max.into());
                     let max = usize::try_from(max).unwrap_or(usize::MAX);
@@ -40,6 +43,7 @@ impl<R: Runtime> Broker<R> {
                     let (serve, log) = (serve.clone(), Rc::clone(&handshake_log));
                     let from = (peer, Arc::clone(&listener));
                     runtime.spawn("connection", async move {
+                        admission.wait(broker.runtime()).await;
                         // Boxed, so that it does not add to the size of every idle connection.
                         let accepted =
                             Box::pin(Accepted::establish(&broker, &mut reader, from, &log)).await;

@@ -17,6 +17,7 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::{BrokerId, FetchResult, ReplicaPosition};
 
+use super::throttle::is_throttled_follower;
 use crate::Broker;
 use crate::peer::Link;
 
@@ -127,13 +128,10 @@ impl<R: Runtime> Broker<R> {
             if followed.is_empty() && positions.is_empty() {
                 return;
             }
-            // Rare case: one batch per response.
-            let is_little = self.runtime.buggify("fetcher.single-batch");
             let fetch = ReplicaFetch {
-                bytes_max: if is_little { 1 } else { *bytes_max },
-                wait_ms: u32::try_from(FETCH_WAIT.as_millis()).expect("it is short"),
                 positions,
                 forgotten,
+                ..self.fetch_limits(*bytes_max)
             };
             let response = link.call_bulk(Call::Fetch(fetch), FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
             let mut response = pin!(response);
@@ -161,6 +159,21 @@ impl<R: Runtime> Broker<R> {
             };
             *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
             self.apply_fetch_response(update, ready_set);
+        }
+    }
+
+    /// A fetch without partitions. It returns by the time that throttled replicas may fetch again.
+    fn fetch_limits(&self, bytes_max: u32) -> ReplicaFetch {
+        let (rate, now) = (self.settings().quotas.follower_rate, self.runtime.mono());
+        let allowance = self.cluster.follower_throttle.allowance(rate, now);
+        let wait = FETCH_WAIT.min(allowance.retry_in);
+        // Rare case: one batch per response.
+        let is_little = self.runtime.buggify("fetcher.single-batch");
+        ReplicaFetch {
+            bytes_max: if is_little { 1 } else { bytes_max },
+            throttled_bytes_max: u32::try_from(allowance.bytes).unwrap_or(u32::MAX),
+            wait_ms: u32::try_from(wait.as_nanos().div_ceil(1_000_000)).expect("it is short"),
+            ..ReplicaFetch::default()
         }
     }
 
@@ -209,6 +222,12 @@ impl<R: Runtime> Broker<R> {
                     ready_set.notify(key);
                 });
                 continue;
+            }
+            if let FetchResult::Records { bytes, .. } = &one.result
+                && is_throttled_follower(self, &catalog, key)
+            {
+                let throttle = &self.cluster.follower_throttle;
+                throttle.record(bytes.len(), self.runtime.mono());
             }
             partition.apply_fetch_result(one.leader_epoch, one.result);
         }

@@ -11,6 +11,7 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{FetchResult, ReplicaPosition, TopicId};
 
+use super::throttle::{Budget, Deferred, Throttled};
 use crate::Broker;
 use crate::peer::Caller;
 
@@ -39,8 +40,11 @@ struct Positions {
     /// For each partition that was included in a response: its last position, and the time of the
     /// response. The position is restored if no newer one arrives within [`RESEND_TIMEOUT`].
     sent: BTreeMap<PartitionKey, (ReplicaPosition, Duration)>,
-    /// The partition that was most recently included in a response.
+    /// The unthrottled partition that was most recently included in a response.
     last: Option<PartitionKey>,
+    /// The same among the throttled partitions, which take turns separately.
+    last_throttled: Option<PartitionKey>,
+    deferred: Deferred,
 }
 
 impl Positions {
@@ -190,12 +194,19 @@ impl<R: Runtime> Broker<R> {
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
         let deadline = self.runtime.mono() + wait;
         loop {
-            let update = self.read_for_session(&supply, fetch.bytes_max as usize);
+            let (rate, now) = (self.settings().quotas.leader_rate, self.runtime.mono());
+            let allowance = self.cluster.leader_throttle.allowance(rate, now);
+            let budget = Budget {
+                leader: allowance.bytes,
+                follower: fetch.throttled_bytes_max as usize,
+            };
+            let update = self.read_for_session(&supply, fetch.bytes_max as usize, budget);
             let left = deadline.saturating_sub(self.runtime.mono());
             if !update.is_empty() || left.is_zero() || self.is_stopping() {
                 self.resend_expired(&supply);
                 return Reply::Fetched(update);
             }
+            let left = left.min(allowance.retry_in);
             timeout(&self.runtime, left, supply.ready.notified()).await;
         }
     }
@@ -215,19 +226,32 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Reads the data that one session's follower is missing, up to about `bytes_max` bytes.
+    /// Throttled partitions come last, and stay within `budget`.
     fn read_for_session(
         &self,
         supply: &FollowerSession,
         bytes_max: usize,
+        mut budget: Budget,
     ) -> Vec<PartitionFetchResponse> {
         let (catalog, asker) = (self.catalog(), supply.from.node);
-        let now = self.runtime.mono();
+        let (me, now) = (self.metadata.broker(), self.runtime.mono());
         let mut of = supply.positions.lock().expect("the lock is not poisoned");
+        of.deferred.release(budget, &supply.ready);
+        let throttle_of = |key| Throttled::on_leader(&catalog, key, [me, asker]);
+        let mut ready = supply.ready.take();
+        let throttled = ready.extract_if(.., |key| throttle_of(*key).is_some());
+        let throttled = round_robin(&throttled.collect(), of.last_throttled);
+        let throttled = throttled.into_iter().map(|key| (key, throttle_of(key)));
+        let unthrottled = round_robin(&ready, of.last).into_iter();
         let (mut all, mut room) = (Vec::new(), bytes_max);
-        for key in round_robin(&supply.ready.take(), of.last) {
+        for (key, throttled) in unthrottled.map(|key| (key, None)).chain(throttled) {
             let Some(position) = of.known.get(&key).copied() else {
                 continue;
             };
+            if let Some(throttled) = throttled.filter(|it| budget.room(*it) == 0) {
+                of.deferred.insert(key, throttled, budget);
+                continue;
+            }
             if room < ROOM_MIN && !all.is_empty() {
                 // The response is full: leave this partition for a later one.
                 supply.ready.notify(key);
@@ -235,13 +259,15 @@ impl<R: Runtime> Broker<R> {
             }
             // While there is nothing to send, or the partition is not open yet, the position stays
             // known.
+            let limit = throttled.map_or(room, |it| room.min(budget.room(it)));
             let partition = catalog.with_key(key);
-            let lacks =
-                partition.and_then(|partition| partition.read_for_follower(asker, &position, room));
+            let lacks = partition.and_then(|it| it.read_for_follower(asker, &position, limit));
             let Some(lacks) = lacks else { continue };
-            if let FetchResult::Records { bytes, .. } = &lacks {
-                room = room.saturating_sub(bytes.len());
-            }
+            let len = match &lacks {
+                FetchResult::Records { bytes, .. } => bytes.len(),
+                _ => 0,
+            };
+            room = room.saturating_sub(len);
             all.push(PartitionFetchResponse {
                 topic: key.0,
                 partition: key.1,
@@ -250,7 +276,13 @@ impl<R: Runtime> Broker<R> {
             });
             of.known.remove(&key);
             of.sent.insert(key, (position, now));
-            of.last = Some(key);
+            match throttled {
+                Some(throttled) => {
+                    budget.spend(throttled, len, &self.cluster.leader_throttle, now);
+                    of.last_throttled = Some(key);
+                }
+                None => of.last = Some(key),
+            }
         }
         all
     }

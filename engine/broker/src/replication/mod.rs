@@ -4,3 +4,4 @@
 pub(crate) mod alter_isr;
 pub(crate) mod fetcher;
 pub(crate) mod follower_fetch;
+pub(crate) mod throttle;

@@ -1,6 +1,7 @@
-//! The command that changes client quotas.
+//! Changes client quotas, and tells readers when they have changed.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 
 use highwater_runtime::Runtime;
 
@@ -9,6 +10,15 @@ use crate::quotas::{QuotaAlteration, QuotaError};
 use crate::state_machine::Draft;
 
 impl<R: Runtime> Metadata<R> {
+    /// A number that grows whenever the quotas in [`Metadata::state`] may have changed; 0 if there
+    /// have never been any. Takes no lock, so it can be read for every request.
+    #[inline]
+    #[must_use]
+    pub fn quotas_version(&self) -> u64 {
+        let state_machine = &self.shared.state_machine;
+        state_machine.quotas_version.load(Ordering::Relaxed)
+    }
+
     /// Changes the quotas of entities, each independently, in one commit. With `validate_only`,
     /// returns the results without changing anything.
     ///

@@ -10,7 +10,8 @@ use super::kind::Kind;
 use super::topic_keys::{HOUR_MS, LONG_MAX, RATIO};
 
 const CLEANER: &str = "the log cleaner compacts one partition at a time, without a throttle";
-const CONNECTIONS: &str = "the only connection limit is `max.connections`";
+const CONNECTIONS: &str =
+    "connection rates are limited per address, by the quota `connection_creation_rate`";
 const FILES: &str = "the broker decides how to allocate segment files, size indexes and time rolls";
 const INTERNALS: &str = "it tunes a part of Kafka that Highwater implements differently";
 const LZ4: &str = "the LZ4 compressor has one level";
@@ -18,7 +19,7 @@ const NEW_GROUPS: &str =
     "KIP-848 consumer groups, share groups and streams groups are not implemented";
 const NO_METRICS: &str = "there are no metrics reporters";
 const NO_PLUGINS: &str = "the broker cannot load Java classes";
-const NO_QUOTAS: &str = "there are no quotas or replication throttles";
+const NO_MUTATION_QUOTA: &str = "the quota `controller_mutation_rate` is not enforced";
 const NO_TIERS: &str = "there is no tiered storage";
 const ONE_DIRECTORY: &str = "a broker has one data directory";
 const QUORUM: &str = "the metadata quorum has its own timeouts and log format";
@@ -48,8 +49,6 @@ const JITTER_SYNONYMS: &[Synonym] = &[
 pub(super) static TOPIC: &[Key] = &[
     no_effect("compression.lz4.level", LZ4_LEVEL, Some("9"), LZ4)
         .synonyms(&[same("compression.lz4.level")]),
-    only("follower.replication.throttled.replicas", Kind::List, "", NO_QUOTAS),
-    only("leader.replication.throttled.replicas", Kind::List, "", NO_QUOTAS),
     no_effect("local.retention.bytes", long(-2), Some("-2"), NO_TIERS)
         .synonyms(&[same("log.local.retention.bytes")]),
     no_effect("local.retention.ms", long(-2), Some("-2"), NO_TIERS)
@@ -70,12 +69,12 @@ pub(super) static BROKER: &[Key] = &[
         .at_start(),
     no_effect("add.partitions.to.txn.retry.backoff.ms", int(1), Some("20"), INTERNALS).at_start(),
     only("alter.config.policy.class.name", Kind::Text, "", NO_PLUGINS).without_default().at_start(),
-    no_effect("alter.log.dirs.replication.quota.window.num", int(1), Some("11"), NO_QUOTAS)
+    no_effect("alter.log.dirs.replication.quota.window.num", int(1), Some("11"), ONE_DIRECTORY)
         .at_start(),
-    no_effect("alter.log.dirs.replication.quota.window.size.seconds", int(1), Some("1"), NO_QUOTAS)
+    no_effect("alter.log.dirs.replication.quota.window.size.seconds", int(1), Some("1"), ONE_DIRECTORY)
         .at_start(),
     no_effect("background.threads", int(1), Some("10"), THREADS),
-    only("client.quota.callback.class", Kind::Text, "", NO_QUOTAS).without_default().at_start(),
+    only("client.quota.callback.class", Kind::Text, "", NO_PLUGINS).without_default().at_start(),
     no_effect("compression.lz4.level", LZ4_LEVEL, Some("9"), LZ4),
     only("config.providers", Kind::List, "", NO_PLUGINS),
     only("controlled.shutdown.enable", bool(), "true", SHUTDOWN).at_start(),
@@ -89,8 +88,8 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("controller.quorum.fetch.timeout.ms", int(0), Some("2000"), QUORUM).at_start(),
     no_effect("controller.quorum.request.timeout.ms", int(0), Some("2000"), QUORUM).at_start(),
     no_effect("controller.quorum.retry.backoff.ms", int(0), Some("20"), QUORUM).at_start(),
-    no_effect("controller.quota.window.num", int(1), Some("11"), NO_QUOTAS).at_start(),
-    no_effect("controller.quota.window.size.seconds", int(1), Some("1"), NO_QUOTAS).at_start(),
+    no_effect("controller.quota.window.num", int(1), Some("11"), NO_MUTATION_QUOTA).at_start(),
+    no_effect("controller.quota.window.size.seconds", int(1), Some("1"), NO_MUTATION_QUOTA).at_start(),
     no_effect("controller.socket.timeout.ms", int(-1), Some("30000"), QUORUM).at_start(),
     only("cordoned.log.dirs", Kind::List, "", ONE_DIRECTORY),
     only("create.topic.policy.class.name", Kind::Text, "", NO_PLUGINS).without_default().at_start(),
@@ -190,8 +189,6 @@ pub(super) static BROKER: &[Key] = &[
         .synonyms(JITTER_SYNONYMS),
     no_effect("log.roll.jitter.ms", long(-1), None, FILES).synonyms(JITTER_SYNONYMS),
     only("max.connection.creation.rate", int(0), "2147483647", CONNECTIONS),
-    only("max.connections.per.ip", int(0), "2147483647", CONNECTIONS),
-    only("max.connections.per.ip.overrides", Kind::Text, "", CONNECTIONS),
     no_effect("max.request.partition.size.limit", int(1), Some("2000"), INTERNALS).at_start(),
     no_effect("metadata.log.max.record.bytes.between.snapshots", long(1), Some("20971520"), QUORUM)
         .at_start(),
@@ -221,9 +218,8 @@ pub(super) static BROKER: &[Key] = &[
         .at_start(),
     no_effect("queued.max.request.bytes", long(-1), Some("-1"), INTERNALS).at_start(),
     no_effect("queued.max.requests", int(1), Some("500"), INTERNALS).at_start(),
-    no_effect("quota.window.num", int(1), Some("11"), NO_QUOTAS).at_start(),
-    no_effect("quota.window.size.seconds", int(1), Some("1"), NO_QUOTAS).at_start(),
     only("remote.log.storage.system.enable", bool(), "false", NO_TIERS).at_start(),
+    no_effect("replica.alter.log.dirs.io.max.bytes.per.second", long(0), None, ONE_DIRECTORY),
     no_effect("replica.fetch.backoff.ms", int(0), Some("1000"), REPLICATION).at_start(),
     no_effect("replica.fetch.max.bytes", int(0), Some("1048576"), REPLICATION).at_start(),
     no_effect("replica.fetch.min.bytes", int(-1), Some("1"), REPLICATION).at_start(),
@@ -235,8 +231,8 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("replica.socket.receive.buffer.bytes", int(-1), Some("65536"), REPLICATION)
         .at_start(),
     no_effect("replica.socket.timeout.ms", int(-1), Some("30000"), REPLICATION).at_start(),
-    no_effect("replication.quota.window.num", int(1), Some("11"), NO_QUOTAS).at_start(),
-    no_effect("replication.quota.window.size.seconds", int(1), Some("1"), NO_QUOTAS).at_start(),
+    no_effect("replication.quota.window.num", int(1), Some("11"), REPLICATION).at_start(),
+    no_effect("replication.quota.window.size.seconds", int(1), Some("1"), REPLICATION).at_start(),
     no_effect("request.timeout.ms", int(-1), Some("30000"), REPLICATION).at_start(),
     no_effect("server.max.startup.time.ms", long(0), Some(LONG_MAX), INTERNALS).at_start(),
     no_effect("share.coordinator.append.linger.ms", int(-1), Some("-1"), NEW_GROUPS).at_start(),

@@ -35,7 +35,7 @@ A key that is listed with a value accepts only that value, because any other wou
 pub fn configuration_page() -> String {
     let mut page = HEAD.to_owned();
     page.push_str("\n## Topic settings\n\n| key | values | default | broker default | description |\n|---|---|---|---|---|\n");
-    for key in TOPIC_KEYS {
+    for key in TOPIC_KEYS.iter().chain(super::quota_keys::TOPIC) {
         let behind: Vec<String> = key
             .synonyms
             .iter()
@@ -44,7 +44,7 @@ pub fn configuration_page() -> String {
         row(&mut page, key, &behind.join(", "));
     }
     page.push_str("\n## Broker settings\n\n| key | values | default | update mode | description |\n|---|---|---|---|---|\n");
-    for key in BROKER_KEYS {
+    for key in BROKER_KEYS.iter().chain(super::quota_keys::BROKER) {
         row(
             &mut page,
             key,

@@ -86,6 +86,18 @@ pub enum BadValue {
         /// The largest allowed value.
         max: i64,
     },
+    /// The value does not have the setting's syntax.
+    #[error("it must be {expected}")]
+    Syntax {
+        /// The syntax, with an example.
+        expected: &'static str,
+    },
+    /// The value is too long to be stored in the metadata.
+    #[error("it must not be longer than {max} bytes")]
+    TooLong {
+        /// The largest length.
+        max: usize,
+    },
     /// The value is not a gzip level.
     #[error("it must be from 1 to 9, or -1 for the default")]
     NotGzipLevel,

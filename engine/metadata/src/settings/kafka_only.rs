@@ -10,7 +10,6 @@ type Reason = &'static str;
 const NO_ZOOKEEPER: Reason = "metadata is stored in the data directory, not in ZooKeeper";
 const NO_CONTROLLER: Reason = "any broker can become the controller without configuration";
 const NO_REPLICATION: Reason = "replication does not need it";
-const NO_QUOTAS: Reason = "there are no quotas";
 const NO_JAAS: Reason = "the SASL mechanisms are built in; `highwater user` manages users";
 const NO_TIERS: Reason = "there is no tiered storage";
 
@@ -57,8 +56,6 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
         "delegation.token.",
         "there are no delegation tokens; use OAUTHBEARER",
     ),
-    ("follower.replication.", NO_QUOTAS),
-    ("leader.replication.", NO_QUOTAS),
     (
         "listener.name.",
         "a listener can override `sasl.enabled.mechanisms` and the `ssl.` settings only",

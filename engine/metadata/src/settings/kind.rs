@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::error::BadValue;
+use super::quota_keys::{ThrottledReplicas, parse_connection_counts};
 use crate::Users;
 use crate::mapping::Rules;
 
@@ -39,6 +40,10 @@ pub enum Kind {
     },
     /// A list of `delete` and `compact`; may be empty.
     CleanupPolicy,
+    /// `*`, or a list of `PARTITION:BROKER`; may be empty.
+    ThrottledReplicas,
+    /// A list of `IP:COUNT`; may be empty.
+    ConnectionCounts,
     /// A non-negative decimal number.
     Double {
         /// Whether the value is at most 1.
@@ -97,6 +102,8 @@ impl Kind {
             Self::Bool => ValueType::Boolean,
             Self::Int { .. } | Self::GzipLevel => ValueType::Int,
             Self::Long { .. } => ValueType::Long,
+            Self::ThrottledReplicas => ValueType::List,
+            Self::ConnectionCounts => ValueType::String,
             Self::Double { .. } => ValueType::Double,
             Self::CleanupPolicy | Self::Listeners | Self::Nodes => ValueType::List,
             Self::Choices { .. } => ValueType::List,
@@ -158,6 +165,8 @@ impl Kind {
                 value.parse::<super::PrincipalMapping>()?;
                 Ok(value.to_owned())
             }
+            Self::ThrottledReplicas => ThrottledReplicas::parse(value).and(Self::List.check(value)),
+            Self::ConnectionCounts => parse_connection_counts(value).and(Self::List.check(value)),
             Self::CleanupPolicy => check_cleanup_policy(value),
             Self::Double { is_ratio } => {
                 let max = if is_ratio { 1.0 } else { f64::MAX };
@@ -232,6 +241,8 @@ impl Kind {
                 "comma-separated `DEFAULT` or `RULE:PATTERN/REPLACEMENT/`, then `L` or `U`"
                     .to_owned()
             }
+            Self::ThrottledReplicas => "`*`, or comma-separated `PARTITION:BROKER`".to_owned(),
+            Self::ConnectionCounts => "comma-separated `IP:COUNT`".to_owned(),
             Self::CleanupPolicy => "`delete`, `compact`, both, or empty".to_owned(),
             Self::Double { is_ratio: true } => "0.0 to 1.0".to_owned(),
             Self::Double { is_ratio: false } => "0.0 or more".to_owned(),

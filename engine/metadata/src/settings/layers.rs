@@ -171,7 +171,7 @@ impl<'a> Layers<'a> {
                 "log.cleaner.max.compaction.lag.ms",
             ),
         ];
-        ORDERED.iter().find_map(|(low_key, high_key)| {
+        let misordered = ORDERED.iter().find_map(|(low_key, high_key)| {
             let (low, high) = (self.number(low_key), self.number(high_key));
             (low > high).then_some(SettingError::Conflict {
                 low_key,
@@ -179,7 +179,8 @@ impl<'a> Layers<'a> {
                 high_key,
                 high,
             })
-        })
+        });
+        misordered.or_else(|| self.find_lockout())
     }
 
     /// Returns the effective value of a numeric broker key.

@@ -7,7 +7,7 @@ use super::listener_keys::{LISTENER_KEYS, split_override};
 use super::nearest::nearest;
 use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
-use super::{compat_keys, kafka_only};
+use super::{compat_keys, kafka_only, quota_keys};
 
 /// Finds a topic key.
 ///
@@ -55,7 +55,10 @@ pub fn shown_value<'a>(name: &str, value: &'a str) -> &'a str {
 
 /// All accepted topic keys; those that have an effect come first.
 pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
-    TOPIC_KEYS.iter().chain(compat_keys::TOPIC)
+    TOPIC_KEYS
+        .iter()
+        .chain(quota_keys::TOPIC)
+        .chain(compat_keys::TOPIC)
 }
 
 /// All accepted broker keys; those that have an effect come first.
@@ -64,6 +67,7 @@ pub(super) fn broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
         .iter()
         .chain(SECURITY_KEYS)
         .chain(LISTENER_KEYS)
+        .chain(quota_keys::BROKER)
         .chain(compat_keys::BROKER)
 }
 

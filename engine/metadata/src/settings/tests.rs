@@ -26,6 +26,8 @@ fn tables_are_sorted_with_valid_defaults_and_synonyms() {
         BROKER_KEYS,
         LISTENER_KEYS,
         compat_keys::TOPIC,
+        quota_keys::TOPIC,
+        quota_keys::BROKER,
         compat_keys::BROKER,
     ] {
         assert!(table.is_sorted_by_key(|key| key.name), "sorted by name");
@@ -305,7 +307,7 @@ fn a_missing_feature_can_be_turned_off_but_not_on() {
         ("process.roles", "controller, broker", "broker"),
         ("authorizer.class.name", "", "com.example.Authorizer"),
         ("create.topic.policy.class.name", "", "com.example.Policy"),
-        ("max.connections.per.ip", "2147483647", "100"),
+        ("max.connection.creation.rate", "2147483647", "100"),
         ("ssl.client.auth", "none", "required"),
     ] {
         statics(&[(name, off)]);

@@ -4,6 +4,7 @@ use super::address::{self, Address};
 use super::coordinators::{InternalTopicSettings, TransactionSettings};
 use super::layers::Layers;
 use super::nodes::{self, ClusterNode};
+use super::quota_keys::{QuotaSettings, ThrottledReplicas};
 use super::security_keys::SecuritySettings;
 use super::statics::Configs;
 use super::topic_keys::LONG_MAX;
@@ -106,6 +107,10 @@ pub struct TopicSettings {
     pub segment_bytes: u64,
     /// `segment.ms`.
     pub segment_ms: u64,
+    /// `follower.replication.throttled.replicas`.
+    pub throttled_followers: ThrottledReplicas,
+    /// `leader.replication.throttled.replicas`.
+    pub throttled_leaders: ThrottledReplicas,
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
 }
@@ -191,6 +196,8 @@ pub struct BrokerSettings {
     pub offsets_topic: InternalTopicSettings,
     /// The settings of the transaction coordinator.
     pub transactions: TransactionSettings,
+    /// The settings of quotas, connection limits by address and replication throttles.
+    pub quotas: QuotaSettings,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_ms_max: u64,
     /// `producer.id.expiration.ms`.
@@ -290,6 +297,10 @@ impl Layers<'_> {
             retention_ms: limit("retention.ms").filter(|_| deletes),
             segment_bytes: count("segment.bytes"),
             segment_ms: count("segment.ms"),
+            throttled_followers: self
+                .throttled_replicas("follower.replication.throttled.replicas", overrides),
+            throttled_leaders: self
+                .throttled_replicas("leader.replication.throttled.replicas", overrides),
             unclean_leader_election: text("unclean.leader.election.enable") == "true",
         }
     }
@@ -390,6 +401,7 @@ impl Layers<'_> {
                     ],
                 },
             },
+            quotas: self.quota_settings(),
             replica_lag_ms_max: count("replica.lag.time.max.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             request_bytes_max: count("socket.request.max.bytes"),

@@ -15,6 +15,10 @@ use crate::settings::{
     topic_key,
 };
 
+/// The maximum length of a stored value, as in Kafka: older versions of DescribeConfigs cannot
+/// return a longer one. APPEND can build a list that is longer than any request.
+const VALUE_BYTES_MAX: usize = i16::MAX as usize;
+
 /// The type of an IncrementalAlterConfigs operation. Source: KIP-339.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigOpKind {
@@ -304,6 +308,15 @@ fn changed(
             key.check(&combined(now, &checked, appends), limits)?
         }
     };
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(AlterConfigError::Setting(SettingError::BadValue {
+            key: key.name,
+            value: value.chars().take(100).collect(),
+            why: BadValue::TooLong {
+                max: VALUE_BYTES_MAX,
+            },
+        }));
+    }
     if is_kept && value.split(',').any(|word| word == "delete") {
         return Err(AlterConfigError::Internal {
             key: key.name,

@@ -410,6 +410,7 @@ fields!(CleanOffsets {
 
 fields!(ReplicaFetch {
     bytes_max: u32,
+    throttled_bytes_max: u32,
     wait_ms: u32,
     positions: Vec<ReplicaPosition>,
     forgotten: Vec<(TopicId, u32)>,

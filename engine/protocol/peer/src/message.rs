@@ -339,6 +339,9 @@ pub enum AlterIsrErrorCode {
 pub struct ReplicaFetch {
     /// Approximate limit on the record bytes in the response; a single batch may exceed it.
     pub bytes_max: u32,
+    /// The same limit for the partitions that the follower's replication throttle applies to. With
+    /// 0 they are left out.
+    pub throttled_bytes_max: u32,
     /// How long the leader may wait for new data, in milliseconds.
     pub wait_ms: u32,
     /// New and changed positions.

@@ -125,13 +125,8 @@ fn a_setting_that_promises_a_missing_feature_is_rejected() {
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
-        for config in [
-            ("remote.storage.enable", "true"),
-            ("leader.replication.throttled.replicas", "0:1"),
-        ] {
-            let code = create_with(&mut client, "t", &[config]).await;
-            assert_eq!(code, 40, "{config:?}");
-        }
+        let config = ("remote.storage.enable", "true");
+        assert_eq!(create_with(&mut client, "t", &[config]).await, 40);
     });
 }
 

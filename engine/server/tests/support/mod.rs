@@ -1,5 +1,8 @@
 //! An in-memory broker and a Kafka client for tests.
 
+#[allow(dead_code, reason = "not every test file needs it")]
+pub mod quotas;
+
 use std::sync::Arc;
 use std::time::Duration;
 

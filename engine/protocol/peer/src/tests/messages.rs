@@ -97,6 +97,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     };
     let fetch = ReplicaFetch {
         bytes_max: 1 << 20,
+        throttled_bytes_max: 1 << 16,
         wait_ms: 500,
         positions: vec![position()],
         forgotten: vec![(TOPIC, 4)],
@@ -527,6 +528,7 @@ pub(super) fn any_frame(draw: &mut Draw) -> Frame {
     match draw.below(10) {
         0 => call(Call::Fetch(ReplicaFetch {
             bytes_max: draw.next() as u32,
+            throttled_bytes_max: draw.next() as u32,
             wait_ms: draw.next() as u32,
             positions: list(draw, any_position),
             forgotten: list(draw, |draw| (topic(draw), draw.next() as u32)),

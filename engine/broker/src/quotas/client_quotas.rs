@@ -1,0 +1,109 @@
+//! Finds the token bucket of a client. Kafka: ClientQuotaManager.
+
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use highwater_metadata::Metadata;
+use highwater_metadata::quotas::{EntityType, QuotaKey, Quotas};
+use highwater_runtime::Runtime;
+
+use super::Rate;
+use super::buckets::{Buckets, SharedBucket};
+use crate::Broker;
+
+/// The names by which quotas apply to a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuotaClient<'a> {
+    /// The name of the principal, without `User:`.
+    pub user: &'a str,
+    /// The Kafka or MQTT client id; empty if there is none.
+    pub client_id: &'a str,
+}
+
+/// The clients that share a bucket: those that agree in the components that their entity has. So a
+/// default entity gives each user or client id a bucket of its own.
+///
+/// Names are hashed, because a client id can have 64 KiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct BucketKey {
+    key: QuotaKey,
+    user: Option<u64>,
+    client_id: Option<u64>,
+}
+
+/// The usage of all clients of one broker, over all protocols. Shared by all cores; a connection
+/// uses it through a [`super::Throttle`].
+pub struct ClientQuotas<R: Runtime> {
+    pub(super) runtime: R,
+    metadata: Metadata<R>,
+    burst: Duration,
+    /// The latest [`Metadata::quotas_version`] that is known to have no quotas.
+    empty_version: AtomicU64,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// A copy of the metadata's quotas, because the controller runs commands under that lock.
+    quotas: Arc<Quotas>,
+    /// `quotas` is at least as new as this [`Metadata::quotas_version`].
+    version: u64,
+    buckets: Buckets<BucketKey>,
+}
+
+impl<R: Runtime> ClientQuotas<R> {
+    /// Enforces the quotas in the metadata of `broker`, and follows their changes.
+    pub fn new(broker: &Broker<R>) -> Arc<Self> {
+        Arc::new(Self {
+            runtime: broker.runtime().clone(),
+            metadata: broker.metadata().clone(),
+            burst: broker.settings().quotas.burst,
+            empty_version: AtomicU64::new(0),
+            table: Mutex::default(),
+        })
+    }
+
+    /// The version of the quotas; `None` if there are known to be none. Takes no lock.
+    #[inline]
+    pub(super) fn version(&self) -> Option<u64> {
+        let version = self.metadata.quotas_version();
+        (version != self.empty_version.load(Ordering::Relaxed)).then_some(version)
+    }
+
+    /// The bucket that limits `key` for `client`, by the quotas of `version` or newer ones.
+    pub(super) fn bucket(
+        &self,
+        key: QuotaKey,
+        client: QuotaClient<'_>,
+        version: u64,
+    ) -> Option<SharedBucket> {
+        let table = &mut *self.table.lock().expect("the lock is not poisoned");
+        if table.version < version {
+            table.quotas = Arc::clone(self.metadata.state().quotas());
+            table.version = version;
+            if table.quotas.is_empty() {
+                table.buckets = Buckets::default();
+                self.empty_version.store(version, Ordering::Relaxed);
+            }
+        }
+        let (entity, value) = table
+            .quotas
+            .for_client(key, client.user, client.client_id)?;
+        let hash_if = |entity_type, name| entity.get(entity_type).map(|_| hash(name));
+        let key = BucketKey {
+            key,
+            user: hash_if(EntityType::User, client.user),
+            client_id: hash_if(EntityType::ClientId, client.client_id),
+        };
+        let rate = Rate::new(value.as_u64(), self.burst);
+        Some(table.buckets.get(key, rate, self.runtime.mono()))
+    }
+}
+
+fn hash(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(name.as_bytes());
+    hasher.finish()
+}

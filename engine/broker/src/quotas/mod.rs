@@ -1,0 +1,19 @@
+//! Enforces client quotas and limits by address, for all front ends. See `docs/quotas.md`.
+//!
+//! ```text
+//!  connection --> Throttle --> ClientQuotas --> Buckets --> TokenBucket
+//!  accept loop --------------> AddressLimits --^
+//! ```
+//! Usage is recorded after the fact, so a request of any size succeeds and leaves a debt, for which
+//! its connection pauses. Replication throttles use the same [`TokenBucket`].
+
+mod address_limits;
+mod buckets;
+mod client_quotas;
+mod throttle;
+mod token_bucket;
+
+pub(crate) use address_limits::AddressLimits;
+pub use client_quotas::{ClientQuotas, QuotaClient};
+pub use throttle::Throttle;
+pub(crate) use token_bucket::{Rate, TokenBucket};

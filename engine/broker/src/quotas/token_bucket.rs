@@ -1,0 +1,153 @@
+//! A token bucket that can go into debt. Pure: the time is an argument.
+
+use std::time::Duration;
+
+const NANOS_PER_SECOND: u128 = 1_000_000_000;
+
+/// A limit on the average rate of bytes or connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Rate {
+    /// At least 1.
+    per_second: u64,
+    /// For how long unused tokens accumulate.
+    burst: Duration,
+}
+
+impl Rate {
+    /// A rate of 0 counts as 1, so that every debt is repaid at some time.
+    pub(crate) fn new(per_second: u64, burst: Duration) -> Self {
+        let per_second = per_second.max(1);
+        Self { per_second, burst }
+    }
+
+    /// The tokens that `time` earns, in billionths.
+    fn earned_in(self, time: Duration) -> u128 {
+        time.as_nanos().saturating_mul(self.per_second.into())
+    }
+
+    fn capacity(self) -> u128 {
+        self.earned_in(self.burst)
+    }
+}
+
+/// Tracks usage against a [`Rate`]. A new bucket is full.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TokenBucket {
+    rate: Rate,
+    /// The tokens that were missing at `at`, in billionths. What exceeds the capacity is debt.
+    used: u128,
+    at: Duration,
+}
+
+impl TokenBucket {
+    pub(crate) fn new(rate: Rate) -> Self {
+        let (used, at) = (0, Duration::ZERO);
+        Self { rate, used, at }
+    }
+
+    /// Changes the rate from `now` on. A debt remains, but usage that the old rate allowed does not
+    /// become debt.
+    pub(crate) fn set_rate(&mut self, rate: Rate, now: Duration) {
+        self.take(0, now);
+        let debt = self.used.saturating_sub(self.rate.capacity());
+        self.used = (self.used - debt).min(rate.capacity()) + debt;
+        self.rate = rate;
+    }
+
+    /// Takes `tokens`, even if the bucket has fewer.
+    pub(crate) fn take(&mut self, tokens: u64, now: Duration) {
+        let taken = u128::from(tokens) * NANOS_PER_SECOND;
+        self.used = self.used_at(now).saturating_add(taken);
+        // Another thread may have read the clock later, but taken the lock earlier.
+        self.at = self.at.max(now);
+    }
+
+    /// The time until the bucket is out of debt.
+    pub(crate) fn delay(&self, now: Duration) -> Duration {
+        self.time_to_earn(self.used_at(now).saturating_sub(self.rate.capacity()))
+    }
+
+    /// The time until the bucket is full, and so equal to a new one.
+    pub(crate) fn time_until_full(&self, now: Duration) -> Duration {
+        self.time_to_earn(self.used_at(now))
+    }
+
+    /// The tokens that the bucket has, plus those that it earns in `credit`; at least 1. A debt is
+    /// not subtracted.
+    pub(crate) fn allowance(&self, credit: Duration, now: Duration) -> usize {
+        let left = self.rate.capacity().saturating_sub(self.used_at(now));
+        let tokens = left.saturating_add(self.rate.earned_in(credit)) / NANOS_PER_SECOND;
+        usize::try_from(tokens).unwrap_or(usize::MAX).max(1)
+    }
+
+    fn used_at(&self, now: Duration) -> u128 {
+        let earned = self.rate.earned_in(now.saturating_sub(self.at));
+        self.used.saturating_sub(earned)
+    }
+
+    fn time_to_earn(&self, billionths: u128) -> Duration {
+        let nanos = billionths.div_ceil(self.rate.per_second.into());
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const START: Duration = Duration::from_secs(100);
+
+    fn bucket(per_second: u64) -> TokenBucket {
+        TokenBucket::new(Rate::new(per_second, 2 * SECOND))
+    }
+
+    #[test]
+    fn usage_beyond_the_burst_is_repaid_at_the_rate() {
+        let mut bucket = bucket(1000);
+        bucket.take(2000, START);
+        assert_eq!(bucket.delay(START), Duration::ZERO);
+        bucket.take(3000, START);
+        assert_eq!(bucket.delay(START), 3 * SECOND);
+        assert_eq!(bucket.delay(START + SECOND), 2 * SECOND);
+        assert_eq!(bucket.time_until_full(START), 5 * SECOND);
+    }
+
+    #[test]
+    fn an_idle_bucket_saves_no_more_than_its_burst() {
+        let mut bucket = bucket(1000);
+        bucket.take(500, START);
+        assert_eq!(bucket.allowance(Duration::ZERO, START), 1500);
+        assert_eq!(bucket.allowance(SECOND, START + 1000 * SECOND), 3000);
+    }
+
+    #[test]
+    fn many_small_takes_accumulate_no_rounding_error() {
+        let (mut bucket, mut now) = (bucket(7), START);
+        for _ in 0..7_014 {
+            bucket.take(1, now);
+            now += bucket.delay(now);
+        }
+        assert_eq!(now - START, 1000 * SECOND);
+    }
+
+    #[test]
+    fn a_lower_rate_keeps_the_debt_but_adds_none() {
+        let mut bucket = bucket(1000);
+        bucket.take(2030, START);
+        bucket.set_rate(Rate::new(10, 2 * SECOND), START);
+        assert_eq!(bucket.delay(START), 3 * SECOND);
+    }
+
+    #[test]
+    fn extreme_values_do_not_overflow() {
+        let mut fast = TokenBucket::new(Rate::new(u64::MAX, Duration::MAX));
+        fast.take(u64::MAX, START);
+        assert_eq!(fast.delay(START), Duration::ZERO);
+        assert_eq!(fast.allowance(SECOND, Duration::MAX), usize::MAX);
+        let mut slow = bucket(0);
+        slow.take(u64::MAX, START);
+        assert_eq!(slow.delay(START), Duration::from_nanos(u64::MAX));
+        assert_eq!(slow.allowance(Duration::ZERO, START), 1);
+    }
+}
