@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use highwater_metadata::settings::{BROKER_KEYS, Key, Update, shown_value};
+use highwater_metadata::settings::{Key, Update, effective_broker_keys, shown_value};
 use serde_json::json;
 
 use super::failure::Failure;
@@ -101,7 +101,7 @@ fn default(args: &DefaultArgs) -> Result<(), Failure> {
                     "doc": key.doc.replace('`', ""),
                 })
             };
-            output::print_json(&BROKER_KEYS.iter().map(json).collect())?;
+            output::print_json(&effective_broker_keys().map(json).collect())?;
         }
     }
     Ok(())
@@ -112,7 +112,7 @@ fn default_file() -> String {
     let mut text = "# Settings of a Highwater broker: `highwater start --config FILE`.\n\
                     # Every line shows a default; remove the `#` to change it.\n"
         .to_owned();
-    for key in BROKER_KEYS {
+    for key in effective_broker_keys() {
         let (doc, bounds) = (
             key.doc.replace('`', ""),
             key.kind.bounds_text().replace('`', ""),

@@ -98,7 +98,7 @@ impl ScramServer {
         if binding != Some(&self.binding) || proof.len() != hash.output_len() {
             return Err(MALFORMED);
         }
-        // librdkafka before 2.6.1 repeats its own nonce in front; Kafka accepts that too.
+        // Older versions of librdkafka repeat their own nonce in front. The proof covers it.
         if !attribute(&mut attributes, "r=").is_some_and(|it| it.ends_with(&self.nonce)) {
             return Err(SaslError::Nonce);
         }

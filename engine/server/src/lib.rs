@@ -39,7 +39,7 @@ impl<R: Runtime> Server<R> {
         let startup = Broker::open(runtime, config).await?;
         let broker = Arc::clone(startup.broker());
         let security = Security::new(&broker);
-        let kafka = KafkaFrontend::new(Arc::clone(&broker));
+        let kafka = KafkaFrontend::new(Arc::clone(&broker), Arc::clone(&security));
         let mqtt = MqttFrontend::new(Arc::clone(&broker));
         let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
         let report = startup.run(&frontends).await;

@@ -1,7 +1,9 @@
-//! How log events identify a client: its address, client id and software.
+//! Who sends the requests of a connection, and how log events identify that client.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
 
 use crate::handlers::versions::is_valid_software_name;
@@ -9,7 +11,18 @@ use crate::handlers::versions::is_valid_software_name;
 /// Maximum length in bytes of a logged client id, software name or software version.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The sender of a request.
+/// The client of a connection, or of a forwarded request.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    pub(crate) peer: SocketAddr,
+    /// The name of the listener that the client is connected to.
+    pub(crate) listener: Arc<str>,
+    pub(crate) identity: Identity,
+    /// Unknown for a forwarded request.
+    pub(crate) software: ClientSoftware,
+}
+
+/// The sender of a request, for log events.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Client<'a> {
     pub(crate) address: SocketAddr,

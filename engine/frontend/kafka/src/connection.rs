@@ -21,13 +21,16 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, Broker, Next, PartialRequest};
-use highwater_protocol_kafka::message::{FRAME_LEN_BYTES, frame_len};
+use highwater_metadata::acl::Identity;
+use highwater_metadata::settings::Listener;
+use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
 
 use crate::KafkaFrontend;
-use crate::client::ClientSoftware;
+use crate::client::{Caller, ClientSoftware};
 use crate::dispatch::{Reply, dispatch};
+use crate::sasl::{Exchange, Session, has_key};
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
 const PENDING_RESPONSES_MAX: usize = 64;
@@ -46,12 +49,6 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// responses.
 const STEPS_MAX: u32 = 16;
 
-/// The first bytes of a Produce request: API key 0.
-const PRODUCE: [u8; 2] = [0, 0];
-
-/// The first bytes of a Fetch request: API key 1.
-const FETCH: [u8; 2] = [0, 1];
-
 type Pending = Pin<Box<dyn Future<Output = Reply>>>;
 
 enum QueuedResponse {
@@ -66,12 +63,32 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
     writer: O,
     accepted: Accepted,
 ) {
+    let Accepted {
+        peer,
+        listener,
+        certificate_user,
+    } = accepted;
+    let identity = match listener.security.has_sasl() {
+        // Replaced by the login, before which only ApiVersions is dispatched.
+        true => Identity::new(Identity::ANONYMOUS, peer.ip()),
+        false => {
+            let user = certificate_user.as_deref().unwrap_or(Identity::ANONYMOUS);
+            frontend.security.identity(user, peer.ip())
+        }
+    };
+    let caller = Caller {
+        peer,
+        listener: Arc::clone(&listener.name),
+        identity,
+        software: ClientSoftware::default(),
+    };
     let connection = Connection {
         frontend,
         reader,
         writer,
-        accepted,
-        software: ClientSoftware::default(),
+        listener,
+        caller,
+        session: None,
         input: Input::default(),
         responses: VecDeque::new(),
     };
@@ -82,8 +99,10 @@ struct Connection<R: Runtime, I: Reader, O: Writer> {
     frontend: Arc<KafkaFrontend<R>>,
     reader: I,
     writer: O,
-    accepted: Accepted,
-    software: ClientSoftware,
+    listener: Arc<Listener>,
+    caller: Caller,
+    /// The SASL login; `None` on other listeners.
+    session: Option<Session>,
     input: Input,
     responses: VecDeque<QueuedResponse>,
 }
@@ -106,7 +125,8 @@ struct Closed;
 impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     async fn run(mut self) {
         let mut steps = 0_u32;
-        while self.step().await.is_ok() {
+        let is_admitted = !self.listener.security.has_sasl() || self.log_in(None).await.is_ok();
+        while is_admitted && self.step().await.is_ok() {
             // Buffered requests never block, so yield explicitly: a client that pipelines many
             // requests must not monopolize the core.
             steps = steps.wrapping_add(1);
@@ -118,11 +138,30 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         // consumed.
         if self.input.last_frame_len == 0 {
             self.frontend
-                .log_other_protocol(self.accepted.peer, &self.input.bytes);
+                .log_other_protocol(self.caller.peer, &self.input.bytes);
         }
         // Batches may have been appended although their responses were not sent. The producer sees
         // the disconnect and retries.
         let _ = self.writer.shutdown().await;
+    }
+
+    /// Runs a SASL exchange: see [`Exchange::run`].
+    async fn log_in(&mut self, renewal: Option<(Session, Bytes)>) -> Result<(), Closed> {
+        assert!(self.responses.is_empty(), "earlier responses were sent");
+        let exchange = Exchange {
+            frontend: &self.frontend,
+            listener: &self.listener,
+            caller: &mut self.caller,
+            reader: &mut self.reader,
+            writer: &mut self.writer,
+            input: &mut self.input.bytes,
+        };
+        self.session = Some(Box::pin(exchange.run(renewal)).await.ok_or(Closed)?);
+        if self.input.bytes.is_empty() {
+            // The buffer held a password.
+            self.input.bytes = BytesMut::new();
+        }
+        Ok(())
     }
 
     /// Sends the responses that are ready, then waits for the next response or request frame.
@@ -163,7 +202,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             Either::First(reply) => self.complete_front(reply),
             Either::Second(frame) => {
                 let frame = frame?;
-                if !frame.starts_with(&PRODUCE) {
+                if !has_key(&frame, ApiKey::Produce) {
                     self.send_all().await?;
                 }
                 self.handle_frame(frame).await
@@ -185,9 +224,19 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
 
     /// Dispatches a request frame and queues its response.
     async fn handle_frame(&mut self, frame: Bytes) -> Result<(), Closed> {
-        let is_fetch = frame.starts_with(&FETCH);
-        let (peer, listener) = (self.accepted.peer, &self.accepted.listener.name);
-        let reply = dispatch(&self.frontend, peer, listener, &mut self.software, frame);
+        if let Some(session @ Session { end: Some(end), .. }) = self.session {
+            if has_key(&frame, ApiKey::SaslHandshake) {
+                return self.log_in(Some((session, frame))).await;
+            }
+            if self.frontend.broker.runtime().mono() >= end {
+                let why = format_args!("its session expired before it logged in again (KIP-368)");
+                self.frontend.security.log_failure(self.caller.peer, why);
+                // Earlier requests were accepted, and their batches are appended.
+                return self.send_all().await.and(Err(Closed));
+            }
+        }
+        let is_fetch = has_key(&frame, ApiKey::Fetch);
+        let reply = dispatch(&self.frontend, &mut self.caller, frame);
         let reply = if is_fetch {
             // A fetch may wait for the client's full `max_wait_ms`. Cancel it if the client
             // disconnects.

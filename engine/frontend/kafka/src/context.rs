@@ -7,16 +7,18 @@ use std::sync::Arc;
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::Runtime;
 
+use crate::authorization::Access;
 use crate::client::{Client, ClientSoftware};
 use crate::unsupported::{Feature, UnsupportedLog};
 
 /// The connection and the header of one request.
-#[derive(Debug)]
 pub(crate) struct Context<'a> {
     /// The client's address.
     pub(crate) peer: SocketAddr,
     /// The name of the listener that the client is connected to.
     pub(crate) listener: &'a Arc<str>,
+    /// Who the client is, and what it may do.
+    pub(crate) access: Access<'a>,
     /// The request's header.
     pub(crate) header: &'a RequestHeader,
     /// The client library; unknown for a request that another node forwarded.

@@ -1,23 +1,22 @@
 //! Decodes a request, runs its handler and encodes the response. Kafka: KafkaApis.
 
 use std::future::Future;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_broker::{Broker, access};
+use highwater_broker::Broker;
 use highwater_protocol_kafka::message::{
     MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
     encode_response,
 };
-use highwater_protocol_peer::{ADMIN_API_KEY, AdminCall};
 use highwater_runtime::{Runtime, error};
 
-use crate::KafkaFrontend;
-use crate::client::ClientSoftware;
+use crate::authorization::denial;
+use crate::client::Caller;
 use crate::context::Context;
-use crate::handlers;
+use crate::error_code::ResponseError;
+use crate::{KafkaFrontend, admin, handlers, sasl};
 
 /// The action that the connection takes after a request has been handled.
 pub(crate) enum Reply {
@@ -36,43 +35,41 @@ pub(crate) enum Reply {
 /// would hold memory for the largest handler's state.
 pub(crate) async fn dispatch<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
-    peer: SocketAddr,
-    listener: &Arc<str>,
-    software: &mut ClientSoftware,
+    caller: &mut Caller,
     frame: Bytes,
 ) -> Reply {
-    match decode_request(&frame) {
-        Ok((header, request)) if frontend.forwards(&request) => {
-            match Box::pin(frontend.forward(peer, listener, request.key(), frame)).await {
-                Some(reply) => reply,
-                None => handle_request(frontend, peer, listener, software, header, request).await,
-            }
-        }
-        Ok((header, request)) => {
-            handle_request(frontend, peer, listener, software, header, request).await
-        }
+    let (header, request) = match decode_request(&frame) {
+        Ok(decoded) => decoded,
         Err(MessageError::ApiVersionsTooNew { correlation_id, .. }) => {
-            Reply::Now(vec![encode_api_versions_too_new(correlation_id)])
+            return Reply::Now(vec![encode_api_versions_too_new(correlation_id)]);
         }
         Err(error) => {
-            if let Some(response) = Box::pin(handle_admin(&frontend.broker, &frame)).await {
-                return Reply::Now(response);
-            }
-            frontend.log_rejected(peer, software, &frame, &error);
-            Reply::Close
+            let response = Box::pin(admin::handle(frontend, &caller.identity, &frame)).await;
+            return response.map_or_else(
+                || {
+                    frontend.log_rejected(caller.peer, &caller.software, &frame, &error);
+                    Reply::Close
+                },
+                Reply::Now,
+            );
         }
-    }
-}
-
-/// Returns the response to `frame` if it is one of the command line's own requests.
-async fn handle_admin<R: Runtime>(broker: &Arc<Broker<R>>, frame: &Bytes) -> Option<Vec<Bytes>> {
-    let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
-    let (correlation_id, call) = AdminCall::decode_request(frame).ok()?;
-    let reply = match call {
-        Ok(call) => access::call_admin(broker, call).await,
-        Err(rejection) => highwater_protocol_peer::Reply::Rejected(rejection),
     };
-    Some(reply.encode_admin_response(correlation_id))
+    if let Request::ApiVersions(body) = &request {
+        caller.software.update(body);
+    }
+    if let Some(reply) = denial(
+        &frontend.broker,
+        &frontend.context(caller, &header),
+        &request,
+    ) {
+        return reply;
+    }
+    if frontend.forwards(&request)
+        && let Some(reply) = Box::pin(frontend.forward(caller, request.key(), frame)).await
+    {
+        return reply;
+    }
+    handle_request(frontend, frontend.context(caller, &header), request).await
 }
 
 /// Runs `$handler` and encodes its response.
@@ -85,32 +82,25 @@ macro_rules! run_handler {
 
 async fn handle_request<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
-    peer: SocketAddr,
-    listener: &Arc<str>,
-    software: &mut ClientSoftware,
-    header: RequestHeader,
+    context: Context<'_>,
     mut request: Request,
 ) -> Reply {
-    let broker = &frontend.broker;
+    let (broker, header) = (&frontend.broker, context.header);
     use handlers as h;
-    if let Request::ApiVersions(body) = &request {
-        software.update(body);
-    }
     if let Request::Produce(body) = &mut request {
         // As in Kafka, a topic without partitions gets no entry in the response.
         body.topic_data
             .retain(|topic| !topic.partition_data.is_empty());
     }
-    let context = Context {
-        peer,
-        listener,
-        header: &header,
-        software,
-        unsupported: &frontend.unsupported,
-    };
     match request {
         Request::Produce(body) if h::produce::has_repeated_partition(&body) => {
-            h::produce::reject_repeated_partition(broker, &context, &body)
+            let why = "the request has two batches for one partition";
+            h::produce::reject_all(
+                broker,
+                &context,
+                &body,
+                (ResponseError::InvalidRequest, why),
+            )
         }
         Request::Produce(body) if frontend.may_forward_produce(&body) => {
             Box::pin(frontend.write(&context, body)).await
@@ -173,7 +163,7 @@ async fn handle_request<R: Runtime>(
             run_handler!(broker, context, h::configs::alter(broker, &context, body))
         }
         Request::DescribeClientQuotas(body) => {
-            encoded(broker, &header, &h::quotas::describe(broker, &body))
+            encoded(broker, header, &h::quotas::describe(broker, &body))
         }
         Request::AlterClientQuotas(body) => {
             run_handler!(broker, context, h::quotas::alter(broker, body))
@@ -185,11 +175,11 @@ async fn handle_request<R: Runtime>(
         ),
         Request::ListConfigResources(body) => encoded(
             broker,
-            &header,
+            header,
             &h::config_resources::list(broker, &context, &body),
         ),
         Request::AlterReplicaLogDirs(body) => {
-            encoded(broker, &header, &h::cluster::alter_log_dirs(broker, body))
+            encoded(broker, header, &h::cluster::alter_log_dirs(broker, body))
         }
         Request::DescribeLogDirs(body) => {
             run_handler!(
@@ -268,17 +258,17 @@ async fn handle_request<R: Runtime>(
         Request::DescribeProducers(body) => run_handler!(
             broker,
             context,
-            h::transactions::partitions::describe_producers(broker, body)
+            h::transactions::partitions::describe_producers(broker, &context, body)
         ),
         Request::DescribeTransactions(body) => run_handler!(
             broker,
             context,
-            h::transactions::admin::describe(frontend, body)
+            h::transactions::admin::describe(frontend, &context, body)
         ),
         Request::ListTransactions(body) => run_handler!(
             broker,
             context,
-            h::transactions::admin::list(frontend, body)
+            h::transactions::admin::list(frontend, &context, body)
         ),
         Request::TxnOffsetCommit(body) => run_handler!(
             broker,
@@ -341,6 +331,23 @@ async fn handle_request<R: Runtime>(
                 h::groups::admin::describe(frontend, &context, body)
             )
         }
+        Request::SaslHandshake(_) => encoded(broker, header, &sasl::handshake_error()),
+        Request::SaslAuthenticate(_) => encoded(broker, header, &sasl::unexpected_authenticate()),
+        Request::DescribeAcls(body) => encoded(broker, header, &h::acls::describe(frontend, body)),
+        Request::CreateAcls(body) => run_handler!(broker, context, h::acls::create(frontend, body)),
+        Request::DeleteAcls(body) => run_handler!(broker, context, h::acls::delete(frontend, body)),
+        Request::DescribeUserScramCredentials(body) => encoded(
+            broker,
+            header,
+            &h::users::describe(&frontend.security.users(), body),
+        ),
+        Request::AlterUserScramCredentials(body) => {
+            run_handler!(broker, context, h::users::alter(broker, body))
+        }
+        Request::CreateDelegationToken(_)
+        | Request::RenewDelegationToken(_)
+        | Request::ExpireDelegationToken(_)
+        | Request::DescribeDelegationToken(_) => h::users::reject_token_request(broker, &context),
         Request::DeleteGroups(body) => run_handler!(
             broker,
             context,

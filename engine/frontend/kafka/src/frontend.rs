@@ -6,17 +6,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::coordinator::Coordinators;
-use highwater_broker::{Broker, Frontend, PeerResponse};
+use highwater_broker::{Broker, Frontend, PeerResponse, Security};
 use highwater_coordinator::groups::Event;
+use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Call;
 use highwater_runtime::{Listener, LogLimiter, Runtime, warn};
 use highwater_types::TopicId;
 
+use crate::authorization::Access;
 use crate::buffers::Buffers;
-use crate::client::{Client, ClientSoftware};
+use crate::client::{Caller, Client, ClientSoftware};
 use crate::connection;
+use crate::context::Context;
 use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
 use crate::groups::Groups;
@@ -32,6 +35,7 @@ const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 /// Serves Kafka's protocol on top of a [`Broker`]. Shared by all cores.
 pub struct KafkaFrontend<R: Runtime> {
     pub(crate) broker: Arc<Broker<R>>,
+    pub(crate) security: Arc<Security<R>>,
     pub(crate) groups: Coordinators<R, Groups>,
     pub(crate) transactions: Coordinators<R, Transactions>,
     pub(crate) scratch: ScratchPool,
@@ -47,12 +51,13 @@ pub struct KafkaFrontend<R: Runtime> {
 
 impl<R: Runtime> KafkaFrontend<R> {
     /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
-    pub fn new(broker: Arc<Broker<R>>) -> Arc<Self> {
+    pub fn new(broker: Arc<Broker<R>>, security: Arc<Security<R>>) -> Arc<Self> {
         let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups),
             transactions: Coordinators::new(Arc::clone(&broker), Transactions::default()),
             broker,
+            security,
             scratch: ScratchPool::default(),
             buffers: Buffers::default(),
             sequence_gaps: SequenceGaps::default(),
@@ -75,6 +80,28 @@ impl<R: Runtime> KafkaFrontend<R> {
             connection::serve(Arc::clone(&self), reader, writer, accepted)
         };
         broker.accept(runtime, listener, serve).await;
+    }
+
+    /// The rights of the client with `identity`.
+    pub(crate) fn access<'a>(&'a self, identity: &'a Identity) -> Access<'a> {
+        let policy = &*self.security;
+        Access { identity, policy }
+    }
+
+    /// The context of the request of `caller` that has `header`.
+    pub(crate) fn context<'a>(
+        &'a self,
+        caller: &'a Caller,
+        header: &'a RequestHeader,
+    ) -> Context<'a> {
+        Context {
+            peer: caller.peer,
+            listener: &caller.listener,
+            access: self.access(&caller.identity),
+            header,
+            software: &caller.software,
+            unsupported: &self.unsupported,
+        }
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, SessionCache> {
@@ -167,18 +194,9 @@ impl<R: Runtime> Frontend for KafkaFrontend<R> {
         if let Call::Transaction(call) = call {
             return Some(Box::pin(transactions::handle_call(self, call.clone())));
         }
-        let Call::Forward {
-            client,
-            listener,
-            frame,
-        } = call
-        else {
-            return None;
-        };
-        let (client, listener, frame) = (client.clone(), listener.as_str().into(), frame.clone());
+        let (caller, frame) = self.forwarded_request(call)?;
         Some(Box::pin(async move {
-            self.handle_forwarded_request(&client, &listener, frame)
-                .await
+            self.handle_forwarded_request(caller, frame).await
         }))
     }
 }

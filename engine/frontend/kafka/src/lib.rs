@@ -1,8 +1,11 @@
 //! The Kafka front end: connections, request handlers and the group and transaction coordinators.
 //!
-//! `connection` reads requests, `dispatch` decodes them and calls a handler in `handlers/`, and
+//! `connection` reads requests after a login in `sasl`, `dispatch` decodes them and, if
+//! `authorization` allows it, calls a handler in `handlers/`, and
 //! `error_code` maps the errors of the core to Kafka's error codes.
 
+mod admin;
+mod authorization;
 mod buffers;
 mod client;
 mod compression;
@@ -16,6 +19,7 @@ mod frontend;
 mod groups;
 mod handlers;
 mod leader_hints;
+mod sasl;
 mod scratch;
 mod sequence_gaps;
 mod transactions;

@@ -9,7 +9,7 @@ use super::topic_keys::{
 };
 
 /// The broker keys that have an effect, sorted by name.
-pub static BROKER_KEYS: &[Key] = &[
+pub(super) static BROKER_KEYS: &[Key] = &[
     key(
         "advertised.listeners",
         Kind::Listeners,

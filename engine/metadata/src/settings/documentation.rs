@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::broker_keys::BROKER_KEYS;
 use super::compat_keys;
 use super::key::{Key, Support, Update};
 use super::topic_keys::TOPIC_KEYS;
@@ -44,7 +43,7 @@ pub fn configuration_page() -> String {
         row(&mut page, key, &behind.join(", "));
     }
     page.push_str("\n## Broker settings\n\n| key | values | default | update mode | description |\n|---|---|---|---|---|\n");
-    for key in BROKER_KEYS.iter().chain(super::quota_keys::BROKER) {
+    for key in super::effective_broker_keys() {
         row(
             &mut page,
             key,

@@ -27,7 +27,6 @@ mod topic_keys;
 mod view;
 
 pub use address::{ADDRESSES_MAX, Address, NamedAddress, parse as parse_listeners};
-pub use broker_keys::BROKER_KEYS;
 pub use coordinators::{InternalTopicSettings, TransactionSettings};
 pub use describe::SettingDescription;
 pub use documentation::configuration_page;
@@ -42,7 +41,7 @@ pub use nearest::nearest;
 pub use nodes::{ClusterNode, parse as parse_nodes};
 pub use principal_mapping::PrincipalMapping;
 pub use quota_keys::{QuotaSettings, ThrottledReplicas};
-pub use registry::{broker_key, shown_value, topic_key};
+pub use registry::{broker_key, effective_broker_keys, shown_value, topic_key};
 pub use security_keys::SecuritySettings;
 pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;

@@ -61,14 +61,21 @@ pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
         .chain(compat_keys::TOPIC)
 }
 
+/// The broker keys that have an effect: general ones, then listeners, security and quotas.
+pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
+    [
+        BROKER_KEYS,
+        LISTENER_KEYS,
+        SECURITY_KEYS,
+        quota_keys::BROKER,
+    ]
+    .into_iter()
+    .flatten()
+}
+
 /// All accepted broker keys; those that have an effect come first.
 pub(super) fn broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
-    BROKER_KEYS
-        .iter()
-        .chain(SECURITY_KEYS)
-        .chain(LISTENER_KEYS)
-        .chain(quota_keys::BROKER)
-        .chain(compat_keys::BROKER)
+    effective_broker_keys().chain(compat_keys::BROKER)
 }
 
 fn find(

@@ -1,5 +1,6 @@
 //! Tests of setting validation, precedence, descriptions and the generated page.
 
+use super::broker_keys::BROKER_KEYS;
 use super::*;
 
 fn statics(pairs: &[(&str, &str)]) -> StaticSettings {
@@ -25,6 +26,7 @@ fn tables_are_sorted_with_valid_defaults_and_synonyms() {
         TOPIC_KEYS,
         BROKER_KEYS,
         LISTENER_KEYS,
+        security_keys::SECURITY_KEYS,
         compat_keys::TOPIC,
         quota_keys::TOPIC,
         quota_keys::BROKER,
@@ -305,7 +307,6 @@ fn a_missing_feature_can_be_turned_off_but_not_on() {
     for (name, off, on) in [
         ("remote.log.storage.system.enable", " FALSE ", "true"),
         ("process.roles", "controller, broker", "broker"),
-        ("authorizer.class.name", "", "com.example.Authorizer"),
         ("create.topic.policy.class.name", "", "com.example.Policy"),
         ("max.connection.creation.rate", "2147483647", "100"),
         ("ssl.client.auth", "none", "required"),
@@ -359,5 +360,17 @@ fn the_configuration_page_is_up_to_date() {
     assert!(
         page == configuration_page(),
         "regenerate it: cargo run -p highwater-metadata --example configuration > docs/configuration.md"
+    );
+}
+
+#[test]
+fn a_secret_value_is_neither_described_nor_quoted_in_an_error() {
+    let set = statics(&[("ssl.keystore.password", "hunter2")]);
+    let described = Layers::of_statics(&set).describe_broker();
+    assert!(!format!("{described:?}").contains("hunter2"));
+    let errors = errors(&[("sasl.initial.users", "admin=hunter2")]);
+    assert!(
+        errors[0].contains("[hidden]") && !errors[0].contains("hunter2"),
+        "{errors:?}"
     );
 }

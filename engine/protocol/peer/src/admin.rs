@@ -33,6 +33,25 @@ pub enum AdminCall {
     DescribeSession(String),
     /// Ends the stored session of this client id, as a clean start does.
     DeleteSession(String),
+    /// Asks how the receiver would decide on an operation.
+    Authorize(AccessQuery),
+}
+
+/// An operation of a user on a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessQuery {
+    /// The user name, without `User:`.
+    pub user: String,
+    /// The user's IP address; `None` for that of the caller.
+    pub host: Option<String>,
+    /// The MQTT client id, for the placeholder `%c`.
+    pub client_id: String,
+    /// The code of the resource type, as in CreateAcls.
+    pub resource_type: u8,
+    /// The resource name, or an MQTT topic name or filter.
+    pub name: String,
+    /// The code of the operation, as in CreateAcls.
+    pub operation: u8,
 }
 
 /// A stored session as of its last snapshot, which is up to a second old while it is connected.

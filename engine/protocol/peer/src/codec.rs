@@ -12,7 +12,7 @@ use highwater_types::{
     SessionRequest, SessionResponse, SessionWill, TopicId, TransactionSequence,
 };
 
-use super::admin::{AdminCall, MappingStatus, SessionDescription};
+use super::admin::{AccessQuery, AdminCall, MappingStatus, SessionDescription};
 use super::fields::{Field, Input, Output, Tagged};
 use super::{
     AlterIsrErrorCode, Assignment, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat,
@@ -101,7 +101,7 @@ tagged!(Call {
     4 Heartbeat(heartbeat),
     5 AlterIsr(changes),
     6 ProducerIds,
-    7 Forward { client, listener, frame },
+    7 Forward { client, listener, user, is_exempt, frame },
     8 Fetch(fetch),
     9 Sealed(reports),
     10 Segment(fetch),
@@ -144,6 +144,7 @@ tagged!(Reply {
     84 Session(response),
     85 Sessions(sessions),
     86 Share(reply),
+    89 Authorization { is_allowed, reason },
     90 Mapping(status),
     91 Copied(offsets),
     92 SessionDescriptions(sessions),
@@ -477,6 +478,16 @@ tagged!(AdminCall {
     2 ListSessions { after },
     3 DescribeSession(client_id),
     4 DeleteSession(client_id),
+    5 Authorize(query),
+});
+
+fields!(AccessQuery {
+    user: String,
+    host: Option<String>,
+    client_id: String,
+    resource_type: u8,
+    name: String,
+    operation: u8,
 });
 
 fields!(SessionDescription {

@@ -9,7 +9,7 @@
 use highwater_types::BrokerId;
 
 /// The newest supported peer protocol version.
-pub const PEER_VERSION: u16 = 12;
+pub const PEER_VERSION: u16 = 13;
 
 /// The oldest supported peer protocol version.
 pub const PEER_VERSION_OLDEST: u16 = 12;

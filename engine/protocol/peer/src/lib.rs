@@ -16,7 +16,7 @@ mod testing;
 mod tests;
 mod transaction;
 
-pub use admin::{ADMIN_API_KEY, AdminCall, MappingStatus, SessionDescription};
+pub use admin::{ADMIN_API_KEY, AccessQuery, AdminCall, MappingStatus, SessionDescription};
 pub use frame::{
     BadFrame, BadReason, Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, peer_frame_len,
 };

@@ -40,6 +40,10 @@ pub enum Call {
         client: String,
         /// The name of the listener that the client is connected to.
         listener: String,
+        /// The user as whom the client has authenticated.
+        user: String,
+        /// Whether the sender applies no ACLs to this user. The receiver may still apply them.
+        is_exempt: bool,
         /// The request without its length prefix.
         frame: Bytes,
     },
@@ -231,6 +235,13 @@ pub enum Reply {
     Verified(Verdict),
     /// Response to [`MqttCall::CopiedOffsets`].
     Copied(Vec<((TopicId, u32), Offset)>),
+    /// Response to [`crate::AdminCall::Authorize`].
+    Authorization {
+        /// Whether the operation is allowed.
+        is_allowed: bool,
+        /// The deciding ACL or setting, as a clause for an operator.
+        reason: String,
+    },
     /// Response to [`crate::AdminCall::DescribeMapping`].
     Mapping(crate::MappingStatus),
     /// Response to [`crate::AdminCall::ListSessions`] and [`crate::AdminCall::DescribeSession`];

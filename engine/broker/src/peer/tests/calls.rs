@@ -79,6 +79,8 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
         assert!(is_refused, "{got:?}");
 
         let call = Call::Forward {
+            user: "ann".to_owned(),
+            is_exempt: false,
             client: String::new(),
             listener: String::new(),
             frame: vec![0; 70_000_000].into(),

@@ -102,6 +102,8 @@ impl Service for TestService {
 /// A scripted call for a [`TestService`].
 pub(super) fn ask(what: &str, frame: &'static [u8]) -> Call {
     Call::Forward {
+        user: "ann".to_owned(),
+        is_exempt: false,
         client: what.to_owned(),
         listener: String::new(),
         frame: Bytes::from_static(frame),

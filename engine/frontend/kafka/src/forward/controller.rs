@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_broker::ControllerCallError;
+use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader as WireHeader};
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{Call, PeerRejection, Reply as PeerReply};
@@ -13,7 +14,8 @@ use highwater_runtime::{Runtime, warn};
 use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
 
 use crate::KafkaFrontend;
-use crate::client::ClientSoftware;
+use crate::authorization::denial;
+use crate::client::{Caller, ClientSoftware};
 use crate::context::Context;
 use crate::dispatch::{Reply, dispatch};
 use crate::handlers::produce::{self, Progress};
@@ -42,6 +44,9 @@ pub(crate) fn needs_controller(request: &Request) -> bool {
             | ApiKey::UnregisterBroker
             | ApiKey::AddRaftVoter
             | ApiKey::RemoveRaftVoter
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::AlterUserScramCredentials
     )
 }
 
@@ -65,16 +70,12 @@ impl<R: Runtime> KafkaFrontend<R> {
     /// The client's connection is closed if the outcome of the request is unknown.
     pub(crate) async fn forward(
         self: &Arc<Self>,
-        client: SocketAddr,
-        listener: &Arc<str>,
+        caller: &mut Caller,
         key: ApiKey,
         frame: Bytes,
     ) -> Option<Reply> {
-        let call = Call::Forward {
-            client: client.to_string(),
-            listener: listener.to_string(),
-            frame: frame.clone(),
-        };
+        let client = caller.peer;
+        let call = forward_call(client, &caller.listener, &caller.identity, frame.clone());
         let looks = matches!(
             key,
             ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments
@@ -87,16 +88,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             Ok(_) => Reply::Close,
             // Retry: by now there is a new controller, or none, in which case this node responds
             // from its local state. Boxed, because `dispatch` may call this function.
-            Err(_) if looks => {
-                Box::pin(dispatch(
-                    self,
-                    client,
-                    listener,
-                    &mut ClientSoftware::default(),
-                    frame,
-                ))
-                .await
-            }
+            Err(_) if looks => Box::pin(dispatch(self, caller, frame)).await,
             Err(ControllerCallError::NoController) => return None,
             Err(error) => {
                 warn!(
@@ -110,17 +102,42 @@ impl<R: Runtime> KafkaFrontend<R> {
         Some(reply)
     }
 
+    /// The client and the frame of `call`, if it is a valid forwarded request.
+    pub(crate) fn forwarded_request(&self, call: &Call) -> Option<(Caller, Bytes)> {
+        let Call::Forward {
+            client,
+            listener,
+            user,
+            is_exempt,
+            frame,
+        } = call
+        else {
+            return None;
+        };
+        let peer: SocketAddr = client.parse().ok()?;
+        let mut identity = self.security.identity(user, peer.ip());
+        // While the brokers' settings differ, as in a rolling restart, the stricter ones apply.
+        identity.is_exempt &= is_exempt;
+        // Planted bug: the sender is trusted to have checked every resource.
+        identity.is_exempt |= self
+            .broker
+            .runtime()
+            .planted_bug("bug.forwarded-request-unchecked");
+        let caller = Caller {
+            peer,
+            listener: listener.as_str().into(),
+            identity,
+            software: ClientSoftware::default(),
+        };
+        Some((caller, frame.clone()))
+    }
+
     /// Handles a request that another node forwarded.
     pub(crate) async fn handle_forwarded_request(
         self: &Arc<Self>,
-        client: &str,
-        listener: &Arc<str>,
+        mut caller: Caller,
         frame: Bytes,
     ) -> PeerReply {
-        let Ok(client) = client.parse() else {
-            let why = format!("{client:?} is not a valid address");
-            return PeerReply::Rejected(PeerRejection::Impossible(why));
-        };
         let mut reply = match decode_request(&frame) {
             Ok((_, request)) if self.forwards(&request) => {
                 return PeerReply::Rejected(PeerRejection::NotController(
@@ -128,15 +145,13 @@ impl<R: Runtime> KafkaFrontend<R> {
                 ));
             }
             // A Produce is never forwarded twice: the producer's next batch could overtake it.
-            Ok((header, Request::Produce(body))) => {
-                let context = Context {
-                    peer: client,
-                    listener,
-                    header: &header,
-                    software: &ClientSoftware::default(),
-                    unsupported: &self.unsupported,
+            Ok((header, ref request @ Request::Produce(ref body))) => {
+                let context = self.context(&caller, &header);
+                let reply = match denial(&self.broker, &context, request) {
+                    Some(reply) => reply,
+                    None => self.append_forwarded(&context, body.clone()).await,
                 };
-                match self.append_forwarded(&context, body).await {
+                match reply {
                     Reply::Close => {
                         let why = "a batch was rejected".to_owned();
                         return PeerReply::Rejected(PeerRejection::Impossible(why));
@@ -145,16 +160,7 @@ impl<R: Runtime> KafkaFrontend<R> {
                 }
             }
             // Boxed: `dispatch` may forward the request in turn.
-            _ => {
-                Box::pin(dispatch(
-                    self,
-                    client,
-                    listener,
-                    &mut ClientSoftware::default(),
-                    frame,
-                ))
-                .await
-            }
+            _ => Box::pin(dispatch(self, &mut caller, frame)).await,
         };
         loop {
             match reply {
@@ -189,6 +195,22 @@ impl<R: Runtime> KafkaFrontend<R> {
                 appending.appended().await
             }
         }
+    }
+}
+
+/// The call that has another broker handle `frame` for the client at `peer`.
+pub(super) fn forward_call(
+    peer: SocketAddr,
+    listener: &str,
+    identity: &Identity,
+    frame: Bytes,
+) -> Call {
+    Call::Forward {
+        client: peer.to_string(),
+        listener: listener.to_owned(),
+        user: identity.user().to_owned(),
+        is_exempt: identity.is_exempt,
+        frame,
     }
 }
 

@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use highwater_metadata::Topic;
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_protocol_kafka::batch;
 use highwater_protocol_kafka::message::messages::produce_request::TopicProduceData;
 use highwater_protocol_kafka::message::messages::produce_response::{
@@ -20,13 +22,13 @@ use highwater_protocol_kafka::message::messages::{
     ProduceRequest, ProduceResponse, ResponseHeader,
 };
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES};
-use highwater_protocol_peer::{Call, Reply as PeerReply};
+use highwater_protocol_peer::Reply as PeerReply;
 use highwater_record::Producer;
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 use kafka_protocol::protocol::Decodable;
 
-use super::controller::frame_of;
+use super::controller::{forward_call, frame_of};
 use super::order::{ForwardOrder, StreamKey};
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -123,16 +125,17 @@ impl<R: Runtime> KafkaFrontend<R> {
             && (request.acks != 0 || request.topic_data.iter().any(elsewhere))
     }
 
-    fn leader(&self, topic: &TopicProduceData, partition: i32) -> Option<BrokerId> {
+    fn topic(&self, topic: &TopicProduceData) -> Option<Arc<Topic>> {
         let state = self.broker.metadata().state();
-        let known = match TopicId::from_uuid(topic.topic_id) {
-            TopicId::NONE => state.topic(&topic.name),
-            id => state.topic_by_id(id),
-        };
-        known?
-            .partitions
-            .get(usize::try_from(partition).ok()?)?
-            .leader
+        match TopicId::from_uuid(topic.topic_id) {
+            TopicId::NONE => state.topic(&topic.name).cloned(),
+            id => state.topic_by_id(id).cloned(),
+        }
+    }
+
+    fn leader(&self, topic: &TopicProduceData, partition: i32) -> Option<BrokerId> {
+        let index = usize::try_from(partition).ok()?;
+        self.topic(topic)?.partitions.get(index)?.leader
     }
 
     /// Appends to the partitions that this broker leads and forwards the rest. Returns once the
@@ -153,12 +156,12 @@ impl<R: Runtime> KafkaFrontend<R> {
         });
         let order: Vec<(_, _, Vec<i32>)> = order.collect();
         let mut parts: Vec<Part> = Vec::new();
-        for (leader, part) in self.split(request) {
+        for (leader, part) in self.split(context, request) {
             parts.push(match leader {
                 // Queued before this function returns, so batches are appended in the order of the
                 // requests.
                 Some(leader) if leader != self.broker.metadata().broker() => {
-                    self.forward_part(leader, version, &part)
+                    self.forward_part(leader, context, &part)
                 }
                 _ => self.write_part(context, part).await,
             });
@@ -238,11 +241,11 @@ impl<R: Runtime> KafkaFrontend<R> {
     ) -> Reply {
         request.timeout_ms = 0;
         let (mut parts, mut is_good) = (Vec::new(), true);
-        for (leader, part) in self.split(request) {
+        for (leader, part) in self.split(context, request) {
             match leader.filter(|leader| *leader != self.broker.metadata().broker()) {
                 Some(leader) => {
                     self.await_forward_capacity().await;
-                    parts.push(self.forward_part(leader, context.version(), &part));
+                    parts.push(self.forward_part(leader, context, &part));
                 }
                 None => {
                     let reply = produce::handle(self, context, part).appended().await;
@@ -273,7 +276,8 @@ impl<R: Runtime> KafkaFrontend<R> {
         }
     }
 
-    fn forward_part(&self, leader: BrokerId, version: i16, part: &ProduceRequest) -> Part {
+    fn forward_part(&self, leader: BrokerId, context: &Context<'_>, part: &ProduceRequest) -> Part {
+        let version = context.version();
         let peers = self.broker.peers().cloned().expect("a cluster has peers");
         let limit = Duration::from_millis(u64::try_from(part.timeout_ms).unwrap_or(0)) + GRACE;
         let frame = frame_of(ApiKey::Produce, version, part);
@@ -290,12 +294,8 @@ impl<R: Runtime> KafkaFrontend<R> {
             order.reject(&places);
             return Box::pin(ready(Some(rejection)));
         };
-        let call = Call::Forward {
-            client: "127.0.0.1:0".to_owned(),
-            // This broker adds the endpoints to the response itself.
-            listener: String::new(),
-            frame,
-        };
+        // Without a listener: this broker adds the endpoints to the response itself.
+        let call = forward_call(context.peer, "", context.access.identity, frame);
         let response = peers.call(leader, call, limit);
         drop(order);
         let mut sent = InFlight {
@@ -317,13 +317,23 @@ impl<R: Runtime> KafkaFrontend<R> {
         })
     }
 
-    /// Splits the request by leader. This broker handles the part for partitions without a leader.
-    fn split(&self, request: ProduceRequest) -> BTreeMap<Option<BrokerId>, ProduceRequest> {
+    /// Splits the request by leader. This broker handles the part for partitions without a leader,
+    /// and rejects the batches that the client may not write.
+    fn split(
+        &self,
+        context: &Context<'_>,
+        request: ProduceRequest,
+    ) -> BTreeMap<Option<BrokerId>, ProduceRequest> {
         let mut parts: BTreeMap<Option<BrokerId>, ProduceRequest> = BTreeMap::new();
         let mut empty = request;
         for topic in std::mem::take(&mut empty.topic_data) {
+            let is_allowed = self.topic(&topic).is_some_and(|it| {
+                context
+                    .access
+                    .allows(Operation::Write, ResourceType::Topic, &it.name)
+            });
             for data in &topic.partition_data {
-                let leader = self.leader(&topic, data.index);
+                let leader = self.leader(&topic, data.index).filter(|_| is_allowed);
                 let part = parts.entry(leader).or_insert_with(|| empty.clone());
                 let same = |last: &&mut TopicProduceData| {
                     last.name == topic.name && last.topic_id == topic.topic_id

@@ -18,9 +18,9 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::{Disk, Runtime};
 
+use crate::authorization::OPERATIONS_OMITTED;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
-use crate::handlers::authorized;
 use crate::handlers::metadata::{cluster_id, live_brokers};
 use crate::handlers::topics::text;
 
@@ -81,8 +81,8 @@ pub(crate) async fn describe<R: Runtime>(
     }
     let controller = broker.metadata().controller();
     let operations = match request.include_cluster_authorized_operations {
-        true => authorized::CLUSTER,
-        false => authorized::OMITTED,
+        true => context.access.cluster_operations(),
+        false => OPERATIONS_OMITTED,
     };
     DescribeClusterResponse::default()
         .with_endpoint_type(BROKERS)

@@ -8,7 +8,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::Runtime;
 
-use super::configs::{BROKER, TOPIC};
+use super::configs::{BROKER, GROUP, TOPIC};
 use super::metadata::live_broker_ids;
 use super::topics::text;
 use crate::context::Context;
@@ -17,7 +17,6 @@ use crate::error_code::ResponseError;
 /// Kafka's other resource types. Highwater has no settings for them, so it lists none.
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
 
 /// Handles ListConfigResources. An empty list of types selects all types; version 0 selects only
 /// client metrics.

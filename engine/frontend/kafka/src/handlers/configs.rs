@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_broker::Broker;
+use highwater_metadata::acl::Operation;
 use highwater_metadata::settings::SettingDescription;
 use highwater_metadata::state::{
     AlterConfigError, ConfigOp, ConfigOpKind, UnknownTopic, check_topic_name,
@@ -24,14 +25,16 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 
+use crate::authorization::{Access, explained};
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode, broker_config, topic_config};
-use crate::handlers::topics::ApiError;
+use crate::handlers::topics::{ApiError, error_fields};
 use crate::unsupported::{Feature, is_unsupported_setting};
 
 /// Kafka's resource types.
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
+pub(super) const GROUP: i8 = 32;
 
 /// A config resource: the topic or broker that a setting applies to.
 #[derive(Clone, Debug)]
@@ -64,6 +67,21 @@ impl Resource {
     }
 }
 
+/// Checks `operation` on a config resource. All but topics and groups belong to the cluster.
+fn authorize(
+    access: Access<'_>,
+    operation: Operation,
+    kind: i8,
+    name: &str,
+) -> Result<(), ApiError> {
+    let checked = match kind {
+        TOPIC => access.topic(operation, name),
+        GROUP => access.group(operation, name),
+        _ => access.cluster(operation),
+    };
+    checked.map_err(explained)
+}
+
 /// Handles DescribeConfigs: returns each setting's effective value, source and documentation.
 pub(crate) async fn describe<R: Runtime>(
     broker: &Arc<Broker<R>>,
@@ -80,7 +98,9 @@ pub(crate) async fn describe<R: Runtime>(
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match describe_resource(broker, resource) {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let allowed = authorize(context.access, Operation::DescribeConfigs, kind, name);
+        match allowed.and_then(|()| describe_resource(broker, resource)) {
             Ok(settings) => result.with_configs(
                 settings
                     .into_iter()
@@ -277,6 +297,7 @@ async fn alter_one<R: Runtime>(
     what: &Alteration,
     validate_only: bool,
 ) -> Result<(), ApiError> {
+    authorize(context.access, Operation::AlterConfigs, kind, name)?;
     let change = match what {
         Alteration::Ops(ops) => ConfigsChange::Ops(ops),
         Alteration::Replace(configs) => ConfigsChange::Replace(configs),
@@ -332,12 +353,5 @@ fn op_kind(number: i8) -> Result<ConfigOpKind, ApiError> {
             ResponseError::InvalidRequest,
             format!("Unknown operation type: {number}"),
         )),
-    }
-}
-
-fn error_fields(response: Result<(), ApiError>) -> (i16, Option<StrBytes>) {
-    match response {
-        Ok(()) => (0, None),
-        Err((error, message)) => (error.code(), Some(StrBytes::from_string(message))),
     }
 }

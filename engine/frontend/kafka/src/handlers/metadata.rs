@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use highwater_broker::Broker;
 use highwater_metadata::MetadataState;
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::state::{NewTopic, PartitionState, Topic, check_topic_name};
 use highwater_protocol_kafka::message::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -22,9 +23,9 @@ use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
+use crate::authorization::{Access, OPERATIONS_OMITTED};
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
-use crate::handlers::authorized;
 use crate::handlers::topics::text;
 
 /// Maximum number of topics that one Metadata request auto-creates. The remaining topics are
@@ -44,11 +45,13 @@ pub(crate) async fn handle<R: Runtime>(
     let topics = match TopicSelection::of(&request, version) {
         Err(error) => error_topics(&request, error),
         Ok(wanted) => {
+            let mut not_creatable = BTreeSet::new();
             if let TopicSelection::Names(names) = &wanted {
-                auto_create_missing(broker, names, request.allow_auto_topic_creation).await;
+                let allowed = request.allow_auto_topic_creation;
+                not_creatable = auto_create_missing(broker, context.access, names, allowed).await;
             }
             let view = View::of(broker, context, with_topic_operations);
-            wanted.describe(&view)
+            wanted.describe(&view, &not_creatable)
         }
     };
     let nodes = live_brokers(broker, context.listener)
@@ -71,7 +74,7 @@ pub(crate) async fn handle<R: Runtime>(
         .with_cluster_id(Some(cluster_id(&broker.metadata().state())))
         .with_topics(topics);
     if (8..=10).contains(&version) && request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = authorized::CLUSTER;
+        response.cluster_authorized_operations = context.access.cluster_operations();
     }
     response
 }
@@ -155,28 +158,39 @@ impl TopicSelection {
         Ok(Self::Names(names))
     }
 
-    fn describe<R: Runtime>(&self, view: &View<'_, R>) -> Vec<MetadataResponseTopic> {
+    fn describe<R: Runtime>(
+        &self,
+        view: &View<'_, R>,
+        not_creatable: &BTreeSet<String>,
+    ) -> Vec<MetadataResponseTopic> {
         match self {
             Self::All => view.all().map(|topic| view.topic(topic)).collect(),
             Self::Names(names) => names
                 .iter()
                 .map(|name| match view.by_name(name) {
                     Ok(topic) => view.topic(topic),
-                    Err(error) => MetadataResponseTopic::default()
-                        .with_error_code(error.code())
-                        .with_name(Some(TopicName(name.clone())))
-                        .with_topic_authorized_operations(view.topic_operations()),
+                    Err(error) => {
+                        let denied = ResponseError::TopicAuthorizationFailed;
+                        let failed = MetadataResponseTopic::default()
+                            .with_name(Some(TopicName(name.clone())));
+                        match error == denied || not_creatable.contains(name.as_str()) {
+                            true => failed.with_error_code(denied.code()),
+                            false => failed
+                                .with_error_code(error.code())
+                                .with_topic_authorized_operations(view.topic_operations(name)),
+                        }
+                    }
                 })
                 .collect(),
             Self::Ids(ids) => ids
                 .iter()
                 .map(|id| match view.by_id(*id) {
-                    Some(topic) => view.topic(topic),
-                    None => MetadataResponseTopic::default()
-                        .with_error_code(ResponseError::UnknownTopicId.code())
+                    Ok(topic) => view.topic(topic),
+                    Err(error) => MetadataResponseTopic::default()
+                        .with_error_code(error.code())
                         .with_name(None)
                         .with_topic_id(id.uuid())
-                        .with_topic_authorized_operations(view.topic_operations()),
+                        .with_topic_authorized_operations(view.topic_operations("")),
                 })
                 .collect(),
         }
@@ -197,12 +211,13 @@ fn error_topics(request: &MetadataRequest, error: ResponseError) -> Vec<Metadata
 }
 
 /// Auto-creates the named topics that do not exist, if both the client and the broker allow it, and
-/// waits until they are served.
+/// waits until they are served. Returns those that the client may describe but not create.
 async fn auto_create_missing<R: Runtime>(
     broker: &Arc<Broker<R>>,
+    access: Access<'_>,
     names: &[StrBytes],
     allowed: bool,
-) {
+) -> BTreeSet<String> {
     let state = broker.metadata().state();
     let catalog = broker.catalog();
     let (mut missing, mut coming) = (Vec::new(), false);
@@ -214,7 +229,18 @@ async fn auto_create_missing<R: Runtime>(
         }
     }
     drop(state);
-    if allowed && broker.settings().auto_create_topics && !missing.is_empty() {
+    let is_enabled = allowed && broker.settings().auto_create_topics;
+    missing.retain(|topic| is_enabled && access.sees(ResourceType::Topic, &topic.name));
+    let is_denied = |topic: &mut NewTopic| {
+        access
+            .cluster_or_topic(Operation::Create, &topic.name)
+            .is_err()
+    };
+    let denied = missing
+        .extract_if(.., is_denied)
+        .map(|topic| topic.name)
+        .collect();
+    if !missing.is_empty() {
         missing.truncate(AUTO_CREATED_MAX);
         // If creation is rejected, the topic is reported as unknown and the client retries.
         highwater_broker::access::create_topics(broker, &missing).await;
@@ -223,12 +249,14 @@ async fn auto_create_missing<R: Runtime>(
     if coming {
         broker.publish_metadata().await;
     }
+    denied
 }
 
 /// A point-in-time view of the topic metadata for clients. Includes only topics that are in the
 /// catalog.
 struct View<'a, R: Runtime> {
     broker: &'a Broker<R>,
+    access: Access<'a>,
     state: Arc<MetadataState>,
     catalog: Arc<highwater_broker::Catalog<R>>,
     operations: bool,
@@ -241,7 +269,7 @@ struct View<'a, R: Runtime> {
 }
 
 impl<'a, R: Runtime> View<'a, R> {
-    fn of(broker: &'a Broker<R>, context: &Context<'_>, operations: bool) -> Self {
+    fn of(broker: &'a Broker<R>, context: &Context<'a>, operations: bool) -> Self {
         let (catalog, state) = (broker.catalog(), broker.metadata().state());
         let others = state
             .brokers()
@@ -252,6 +280,7 @@ impl<'a, R: Runtime> View<'a, R> {
         });
         Self {
             broker,
+            access: context.access,
             unreachable: unreachable.map(|other| other.id).collect(),
             unreachable_error: match context.header.key {
                 ApiKey::Metadata if context.version() >= 6 => ResponseError::ListenerNotFound,
@@ -269,10 +298,12 @@ impl<'a, R: Runtime> View<'a, R> {
     }
 
     fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.state.topics().filter(|topic| self.serves(topic))
+        let served = self.state.topics().filter(|topic| self.serves(topic));
+        served.filter(|topic| self.access.sees(ResourceType::Topic, &topic.name))
     }
 
     fn by_name(&self, name: &str) -> Result<&Arc<Topic>, ResponseError> {
+        self.access.topic(Operation::Describe, name)?;
         let found = self.state.topic(name).filter(|topic| self.serves(topic));
         found.ok_or_else(|| match check_topic_name(name) {
             Ok(()) => ResponseError::UnknownTopicOrPartition,
@@ -280,10 +311,14 @@ impl<'a, R: Runtime> View<'a, R> {
         })
     }
 
-    fn by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.state
+    fn by_id(&self, id: TopicId) -> Result<&Arc<Topic>, ResponseError> {
+        let found = self
+            .state
             .topic_by_id(id)
-            .filter(|topic| self.serves(topic))
+            .filter(|topic| self.serves(topic));
+        let topic = found.ok_or(ResponseError::UnknownTopicId)?;
+        self.access.topic(Operation::Describe, &topic.name)?;
+        Ok(topic)
     }
 
     /// Returns the partitions of `topic` that are in the catalog.
@@ -295,11 +330,11 @@ impl<'a, R: Runtime> View<'a, R> {
         &topic.partitions[..serving.min(topic.partitions.len())]
     }
 
-    fn topic_operations(&self) -> i32 {
+    fn topic_operations(&self, name: &str) -> i32 {
         if self.operations {
-            authorized::TOPIC
+            self.access.topic_operations(name)
         } else {
-            authorized::OMITTED
+            OPERATIONS_OMITTED
         }
     }
 
@@ -374,7 +409,7 @@ impl<'a, R: Runtime> View<'a, R> {
             .with_topic_id(topic.id.uuid())
             .with_is_internal(topic.internal)
             .with_partitions(partitions.collect())
-            .with_topic_authorized_operations(self.topic_operations())
+            .with_topic_authorized_operations(self.topic_operations(&topic.name))
     }
 }
 
@@ -423,7 +458,11 @@ pub(crate) async fn describe_partitions<R: Runtime>(
         let topic = match view.by_name(&name) {
             Ok(topic) => topic,
             Err(error) => {
-                response.topics.push(failed_page(TopicName(name), error));
+                let mut failed = failed_page(TopicName(name.clone()), error);
+                if error != ResponseError::TopicAuthorizationFailed && !context.access.is_exempt() {
+                    failed.topic_authorized_operations = view.topic_operations(&name);
+                }
+                response.topics.push(failed);
                 continue;
             }
         };
@@ -464,7 +503,7 @@ fn failed_page(name: TopicName, error: ResponseError) -> DescribeTopicPartitions
     DescribeTopicPartitionsResponseTopic::default()
         .with_error_code(error.code())
         .with_name(Some(name))
-        .with_topic_authorized_operations(authorized::OMITTED)
+        .with_topic_authorized_operations(OPERATIONS_OMITTED)
 }
 
 /// Describes at most `room` partitions of `topic`, starting at index `first`.
@@ -498,5 +537,5 @@ fn page_of<R: Runtime>(
         .with_topic_id(topic.id.uuid())
         .with_is_internal(topic.internal)
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(view.topic_operations())
+        .with_topic_authorized_operations(view.topic_operations(&topic.name))
 }

@@ -1,7 +1,7 @@
 //! Kafka request handlers, one module per family of requests. Handlers translate requests and
 //! responses; the rules for logs and groups live elsewhere.
 
-pub(crate) mod authorized;
+pub(crate) mod acls;
 pub(crate) mod cluster;
 pub(crate) mod config_resources;
 pub(crate) mod configs;
@@ -17,4 +17,5 @@ pub(crate) mod records;
 pub(crate) mod replicas;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+pub(crate) mod users;
 pub(crate) mod versions;

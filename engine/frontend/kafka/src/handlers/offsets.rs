@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_broker::Broker;
+use highwater_metadata::acl::Operation;
 use highwater_partition::{Isolation, OffsetError, Partition};
 use highwater_protocol_kafka::message::messages::list_offsets_request::ListOffsetsPartition;
 use highwater_protocol_kafka::message::messages::list_offsets_response::{
@@ -70,6 +71,7 @@ pub(crate) async fn list<R: Runtime>(
         }
     }
     let topics = request.topics.iter().map(|topic| {
+        let allowed = context.access.topic(Operation::Describe, &topic.name);
         let mut responded = BTreeSet::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
@@ -84,10 +86,12 @@ pub(crate) async fn list<R: Runtime>(
                 }
                 continue;
             }
-            let found = match broker
-                .partition_by_name(&topic.name, index)
-                .map_err(|error| error.wire())
-            {
+            let partition = || {
+                broker
+                    .partition_by_name(&topic.name, index)
+                    .map_err(|error| error.wire())
+            };
+            let found = match allowed.and_then(|()| partition()) {
                 Ok(partition) => match find(&partition, requested, isolation, any_replica, version)
                 {
                     // Another broker may be the leader by now and have newer records, which the
@@ -183,7 +187,7 @@ fn find<R: Runtime>(
 /// can detect log truncation.
 pub(crate) async fn for_leader_epoch<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let requested = request.topics.iter().flat_map(|topic| {
@@ -199,11 +203,13 @@ pub(crate) async fn for_leader_epoch<R: Runtime>(
     };
     broker.catch_up(|| requested.clone().any(knows_more)).await;
     let topics = request.topics.iter().map(|topic| {
+        let allowed = match context.access.allows_on_cluster(Operation::ClusterAction) {
+            true => Ok(()),
+            false => context.access.topic(Operation::Describe, &topic.topic),
+        };
         let partitions = topic.partitions.iter().map(|requested| {
-            match broker
-                .partition_by_name(&topic.topic, requested.partition)
-                .map_err(|error| error.wire())
-            {
+            let partition = broker.partition_by_name(&topic.topic, requested.partition);
+            match allowed.and(partition.map_err(|error| error.wire())) {
                 Ok(partition) => epoch_end(broker, &partition, requested),
                 Err(error) => EpochEndOffset::default()
                     .with_partition(requested.partition)

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::TopicEntry;
+use highwater_metadata::acl::Operation;
 use highwater_partition::{Ack, Acks, Appended};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::produce_request::{
@@ -31,7 +32,7 @@ use crate::error_code::{BatchRejection, ResponseError};
 use crate::transactions::Unverified;
 use await_acks::{PendingAck, PendingResponses, UnconfirmedError, await_acks};
 use batch::Shared;
-pub(crate) use repeated_partition::{has_repeated_partition, reject_repeated_partition};
+pub(crate) use repeated_partition::{has_repeated_partition, reject_all};
 
 /// The handler yields to other tasks on the core after appending this many bytes of records in a
 /// row. Decompressing and validating them takes about 10 ms, and a small request can hold many
@@ -205,11 +206,15 @@ impl<'a, R: Runtime> Produce<'a, R> {
 }
 
 impl<R: Runtime> Shared<'_, R> {
+    /// Looks up `topic`, if the client may write to it.
     fn topic(&self, topic: &TopicProduceData) -> Result<&Arc<TopicEntry<R>>, ResponseError> {
+        let access = self.context.access;
         if self.version >= 13 {
             let found = self.catalog.with_id(TopicId::from_uuid(topic.topic_id));
-            found.ok_or(ResponseError::UnknownTopicId)
+            let found = found.ok_or(ResponseError::UnknownTopicId)?;
+            access.topic(Operation::Write, &found.name).map(|()| found)
         } else {
+            access.topic(Operation::Write, &topic.name)?;
             let found = self.catalog.named(&topic.name);
             found.ok_or(ResponseError::UnknownTopicOrPartition)
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, access};
+use highwater_metadata::acl::Operation;
 use highwater_partition::{OffsetError, Partition};
 use highwater_protocol_kafka::message::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -25,7 +26,7 @@ const RETENTION_LIMIT_INTERVAL: Duration = Duration::from_millis(25);
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
 pub(crate) async fn delete<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -35,9 +36,13 @@ pub(crate) async fn delete<R: Runtime>(
     // on all partitions concurrently.
     let mut begun = Vec::new();
     for topic in &request.topics {
+        let allowed = context.access.topic(Operation::Delete, &topic.name);
         for requested in &topic.partitions {
             let place = (requested.partition_index, requested.offset);
-            begun.push(delete_one(broker, &topic.name, place, limit_deadline).await);
+            begun.push(match allowed {
+                Ok(()) => delete_one(broker, &topic.name, place, limit_deadline).await,
+                Err(error) => Err(error),
+            });
         }
     }
     let mut begun = begun.into_iter();

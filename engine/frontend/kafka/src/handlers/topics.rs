@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::state::{
     Assignment, CreateTopicError, DeleteTopicError, NewTopic, Topic, UnknownTopic,
 };
@@ -26,6 +27,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
+use crate::authorization::{Access, explained};
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::unsupported::{Feature, is_unsupported_setting};
@@ -38,6 +40,14 @@ pub(crate) fn text(text: &str) -> StrBytes {
 /// An error code with a human-readable message. Kafka: ApiError.
 pub(crate) type ApiError = (ResponseError, String);
 
+/// The error code and the message of `result`, for a response.
+pub(crate) fn error_fields(result: Result<(), ApiError>) -> (i16, Option<StrBytes>) {
+    match result {
+        Ok(()) => (0, None),
+        Err((error, message)) => (error.code(), Some(StrBytes::from_string(message))),
+    }
+}
+
 /// Handles CreateTopics, with one result per topic. The topics are served by the time the response
 /// is sent.
 pub(crate) async fn create<R: Runtime>(
@@ -46,10 +56,20 @@ pub(crate) async fn create<R: Runtime>(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
+    let access = context.access;
+    let rejected: BTreeMap<&StrBytes, ApiError> = (names.iter())
+        .filter_map(|(name, times)| match times {
+            Occurrence::Repeated => Some((name, duplicate_topic_error())),
+            Occurrence::Once => {
+                let denied = access.cluster_or_topic(Operation::Create, name).err()?;
+                Some((name, explained(denied)))
+            }
+        })
+        .collect();
     let wanted: Vec<NewTopic> = request
         .topics
         .iter()
-        .filter(|topic| names[&topic.name.0] == Occurrence::Once)
+        .filter(|topic| !rejected.contains_key(&topic.name.0))
         .map(new_topic)
         .collect();
     let made = broker
@@ -77,13 +97,17 @@ pub(crate) async fn create<R: Runtime>(
         }
         Err(error) => vec![Err((error.wire(), error.to_string())); wanted.len()],
     };
-    let mut results: Vec<CreatableTopicResult> = names
-        .iter()
-        .filter(|(_, times)| **times == Occurrence::Repeated)
-        .map(|(name, _)| created(broker, name, Err(duplicate_topic_error())))
+    let mut results: Vec<CreatableTopicResult> = rejected
+        .into_iter()
+        .map(|(name, error)| created(broker, access, name, Err(error)))
         .collect();
     results.extend(wanted.iter().zip(made.drain(..)).map(|(new, response)| {
-        created(broker, &StrBytes::from_string(new.name.clone()), response)
+        created(
+            broker,
+            access,
+            &StrBytes::from_string(new.name.clone()),
+            response,
+        )
     }));
     CreateTopicsResponse::default().with_topics(results)
 }
@@ -116,6 +140,7 @@ fn new_topic(requested: &CreatableTopic) -> NewTopic {
 /// Builds one topic's result, including all effective settings if it was created.
 fn created<R: Runtime>(
     broker: &Broker<R>,
+    access: Access<'_>,
     name: &StrBytes,
     response: Result<Arc<Topic>, ApiError>,
 ) -> CreatableTopicResult {
@@ -131,6 +156,12 @@ fn created<R: Runtime>(
                 .with_configs(Some(Vec::new()));
         }
     };
+    let result = result
+        .with_error_message(None)
+        .with_topic_id(topic.id.uuid());
+    if !access.allows(Operation::DescribeConfigs, ResourceType::Topic, name) {
+        return result.with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code());
+    }
     let (state, metadata) = (broker.metadata().state(), broker.metadata());
     let layers = state.layers(metadata.broker(), metadata.statics());
     let configs = layers
@@ -150,8 +181,6 @@ fn created<R: Runtime>(
         .map_or(0, |partition| partition.replicas.len());
     let partitions = i32::try_from(topic.partitions.len()).expect("a topic has few partitions");
     result
-        .with_error_message(None)
-        .with_topic_id(topic.id.uuid())
         .with_num_partitions(partitions)
         .with_replication_factor(i16::try_from(replicas).expect("a partition has few replicas"))
         .with_configs(Some(configs.collect()))
@@ -183,7 +212,7 @@ pub(crate) async fn delete<R: Runtime>(
         return DeleteTopicsResponse::default().with_responses(failed.collect());
     }
     for topic in &asked {
-        match Target::of(broker, topic) {
+        match Target::of(broker, context.access, topic) {
             Ok(target) => {
                 let times = targets
                     .entry(target)
@@ -232,9 +261,10 @@ struct Target {
 
 impl Target {
     /// Looks up the topic. Returns an error result if the request has both a name and an id, or
-    /// neither.
+    /// neither, or the client may not delete the topic.
     fn of<R: Runtime>(
         broker: &Broker<R>,
+        access: Access<'_>,
         asked: &DeleteTopicState,
     ) -> Result<Self, DeletableTopicResult> {
         let state = broker.metadata().state();
@@ -254,6 +284,30 @@ impl Target {
                 return Err(with_outcome(result, Err((error, message.to_owned()))));
             }
         };
+        let name = found
+            .map(|it| &*it.name)
+            .or(asked.name.as_deref().map(StrBytes::as_str));
+        if let Some(name) = name
+            && !access.allows_on_cluster(Operation::Delete)
+        {
+            // Only a client that may describe the topic learns its name, or that it is missing.
+            let sees = access.sees(ResourceType::Topic, name);
+            if let Err(error) = access.topic(
+                if sees {
+                    Operation::Delete
+                } else {
+                    Operation::Describe
+                },
+                name,
+            ) && (found.is_some() || !sees)
+            {
+                let shown = (sees || asked.name.is_some()).then(|| TopicName(text(name)));
+                let result = DeletableTopicResult::default()
+                    .with_name(shown)
+                    .with_topic_id(asked.topic_id);
+                return Err(with_outcome(result, Err(explained(error))));
+            }
+        }
         Ok(match found {
             Some(topic) => {
                 let name = Some(text(&topic.name));
@@ -309,7 +363,7 @@ fn with_outcome(
 /// Handles CreatePartitions: adds partitions to existing topics.
 pub(crate) async fn create_partitions<R: Runtime>(
     broker: &Arc<Broker<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
@@ -326,7 +380,10 @@ pub(crate) async fn create_partitions<R: Runtime>(
     {
         let validate_only =
             request.validate_only && !broker.runtime().planted_bug("bug.validate-only-ignored");
-        let response = add_partitions(broker, topic, validate_only).await;
+        let response = match context.access.topic(Operation::Alter, &topic.name) {
+            Ok(()) => add_partitions(broker, topic, validate_only).await,
+            Err(error) => Err(explained(error)),
+        };
         results.push(partitions_result(&topic.name, response));
     }
     broker.await_propagation().await;
@@ -372,12 +429,12 @@ fn partitions_result(
 
 /// Whether a topic appears once or more than once in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Occurrence {
+pub(super) enum Occurrence {
     Once,
     Repeated,
 }
 
-fn count_occurrences<'a>(
+pub(super) fn count_occurrences<'a>(
     names: impl Iterator<Item = &'a StrBytes>,
 ) -> BTreeMap<StrBytes, Occurrence> {
     let mut times = BTreeMap::new();

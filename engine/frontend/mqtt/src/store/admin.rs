@@ -52,6 +52,9 @@ impl<R: Runtime> MqttFrontend<R> {
         let router = Router::new(Arc::clone(&self.broker));
         let reply = match call {
             AdminCall::DescribeMapping => Ok(rules::describe(&self.broker)),
+            AdminCall::Authorize(_) => {
+                Ok(access::unavailable("the Kafka front end handles this call"))
+            }
             AdminCall::ListSessions { after } => {
                 let page = self.list_sessions(&router, &after).await;
                 page.map(Reply::SessionDescriptions)

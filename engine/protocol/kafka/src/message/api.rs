@@ -60,7 +60,7 @@ const NEVER: i16 = i16::MAX;
 /// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
 /// compress only if the lowest advertised version is not above the one that the codec needs (kafka
 /// rule 127).
-pub static APIS: [Api; 47] = [
+pub static APIS: [Api; 58] = [
     Api {
         advertised_min: 0,
         ..api(ApiKey::Produce, 3, 13, 9)
@@ -77,6 +77,7 @@ pub static APIS: [Api; 47] = [
     api(ApiKey::SyncGroup, 0, 5, 4),
     api(ApiKey::DescribeGroups, 0, 6, 5),
     api(ApiKey::ListGroups, 0, 5, 3),
+    api(ApiKey::SaslHandshake, 0, 1, NEVER),
     api(ApiKey::ApiVersions, 0, 4, 3),
     api(ApiKey::CreateTopics, 2, 7, 5),
     api(ApiKey::DeleteTopics, 1, 6, 4),
@@ -88,11 +89,19 @@ pub static APIS: [Api; 47] = [
     api(ApiKey::EndTxn, 0, 5, 3),
     api(ApiKey::WriteTxnMarkers, 1, 2, 1),
     api(ApiKey::TxnOffsetCommit, 0, 5, 3),
+    api(ApiKey::DescribeAcls, 1, 3, 2),
+    api(ApiKey::CreateAcls, 1, 3, 2),
+    api(ApiKey::DeleteAcls, 1, 3, 2),
     api(ApiKey::DescribeConfigs, 1, 4, 4),
     api(ApiKey::AlterConfigs, 0, 2, 2),
     api(ApiKey::AlterReplicaLogDirs, 1, 2, 2),
     api(ApiKey::DescribeLogDirs, 1, 5, 2),
+    api(ApiKey::SaslAuthenticate, 0, 2, 2),
     api(ApiKey::CreatePartitions, 0, 3, 2),
+    api(ApiKey::CreateDelegationToken, 1, 3, 2),
+    api(ApiKey::RenewDelegationToken, 1, 2, 2),
+    api(ApiKey::ExpireDelegationToken, 1, 2, 2),
+    api(ApiKey::DescribeDelegationToken, 1, 3, 2),
     api(ApiKey::DeleteGroups, 0, 2, 2),
     api(ApiKey::ElectLeaders, 0, 2, 2),
     api(ApiKey::IncrementalAlterConfigs, 0, 1, 1),
@@ -101,6 +110,8 @@ pub static APIS: [Api; 47] = [
     api(ApiKey::OffsetDelete, 0, 0, NEVER),
     api(ApiKey::DescribeClientQuotas, 0, 1, 1),
     api(ApiKey::AlterClientQuotas, 0, 1, 1),
+    api(ApiKey::DescribeUserScramCredentials, 0, 0, 0),
+    api(ApiKey::AlterUserScramCredentials, 0, 0, 0),
     api(ApiKey::DescribeQuorum, 0, 2, 0),
     api(ApiKey::DescribeCluster, 0, 2, 0),
     api(ApiKey::DescribeProducers, 0, 0, 0),

@@ -40,6 +40,10 @@ macro_rules! responses {
 }
 
 responses! {
+    SaslHandshakeResponse, SaslAuthenticateResponse, DescribeAclsResponse, CreateAclsResponse,
+    DeleteAclsResponse, DescribeUserScramCredentialsResponse, AlterUserScramCredentialsResponse,
+    CreateDelegationTokenResponse, RenewDelegationTokenResponse, ExpireDelegationTokenResponse,
+    DescribeDelegationTokenResponse,
     ProduceResponse, FetchResponse, MetadataResponse, OffsetCommitResponse,
     AddPartitionsToTxnResponse, AddOffsetsToTxnResponse, EndTxnResponse, TxnOffsetCommitResponse,
     DescribeProducersResponse, DescribeTransactionsResponse, ListTransactionsResponse,

@@ -85,6 +85,8 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         in_sync: vec![(BrokerId(1), 8), (node, 9)],
     }]);
     let forward = Call::Forward {
+        user: "ann".to_owned(),
+        is_exempt: false,
         client: "10.0.0.9:4000".to_owned(),
         listener: "SSL".to_owned(),
         frame: Bytes::from_static(b"request"),
@@ -365,6 +367,24 @@ fn front_end_samples() -> [(&'static str, Frame); 24] {
         ("copied", reply(Reply::Copied(vec![(partition, start)]))),
         ("describe_mapping", admin(AdminCall::DescribeMapping)),
         ("mapping", reply(Reply::Mapping(mapping))),
+        (
+            "admin_authorize",
+            admin(AdminCall::Authorize(crate::AccessQuery {
+                user: "ann".to_owned(),
+                host: None,
+                client_id: id(),
+                resource_type: 2,
+                name: "t".to_owned(),
+                operation: 3,
+            })),
+        ),
+        (
+            "authorization",
+            reply(Reply::Authorization {
+                is_allowed: true,
+                reason: id(),
+            }),
+        ),
         ("admin_list", admin(AdminCall::ListSessions { after: id() })),
         ("admin_describe", admin(AdminCall::DescribeSession(id()))),
         ("admin_delete", admin(AdminCall::DeleteSession(id()))),
@@ -535,6 +555,8 @@ pub(super) fn any_frame(draw: &mut Draw) -> Frame {
         })),
         1 | 2 => reply(Reply::Fetched(list(draw, any_partition_response))),
         3 => call(Call::Forward {
+            user: "ann".to_owned(),
+            is_exempt: false,
             client: text(draw),
             listener: text(draw),
             frame: bytes(draw),

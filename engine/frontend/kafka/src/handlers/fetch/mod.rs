@@ -1,5 +1,6 @@
 //! Fetch: reads, long polling and incremental fetch sessions (KIP-227; kafka rules 60 to 70).
 
+mod access;
 mod compress;
 mod read;
 mod response;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, Catalog, PartitionLookupError};
+use highwater_metadata::acl::Operation;
 use highwater_partition::{Fetching, Isolation, OffsetError, Offsets, Partition, Readable};
 use highwater_protocol_kafka::batch::Codec;
 use highwater_protocol_kafka::message::fetch;
@@ -22,6 +24,7 @@ use crate::context::Context;
 use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
 use crate::fetch_session::{FetchContext, FetchParams, Key, SessionError};
+use access::ReadAccess;
 
 /// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
 /// elapses.
@@ -62,7 +65,21 @@ pub(crate) async fn handle<R: Runtime>(
     }
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
     let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX);
-    let plan = resolve_all(&broker.catalog(), plan, version);
+    let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+    // The partitions of a session are checked in every request, so a revocation applies at once.
+    let is_checked = !(context.access.is_exempt()
+        || is_follower && context.access.allows_on_cluster(Operation::ClusterAction)
+        || matches!(begin, FetchContext::Incremental { .. })
+            && runtime.planted_bug("bug.fetch-session-unchecked"));
+    let mut plan = resolve_all(&broker.catalog(), plan, version);
+    if is_checked {
+        let mut reader = ReadAccess::new(broker, context.access);
+        for target in &mut plan {
+            if let Err(error) = reader.check(&target.key, is_follower) {
+                target.partition = Err(error);
+            }
+        }
+    }
     if plan.iter().any(|target| target.codec_and_level.is_some()) {
         answer_bytes_max = answer_bytes_max.min(compress::READ_BYTES_MAX);
     }
@@ -86,10 +103,19 @@ pub(crate) async fn handle<R: Runtime>(
             .min(bytes_max),
         bytes_max,
         rack_brokers: brokers_in_rack(broker, &request.rack_id),
-        is_follower: request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0,
+        is_follower,
     };
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let found = fetch.read_or_wait(wait).await;
+    let mut found = fetch.read_or_wait(wait).await;
+    if is_checked && !wait.is_zero() {
+        // The client chooses how long it waits, and may have lost its right meanwhile.
+        let mut reader = ReadAccess::new(broker, context.access);
+        for (target, found) in fetch.plan.iter().zip(&mut found).filter(|it| it.1.len > 0) {
+            if let Err(error) = reader.check(&target.key, is_follower) {
+                *found = ReadResult::failed(error);
+            }
+        }
+    }
     match fetch.build_response(begin, found).await {
         Ok((response, records)) => {
             let id = context.header.correlation_id;

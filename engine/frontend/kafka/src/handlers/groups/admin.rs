@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_coordinator::groups::{Description, Event, GroupState, Response};
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::delete_groups_response::DeletableGroupResult;
 use highwater_protocol_kafka::message::messages::describe_groups_response::{
@@ -20,7 +21,6 @@ use super::{to_arc_str, to_str_bytes, unexpected_response};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
-use crate::handlers::authorized;
 
 /// The only group type that this broker supports.
 const CLASSIC: &str = "classic";
@@ -44,6 +44,7 @@ pub(crate) async fn list<R: Runtime>(
         .into_iter()
         .filter(|state| has_type && fits(&request.states_filter, state.name()))
         .collect();
+    let sees_all = context.access.allows_on_cluster(Operation::Describe);
     let mut groups = Vec::new();
     let shards = match frontend.groups.shards() {
         Ok(shards) => shards,
@@ -56,7 +57,8 @@ pub(crate) async fn list<R: Runtime>(
             Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
         };
         for group in listed {
-            if !states.contains(&group.state) {
+            let is_visible = || sees_all || context.access.sees(ResourceType::Group, &group.group);
+            if !states.contains(&group.state) || !is_visible() {
                 continue;
             }
             let mut response = ListedGroup::default()
@@ -85,14 +87,15 @@ pub(crate) async fn describe<R: Runtime>(
     let mut seen = BTreeSet::new();
     let groups = request.groups.into_iter();
     let groups = groups.filter(|id| seen.insert(id.clone())).map(|id| {
-        let found = match frontend.groups.shard(&id.0) {
+        let allowed = context.access.group(Operation::Describe, &id);
+        let found = match allowed.and_then(|()| frontend.groups.shard(&id.0)) {
             Ok(Some(shard)) => shard.read(|coordinator| coordinator.describe(&id.0)),
             Ok(None) => Ok(None),
             Err(error) => Err(error),
         };
         let mut response = described(version, id, found);
         if request.include_authorized_operations && response.error_code == 0 {
-            response.authorized_operations = authorized::GROUP;
+            response.authorized_operations = context.access.group_operations(&response.group_id);
         }
         response
     });
@@ -142,12 +145,15 @@ fn described(
 /// Handles DeleteGroups: deletes empty groups and their offsets.
 pub(crate) async fn delete<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for id in request.groups_names {
-        let deleted = delete_one(frontend, &id).await;
+        let deleted = match context.access.group(Operation::Delete, &id) {
+            Ok(()) => delete_one(frontend, &id).await,
+            denied => denied,
+        };
         let code = deleted.err().map_or(0, |error| error.code());
         results.push(
             DeletableGroupResult::default()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_coordinator::groups::Coordinator;
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::state::{MetadataState, Topic};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::offset_fetch_request::{
@@ -22,6 +23,7 @@ use highwater_types::TopicId;
 use super::offsets::PartitionOffset;
 use super::to_str_bytes;
 use crate::KafkaFrontend;
+use crate::authorization::Access;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 
@@ -39,7 +41,7 @@ pub(crate) async fn fetch<R: Runtime>(
         let groups = request.groups.into_iter();
         let groups = groups
             .filter(|group| seen.insert(group.group_id.clone()))
-            .map(|group| fetch_group(frontend, version, request.require_stable, group));
+            .map(|group| fetch_group(frontend, context, request.require_stable, group));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
     // Versions before 8 carry a single group.
@@ -54,7 +56,7 @@ pub(crate) async fn fetch<R: Runtime>(
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(request.group_id)
         .with_topics(topics);
-    let found = fetch_group(frontend, version, request.require_stable, group);
+    let found = fetch_group(frontend, context, request.require_stable, group);
     let code = found.error_code;
     let topics = found.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
@@ -87,16 +89,17 @@ pub(crate) async fn fetch<R: Runtime>(
 
 fn fetch_group<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
-    version: i16,
+    context: &Context<'_>,
     require_stable: bool,
     request: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup {
-    let broker = &frontend.broker;
+    let (broker, version, access) = (&frontend.broker, context.version(), context.access);
     let group = request.group_id.clone();
     // Use the metadata rather than the catalog: this broker may not serve a new topic yet.
     let state = broker.metadata().state();
     let view = View {
         state: &state,
+        access,
         version,
         require_stable: require_stable
             && !broker.runtime().planted_bug("bug.unstable-offset-served"),
@@ -106,7 +109,8 @@ fn fetch_group<R: Runtime>(
         Some(topics) => view.requested(coordinator, topics),
         None => view.all(coordinator),
     };
-    let found = match frontend.groups.shard(&group.0) {
+    let allowed = access.group(Operation::Describe, &group);
+    let found = match allowed.and_then(|()| frontend.groups.shard(&group.0)) {
         Ok(Some(shard)) => shard.read(|coordinator| look(Some(coordinator))),
         Ok(None) => Ok(look(None)),
         Err(error) => Err(error),
@@ -133,6 +137,7 @@ fn fetch_group<R: Runtime>(
 /// Builds one group's part of the response, for one request version.
 struct View<'a> {
     state: &'a MetadataState,
+    access: Access<'a>,
     version: i16,
     /// Whether an offset that an open transaction may change is an error (KIP-447).
     require_stable: bool,
@@ -155,11 +160,16 @@ impl View<'_> {
                 self.state.topic(&asked.name)
             };
             let (name, id) = (asked.name.as_str(), asked.topic_id);
+            let allowed = match entry {
+                Some(entry) => self.access.topic(Operation::Describe, &entry.name),
+                None if by_id => Err(ResponseError::UnknownTopicId),
+                None => self.access.topic(Operation::Describe, name),
+            };
             let indexes = asked.partition_indexes.iter();
             let indexes = indexes.filter(|index| seen.insert((name, id, **index)));
             let partitions = indexes.map(|index| {
-                if by_id && entry.is_none() {
-                    PartitionOffset::missing(*index, ResponseError::UnknownTopicId.code())
+                if let Err(error) = allowed {
+                    PartitionOffset::missing(*index, error.code())
                 } else if let Some((coordinator, entry)) = coordinator.zip(entry)
                     && let Some(unstable) = self.unstable(coordinator, &entry.name, *index)
                 {
@@ -173,7 +183,7 @@ impl View<'_> {
         topics.collect()
     }
 
-    /// Returns all of the group's offsets for topics that still exist.
+    /// Returns all of the group's offsets for topics that still exist and that the client may describe.
     fn all(&self, coordinator: Option<&Coordinator>) -> Vec<OffsetFetchResponseTopics> {
         let Some(coordinator) = coordinator else {
             return Vec::new();
@@ -181,6 +191,7 @@ impl View<'_> {
         let mut topics: Vec<(&Arc<Topic>, Vec<PartitionOffset>)> = Vec::new();
         for (name, partition, committed) in coordinator.offsets(self.group) {
             let entry = self.state.topic(name);
+            let entry = entry.filter(|_| self.access.sees(ResourceType::Topic, name));
             let Some(entry) = entry.filter(|entry| entry.id == committed.topic_id) else {
                 continue;
             };

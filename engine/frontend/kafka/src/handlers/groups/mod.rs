@@ -10,6 +10,7 @@ pub(crate) mod offsets;
 use std::sync::Arc;
 
 use highwater_coordinator::groups::{Identity, Response};
+use highwater_metadata::acl::Operation;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::find_coordinator_response::Coordinator;
 use highwater_protocol_kafka::message::messages::{
@@ -18,6 +19,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
+use crate::authorization::DENIED;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::unsupported::Feature;
@@ -78,6 +80,12 @@ async fn coordinator<R: Runtime>(
     key: &str,
 ) -> Result<(BrokerId, String, i32), (ResponseError, &'static str)> {
     let broker = &frontend.broker;
+    let allowed = match key_type {
+        GROUP => context.access.group(Operation::Describe, key),
+        TRANSACTION => context.access.transaction(Operation::Describe, key),
+        _ => Ok(()),
+    };
+    allowed.map_err(|error| (error, DENIED))?;
     // This creates the topic if it is missing, so that the client's next request succeeds without a
     // retry.
     let (found, not_served) = match key_type {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_coordinator::groups::{
     Commit, CommitOffset, Committed, Coordinator, DeleteOffsets, Event, Response,
 };
+use highwater_metadata::acl::Operation;
 use highwater_metadata::state::{MetadataState, Topic};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -23,6 +24,7 @@ use highwater_types::TopicId;
 
 use super::{identity, to_arc_str, unexpected_response};
 use crate::KafkaFrontend;
+use crate::authorization::Access;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
@@ -38,12 +40,17 @@ pub(crate) async fn commit<R: Runtime>(
     let state = broker.metadata().state();
     let by_id = context.version() >= 10;
     let mut offsets = Vec::new();
+    let access = context.access;
+    let allowed = access.group(Operation::Read, &request.group_id);
     // Topics are validated first: an unknown topic takes precedence over any group error (kafka
     // item 39).
     let topics: Vec<_> = request
         .topics
         .iter()
-        .map(|topic| validate_topic(&state, topic, by_id, &mut offsets))
+        .map(|topic| match allowed {
+            Ok(()) => validate_topic(&state, access, topic, by_id, &mut offsets),
+            Err(error) => vec![Some(error); topic.partitions.len()],
+        })
         .collect();
     let results = if offsets.is_empty() {
         Ok(Vec::new())
@@ -94,17 +101,20 @@ pub(crate) async fn commit<R: Runtime>(
 /// request order.
 fn validate_topic(
     state: &MetadataState,
+    access: Access<'_>,
     topic: &OffsetCommitRequestTopic,
     by_id: bool,
     offsets: &mut Vec<CommitOffset>,
 ) -> Vec<Option<ResponseError>> {
     let entry = if by_id {
         let id = TopicId::from_uuid(topic.topic_id);
-        state.topic_by_id(id).ok_or(ResponseError::UnknownTopicId)
+        let entry = state.topic_by_id(id).ok_or(ResponseError::UnknownTopicId);
+        entry.and_then(|it| access.topic(Operation::Read, &it.name).map(|()| it))
     } else {
-        state
+        let entry = state
             .topic(&topic.name)
-            .ok_or(ResponseError::UnknownTopicOrPartition)
+            .ok_or(ResponseError::UnknownTopicOrPartition);
+        access.topic(Operation::Read, &topic.name).and(entry)
     };
     let refusals = topic.partitions.iter().map(|requested| {
         let entry = match entry {
@@ -160,13 +170,18 @@ fn existing(count: usize, index: i32) -> Option<u32> {
 /// Handles OffsetDelete: deletes offsets of topics that the group is not subscribed to.
 pub(crate) async fn delete<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
     let broker = &frontend.broker;
     let state = broker.metadata().state();
     let mut partitions = Vec::new();
+    let mut denied = BTreeMap::new();
     for topic in &request.topics {
+        if let Err(error) = context.access.topic(Operation::Read, &topic.name) {
+            denied.insert(topic.name.clone(), error.code());
+            continue;
+        }
         let Some(entry) = state.topic(&topic.name) else {
             continue;
         };
@@ -184,7 +199,8 @@ pub(crate) async fn delete<R: Runtime>(
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|requested| {
             let index = u32::try_from(requested.partition_index).unwrap_or(u32::MAX);
-            let code = codes.get(&(to_arc_str(&topic.name.0), index)).copied();
+            let code = codes.get(&(to_arc_str(&topic.name.0), index));
+            let code = denied.get(&topic.name).or(code).copied();
             let unknown = ResponseError::UnknownTopicOrPartition.code();
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(requested.partition_index)

@@ -3,8 +3,6 @@
 //! Kafka appends the last such batch and silently drops the others (kafka item 7). This broker
 //! appends none, so that the work per request is bounded by the number of partitions.
 
-use std::sync::Arc;
-
 use highwater_broker::Broker;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::produce_response::PartitionProduceResponse;
@@ -32,24 +30,24 @@ pub(crate) fn has_repeated_partition(request: &ProduceRequest) -> bool {
     named.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Rejects every batch of a `request` for which [`has_repeated_partition`] is true.
-pub(crate) fn reject_repeated_partition<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+/// Rejects every batch of `request`.
+pub(crate) fn reject_all<R: Runtime>(
+    broker: &Broker<R>,
     context: &Context<'_>,
     request: &ProduceRequest,
+    (error, why): (ResponseError, &'static str),
 ) -> Reply {
     if request.acks == 0 {
         // With acks=0, closing the connection is the only way to signal an error (kafka rule 48).
         return Reply::Close;
     }
     let version = context.version();
-    let message = (version >= 8)
-        .then(|| StrBytes::from_static_str("the request has two batches for one partition"));
+    let message = (version >= 8).then(|| StrBytes::from_static_str(why));
     let topics = request.topic_data.iter().map(|topic| {
         let partitions = topic.partition_data.iter().map(|data| {
             PartitionProduceResponse::default()
                 .with_index(data.index)
-                .with_error_code(ResponseError::InvalidRequest.code())
+                .with_error_code(error.code())
                 .with_error_message(message.clone())
                 .with_base_offset(-1)
                 .with_log_append_time_ms(-1)

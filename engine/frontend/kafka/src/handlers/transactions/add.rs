@@ -1,8 +1,9 @@
 //! AddPartitionsToTxn and AddOffsetsToTxn (kafka rule 83).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_coordinator::transactions::Request;
+use highwater_metadata::acl::Operation;
 use highwater_protocol_kafka::message::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use highwater_protocol_kafka::message::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -50,8 +51,24 @@ async fn add<R: Runtime>(
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let state = frontend.broker.metadata().state();
+    // From version 4 the request is a broker's, and needs CLUSTER_ACTION instead.
+    let (access, is_client) = (context.access, context.version() < 4);
+    let id_denied = is_client
+        .then(|| {
+            access
+                .transaction(Operation::Write, &transaction.transactional_id)
+                .err()
+        })
+        .flatten();
+    let denied: BTreeMap<&str, ResponseError> = (transaction.topics.iter().filter(|_| is_client))
+        .filter_map(|topic| {
+            let error = id_denied.or_else(|| access.topic(Operation::Write, &topic.name).err());
+            Some((topic.name.as_str(), error?))
+        })
+        .collect();
     // Clients cannot write to internal topics, so they cannot have markers written there either.
     let key = |name: &str, index| match partition_key(&state, name, index) {
+        _ if denied.contains_key(name) => Err(denied[name]),
         Some(_) if frontend.broker.is_internal(name) => Err(ResponseError::InvalidTopicException),
         key => key.ok_or(ResponseError::UnknownTopicOrPartition),
     };
@@ -59,7 +76,7 @@ async fn add<R: Runtime>(
     let keys = topics().flat_map(|topic| topic.partitions.iter().map(|it| key(&topic.name, *it)));
     let producer = producer(transaction.producer_id, transaction.producer_epoch);
     let missing = match keys.collect::<Result<BTreeSet<_>, _>>() {
-        Ok(keys) => {
+        Ok(keys) if id_denied.is_none() => {
             let request = match transaction.verify_only {
                 true => Request::Verify(producer, keys.into_iter().collect()),
                 false => Request::Add(producer, keys.into_iter().collect()),
@@ -67,7 +84,7 @@ async fn add<R: Runtime>(
             let granted = submit(frontend, &transaction.transactional_id, request).await;
             granted.map(|granted| BTreeSet::from_iter(granted.missing))
         }
-        Err(_) => Err(ResponseError::OperationNotAttempted),
+        _ => Err(ResponseError::OperationNotAttempted),
     };
     let code = |name: &str, index| match (key(name, index), &missing) {
         (Err(error), _) => error.code(),

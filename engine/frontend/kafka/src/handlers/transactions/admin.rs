@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_coordinator::transactions::{
     TransactionCoordinator, TransactionMetadata, TransactionState,
 };
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::state::MetadataState;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::describe_transactions_response::{
@@ -20,6 +21,8 @@ use highwater_runtime::Runtime;
 use regex_lite::{Regex, RegexBuilder};
 
 use crate::KafkaFrontend;
+use crate::authorization::Access;
+use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::handlers::groups::to_str_bytes;
 
@@ -32,6 +35,7 @@ const PATTERN_BYTES_MAX: usize = 32 << 10;
 /// Handles ListTransactions: lists the transactional ids that this broker coordinates.
 pub(crate) async fn list<R: Runtime>(
     frontend: &KafkaFrontend<R>,
+    context: &Context<'_>,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let is_state = |name: &str| {
@@ -39,7 +43,7 @@ pub(crate) async fn list<R: Runtime>(
     };
     let unknown = request.state_filters.iter().filter(|name| !is_state(name));
     let response = ListTransactionsResponse::default();
-    match matching(frontend, &request).await {
+    match matching(frontend, context.access, &request).await {
         Ok(listed) => response
             .with_unknown_state_filters(unknown.cloned().collect())
             .with_transaction_states(listed),
@@ -49,6 +53,7 @@ pub(crate) async fn list<R: Runtime>(
 
 async fn matching<R: Runtime>(
     frontend: &KafkaFrontend<R>,
+    access: Access<'_>,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<Listed>, ResponseError> {
     let pattern = request
@@ -73,6 +78,9 @@ async fn matching<R: Runtime>(
     let mut listed = Vec::new();
     for shard in frontend.transactions.shards()? {
         for (id, producer, state) in shard.read(filtered)? {
+            if !access.sees(ResourceType::TransactionalId, &id) {
+                continue;
+            }
             if let Some(pattern) = pattern.clone() {
                 // A long pattern takes up to a second on a long id.
                 let id = id.clone();
@@ -107,10 +115,12 @@ fn whole_match(pattern: &str) -> Result<Regex, ResponseError> {
 /// Handles DescribeTransactions.
 pub(crate) async fn describe<R: Runtime>(
     frontend: &KafkaFrontend<R>,
+    context: &Context<'_>,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let state = frontend.broker.metadata().state();
     let find = |id: &str| {
+        context.access.transaction(Operation::Describe, id)?;
         if id.is_empty() {
             return Err(ResponseError::InvalidRequest);
         }
@@ -130,7 +140,7 @@ pub(crate) async fn describe<R: Runtime>(
         .filter(|id| seen.insert(*id));
     let states = ids.map(|id| {
         let described = match find(id) {
-            Ok(metadata) => described(&state, &metadata),
+            Ok(metadata) => described(&state, context.access, &metadata),
             Err(error) => Described::default().with_error_code(error.code()),
         };
         described.with_transactional_id(id.clone())
@@ -138,10 +148,16 @@ pub(crate) async fn describe<R: Runtime>(
     DescribeTransactionsResponse::default().with_transaction_states(states.collect())
 }
 
-fn described(state: &MetadataState, metadata: &TransactionMetadata) -> Described {
+fn described(
+    state: &MetadataState,
+    access: Access<'_>,
+    metadata: &TransactionMetadata,
+) -> Described {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for (id, index) in &metadata.partitions {
-        if let Some(topic) = state.topic_by_id(*id) {
+        if let Some(topic) = state.topic_by_id(*id)
+            && access.sees(ResourceType::Topic, &topic.name)
+        {
             topics
                 .entry(&topic.name)
                 .or_default()

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_coordinator::groups::{Commit, CommitOffset};
+use highwater_metadata::acl::Operation;
 use highwater_protocol_kafka::message::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
@@ -32,46 +33,62 @@ pub(crate) async fn commit<R: Runtime>(
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let state = frontend.broker.metadata().state();
-    let offsets = request.topics.iter().flat_map(|topic| {
-        let (state, name) = (&state, to_arc_str(&topic.name));
-        topic.partitions.iter().filter_map(move |requested| {
-            let (topic_id, partition) = partition_key(state, &name, requested.partition_index)?;
-            Some(CommitOffset {
-                topic: Arc::clone(&name),
-                topic_id,
-                partition,
-                offset: requested.committed_offset,
-                leader_epoch: requested.committed_leader_epoch,
-                metadata: requested
-                    .committed_metadata
-                    .as_deref()
-                    .unwrap_or_default()
-                    .into(),
+    let access = context.access;
+    let allowed = (access.transaction(Operation::Write, &request.transactional_id))
+        .and_then(|()| access.group(Operation::Read, &request.group_id));
+    // Decided once: the ACLs may change while the commit waits.
+    let allowed: Vec<_> = (request.topics.iter())
+        .map(|topic| allowed.and_then(|()| access.topic(Operation::Read, &topic.name)))
+        .collect();
+    let topics = request.topics.iter().zip(&allowed);
+    let offsets = topics
+        .filter(|(_, allowed)| allowed.is_ok())
+        .flat_map(|(topic, _)| {
+            let (state, name) = (&state, to_arc_str(&topic.name));
+            topic.partitions.iter().filter_map(move |requested| {
+                let (topic_id, partition) = partition_key(state, &name, requested.partition_index)?;
+                Some(CommitOffset {
+                    topic: Arc::clone(&name),
+                    topic_id,
+                    partition,
+                    offset: requested.committed_offset,
+                    leader_epoch: requested.committed_leader_epoch,
+                    metadata: requested
+                        .committed_metadata
+                        .as_deref()
+                        .unwrap_or_default()
+                        .into(),
+                })
             })
-        })
-    });
+        });
     let offsets: Vec<_> = offsets.collect();
     let mut codes = match offsets.is_empty() {
         true => Ok(Vec::new()),
         false => verify_and_commit(frontend, context.version(), &request, offsets).await,
     }
     .map(Vec::into_iter);
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|requested| {
-            let index = requested.partition_index;
-            let code = match (partition_key(&state, &topic.name, index), &mut codes) {
-                (None, _) => ResponseError::UnknownTopicOrPartition.code(),
-                (_, Err(error)) => error.code(),
-                (_, Ok(codes)) => codes.next().expect("each offset has a result"),
-            };
-            TxnOffsetCommitResponsePartition::default()
-                .with_partition_index(index)
-                .with_error_code(code)
+    let topics = request
+        .topics
+        .into_iter()
+        .zip(allowed)
+        .map(|(topic, allowed)| {
+            let partitions = topic.partitions.iter().map(|requested| {
+                let index = requested.partition_index;
+                let key = partition_key(&state, &topic.name, index);
+                let key = allowed.and(key.ok_or(ResponseError::UnknownTopicOrPartition));
+                let code = match (key, &mut codes) {
+                    (Err(error), _) => error.code(),
+                    (_, Err(error)) => error.code(),
+                    (_, Ok(codes)) => codes.next().expect("each offset has a result"),
+                };
+                TxnOffsetCommitResponsePartition::default()
+                    .with_partition_index(index)
+                    .with_error_code(code)
+            });
+            TxnOffsetCommitResponseTopic::default()
+                .with_partitions(partitions.collect())
+                .with_name(topic.name)
         });
-        TxnOffsetCommitResponseTopic::default()
-            .with_partitions(partitions.collect())
-            .with_name(topic.name)
-    });
     TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 

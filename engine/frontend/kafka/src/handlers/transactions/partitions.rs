@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_broker::Broker;
 use highwater_log::Log;
+use highwater_metadata::acl::Operation;
 use highwater_protocol_kafka::message::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -21,17 +22,20 @@ use highwater_types::{EndTransaction, Offset, TransactionSequence};
 
 use super::producer;
 use crate::KafkaFrontend;
+use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::transactions::append_marker;
 
 /// Handles DescribeProducers. Any replica responds with its own state.
 pub(crate) async fn describe_producers<R: Runtime>(
     broker: &Broker<R>,
+    context: &Context<'_>,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     // Deduplicate partitions, so that a small request cannot produce a large response.
     let mut seen = BTreeSet::new();
     let topics = request.topics.iter().map(|topic| {
+        let allowed = context.access.topic(Operation::Read, &topic.name);
         let indexes = topic.partition_indexes.iter();
         let partitions = indexes
             .filter(|index| seen.insert((&topic.name, **index)))
@@ -39,7 +43,8 @@ pub(crate) async fn describe_producers<R: Runtime>(
                 let response = PartitionResponse::default()
                     .with_partition_index(*index)
                     .with_error_message(None);
-                match broker.partition_by_name(&topic.name, *index) {
+                let partition = broker.partition_by_name(&topic.name, *index);
+                match allowed.and(partition.map_err(|error| error.wire())) {
                     Ok(partition) => response.with_active_producers(partition.with_log(producers)),
                     Err(error) => response.with_error_code(error.code()),
                 }

@@ -8,6 +8,7 @@ mod cluster;
 mod data;
 mod groups;
 mod quotas;
+mod security;
 mod transactions;
 
 use super::schema::Struct;
@@ -66,6 +67,17 @@ pub(super) fn of(key: ApiKey) -> &'static Struct {
         ApiKey::UnregisterBroker => &cluster::UNREGISTER_BROKER,
         ApiKey::AddRaftVoter => &cluster::ADD_RAFT_VOTER,
         ApiKey::RemoveRaftVoter => &cluster::REMOVE_RAFT_VOTER,
+        ApiKey::SaslHandshake => &security::SASL_HANDSHAKE,
+        ApiKey::DescribeAcls => &security::DESCRIBE_ACLS,
+        ApiKey::CreateAcls => &security::CREATE_ACLS,
+        ApiKey::DeleteAcls => &security::DELETE_ACLS,
+        ApiKey::SaslAuthenticate => &security::SASL_AUTHENTICATE,
+        ApiKey::CreateDelegationToken => &security::CREATE_DELEGATION_TOKEN,
+        ApiKey::RenewDelegationToken => &security::RENEW_DELEGATION_TOKEN,
+        ApiKey::ExpireDelegationToken => &security::EXPIRE_DELEGATION_TOKEN,
+        ApiKey::DescribeDelegationToken => &security::DESCRIBE_DELEGATION_TOKEN,
+        ApiKey::DescribeUserScramCredentials => &security::DESCRIBE_USER_SCRAM_CREDENTIALS,
+        ApiKey::AlterUserScramCredentials => &security::ALTER_USER_SCRAM_CREDENTIALS,
         other => unreachable!("{other:?} is not served"),
     }
 }

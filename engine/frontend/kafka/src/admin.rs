@@ -1,0 +1,84 @@
+//! The command line's own requests, which arrive on a Kafka listener under a private API key.
+
+use bytes::Bytes;
+use highwater_broker::{Security, access};
+use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
+use highwater_protocol_peer::{ADMIN_API_KEY, AccessQuery, AdminCall, PeerRejection, Reply};
+use highwater_runtime::Runtime;
+
+use crate::KafkaFrontend;
+
+/// Returns the response to `frame` if it is one of these requests.
+pub(crate) async fn handle<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    caller: &Identity,
+    frame: &Bytes,
+) -> Option<Vec<Bytes>> {
+    let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
+    let (correlation_id, call) = AdminCall::decode_request(frame).ok()?;
+    let reply = match call.and_then(|call| authorized(frontend, caller, call)) {
+        Ok(AdminCall::Authorize(query)) => decide(&frontend.security, caller, &query)
+            .unwrap_or_else(|| {
+                let why = "the host, the resource type or the operation is invalid";
+                Reply::Rejected(PeerRejection::Impossible(why.to_owned()))
+            }),
+        Ok(call) => access::call_admin(&frontend.broker, call).await,
+        Err(rejection) => Reply::Rejected(rejection),
+    };
+    Some(reply.encode_admin_response(correlation_id))
+}
+
+/// Returns `call` if `caller` has the right on the cluster that it needs.
+fn authorized<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    caller: &Identity,
+    call: AdminCall,
+) -> Result<AdminCall, PeerRejection> {
+    let operation = match &call {
+        AdminCall::Authorize(query) if query.user == caller.user() && query.host.is_none() => {
+            return Ok(call);
+        }
+        AdminCall::Authorize(_)
+        | AdminCall::DescribeMapping
+        | AdminCall::ListSessions { .. }
+        | AdminCall::DescribeSession(_) => Operation::Describe,
+        AdminCall::DeleteSession(_) => Operation::Alter,
+    };
+    frontend.access(caller).cluster(operation).map_err(|_| {
+        let (user, operation) = (caller.user(), operation.name());
+        PeerRejection::Impossible(format!(
+            "user {user:?} may not {operation} the cluster; an administrator can allow it with \
+             `highwater acl allow {user:?} {operation} cluster`"
+        ))
+    })?;
+    Ok(call)
+}
+
+/// Handles [`AdminCall::Authorize`]; `None` if a field is invalid.
+fn decide<R: Runtime>(
+    security: &Security<R>,
+    caller: &Identity,
+    query: &AccessQuery,
+) -> Option<Reply> {
+    let host = query.host.as_ref().map_or(Ok(caller.host), |it| it.parse());
+    let who = security.identity(&query.user, host.ok()?);
+    let kind = ResourceType::from_code(query.resource_type.cast_signed())?;
+    let operation = Operation::from_code(query.operation.cast_signed())?;
+    let (authorizer, client_id, name) = (security.authorizer(), &query.client_id, &query.name);
+    let decision = match (kind, operation) {
+        (ResourceType::MqttTopic, Operation::Write) => authorizer.publish(&who, client_id, name),
+        (ResourceType::MqttTopic, Operation::Read) if name.contains(['+', '#']) => {
+            authorizer.subscribe(&who, client_id, name)
+        }
+        (ResourceType::MqttTopic, Operation::Read) => {
+            authorizer.deliver(&who, client_id, name, None)
+        }
+        (ResourceType::MqttTopic, _) | (_, Operation::All) => return None,
+        (ResourceType::Cluster, _) => authorizer.decide(&who, operation, kind, CLUSTER_NAME),
+        _ => authorizer.decide(&who, operation, kind, name),
+    };
+    Some(Reply::Authorization {
+        is_allowed: decision.is_allowed(),
+        reason: security.explain(decision),
+    })
+}

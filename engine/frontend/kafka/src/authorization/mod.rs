@@ -1,0 +1,192 @@
+//! What a client may do. Kafka: `AuthHelper`.
+//!
+//! [`denial`] has a rule for every API, and runs before a request is forwarded or handled. Where a
+//! request names several resources that are decided one by one, the handler asks [`Access`].
+//! A forwarded request passes both again on the broker that executes it.
+
+mod denials;
+mod rules;
+
+use highwater_broker::Security;
+use highwater_metadata::acl::{
+    Authorizer, CLUSTER_NAME, Decision, Identity, Operation, ResourceType,
+};
+use highwater_runtime::Runtime;
+
+use crate::error_code::ResponseError;
+use crate::handlers::topics::ApiError;
+pub(crate) use rules::denial;
+
+/// The authorized-operations field if the client did not request it.
+pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
+
+/// [`Security`] without its type parameter, which the request context does not have.
+pub(crate) trait Policy {
+    fn authorizer(&self) -> Authorizer;
+
+    fn enforce(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        resource: (ResourceType, &str),
+        decision: Decision<'_>,
+    ) -> bool;
+}
+
+impl<R: Runtime> Policy for Security<R> {
+    fn authorizer(&self) -> Authorizer {
+        Security::authorizer(self)
+    }
+
+    fn enforce(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        resource: (ResourceType, &str),
+        decision: Decision<'_>,
+    ) -> bool {
+        Security::enforce(self, who, operation, resource, decision)
+    }
+}
+
+/// The rights of one client, by the current ACLs.
+#[derive(Clone, Copy)]
+pub(crate) struct Access<'a> {
+    pub(crate) identity: &'a Identity,
+    pub(crate) policy: &'a dyn Policy,
+}
+
+impl Access<'_> {
+    /// Whether the client may do everything.
+    pub(crate) fn is_exempt(self) -> bool {
+        self.identity.is_exempt
+    }
+
+    pub(crate) fn topic(self, operation: Operation, name: &str) -> Result<(), ResponseError> {
+        self.check(operation, ResourceType::Topic, name)
+    }
+
+    pub(crate) fn group(self, operation: Operation, id: &str) -> Result<(), ResponseError> {
+        self.check(operation, ResourceType::Group, id)
+    }
+
+    pub(crate) fn transaction(self, operation: Operation, id: &str) -> Result<(), ResponseError> {
+        self.check(operation, ResourceType::TransactionalId, id)
+    }
+
+    pub(crate) fn cluster(self, operation: Operation) -> Result<(), ResponseError> {
+        self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Decides without logging a denial: for listings, and for a right that is an alternative.
+    pub(crate) fn allows(self, operation: Operation, kind: ResourceType, name: &str) -> bool {
+        self.is_exempt() || {
+            let authorizer = self.policy.authorizer();
+            let decision = authorizer.decide(self.identity, operation, kind, name);
+            decision.is_allowed()
+        }
+    }
+
+    /// [`Access::allows`] for the cluster.
+    pub(crate) fn allows_on_cluster(self, operation: Operation) -> bool {
+        self.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Whether a listing may show the resource.
+    pub(crate) fn sees(self, kind: ResourceType, name: &str) -> bool {
+        self.allows(Operation::Describe, kind, name)
+    }
+
+    /// Checks `operation` on a topic, unless it is allowed on the whole cluster.
+    pub(crate) fn cluster_or_topic(
+        self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<(), ResponseError> {
+        match self.allows_on_cluster(operation) {
+            true => Ok(()),
+            false => self.topic(operation, name),
+        }
+    }
+
+    /// The allowed operations on a topic. Bit `n` stands for the code `n`. Source: KIP-430.
+    pub(crate) fn topic_operations(self, name: &str) -> i32 {
+        use Operation::*;
+        let all = [
+            Read,
+            Write,
+            Create,
+            Delete,
+            Alter,
+            Describe,
+            DescribeConfigs,
+            AlterConfigs,
+        ];
+        self.operations(&all, ResourceType::Topic, name)
+    }
+
+    /// As [`Access::topic_operations`], for a group.
+    pub(crate) fn group_operations(self, id: &str) -> i32 {
+        use Operation::*;
+        let all = [Read, Delete, Describe, DescribeConfigs, AlterConfigs];
+        self.operations(&all, ResourceType::Group, id)
+    }
+
+    /// As [`Access::topic_operations`], for the cluster; none if the client may not describe it.
+    pub(crate) fn cluster_operations(self) -> i32 {
+        use Operation::*;
+        let all = [
+            Create,
+            Alter,
+            Describe,
+            ClusterAction,
+            DescribeConfigs,
+            AlterConfigs,
+            IdempotentWrite,
+        ];
+        match self.allows_on_cluster(Describe) {
+            true => self.operations(&all, ResourceType::Cluster, CLUSTER_NAME),
+            false => 0,
+        }
+    }
+
+    fn operations(self, all: &[Operation], kind: ResourceType, name: &str) -> i32 {
+        let allowed = all.iter().filter(|it| self.allows(**it, kind, name));
+        allowed.map(|it| 1 << *it as i32).sum()
+    }
+
+    /// Decides, and logs a denial.
+    #[inline]
+    fn check(
+        self,
+        operation: Operation,
+        kind: ResourceType,
+        name: &str,
+    ) -> Result<(), ResponseError> {
+        if self.is_exempt() {
+            return Ok(());
+        }
+        let authorizer = self.policy.authorizer();
+        let decision = authorizer.decide(self.identity, operation, kind, name);
+        match kind {
+            _ if self
+                .policy
+                .enforce(self.identity, operation, (kind, name), decision) =>
+            {
+                Ok(())
+            }
+            ResourceType::Topic => Err(ResponseError::TopicAuthorizationFailed),
+            ResourceType::Group => Err(ResponseError::GroupAuthorizationFailed),
+            ResourceType::TransactionalId => Err(ResponseError::TransactionalIdAuthorizationFailed),
+            _ => Err(ResponseError::ClusterAuthorizationFailed),
+        }
+    }
+}
+
+/// The message for any denial.
+pub(crate) const DENIED: &str = "Authorization failed; the broker's log names the missing right.";
+
+/// Adds the message to the error of a denial.
+pub(crate) fn explained(error: ResponseError) -> ApiError {
+    (error, DENIED.to_owned())
+}

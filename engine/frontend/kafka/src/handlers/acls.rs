@@ -1,0 +1,239 @@
+//! DescribeAcls, CreateAcls and DeleteAcls. Source: KIP-140, KIP-290.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_metadata::acl::{
+    Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
+};
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::create_acls_request::AclCreation;
+use highwater_protocol_kafka::message::messages::create_acls_response::AclCreationResult;
+use highwater_protocol_kafka::message::messages::delete_acls_request::DeleteAclsFilter;
+use highwater_protocol_kafka::message::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl,
+};
+use highwater_protocol_kafka::message::messages::describe_acls_response::{
+    AclDescription, DescribeAclsResource,
+};
+use highwater_protocol_kafka::message::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse,
+};
+use highwater_runtime::Runtime;
+
+use super::topics::{ApiError, error_fields, text};
+use crate::KafkaFrontend;
+use crate::error_code::{ResponseError, WireCode};
+
+/// The codes that only filters use.
+const ANY: i8 = 1;
+const MATCH: i8 = 2;
+
+/// The maximum number of ACLs or filters in a request, as in Kafka. It bounds the size of a commit.
+const ENTRIES_MAX: usize = 10_000;
+
+/// Handles DescribeAcls from this broker's metadata.
+pub(crate) fn describe<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    request: DescribeAclsRequest,
+) -> DescribeAclsResponse {
+    let asked = DeleteAclsFilter::default()
+        .with_resource_type_filter(request.resource_type_filter)
+        .with_resource_name_filter(request.resource_name_filter)
+        .with_pattern_type_filter(request.pattern_type_filter)
+        .with_principal_filter(request.principal_filter)
+        .with_host_filter(request.host_filter)
+        .with_operation(request.operation)
+        .with_permission_type(request.permission_type);
+    let filter = match check_request(frontend, 1).and_then(|()| filter(&asked)) {
+        Ok(filter) => filter,
+        Err(error) => return describe_error(error),
+    };
+    let state = frontend.broker.metadata().state();
+    let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
+    for acl in state.acls().iter().filter(|acl| filter.matches(acl)) {
+        let described = AclDescription::default()
+            .with_principal(text(&acl.principal))
+            .with_host(text(&acl.host))
+            .with_operation(acl.operation as i8)
+            .with_permission_type(acl.permission as i8);
+        let resource = (acl.resource_type, &acl.name, acl.pattern);
+        resources.entry(resource).or_default().push(described);
+    }
+    let resources = resources.into_iter().map(|((kind, name, pattern), acls)| {
+        DescribeAclsResource::default()
+            .with_resource_type(kind as i8)
+            .with_resource_name(text(name))
+            .with_pattern_type(pattern as i8)
+            .with_acls(acls)
+    });
+    DescribeAclsResponse::default().with_resources(resources.collect())
+}
+
+/// The response to a DescribeAcls request that failed.
+pub(crate) fn describe_error(error: ApiError) -> DescribeAclsResponse {
+    let (code, message) = error_fields(Err(error));
+    DescribeAclsResponse::default()
+        .with_error_code(code)
+        .with_error_message(message)
+}
+
+/// Handles CreateAcls on the controller. Responds when all live brokers enforce the ACLs.
+pub(crate) async fn create<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    request: CreateAclsRequest,
+) -> CreateAclsResponse {
+    if let Err(error) = check_request(frontend, request.creations.len()) {
+        return create_error(&request, &error);
+    }
+    let acls: Vec<_> = request.creations.iter().map(acl).collect();
+    let valid: Vec<Arc<Acl>> = acls.iter().flatten().cloned().collect();
+    let committed = frontend.broker.metadata().create_acls(&valid).await;
+    frontend.broker.await_propagation().await;
+    let committed = committed.map_err(|error| (error.wire(), error.to_string()));
+    create_response(acls.into_iter().map(|acl| acl.and(committed.clone())))
+}
+
+/// The response in which every creation has `error`.
+pub(crate) fn create_error(request: &CreateAclsRequest, error: &ApiError) -> CreateAclsResponse {
+    create_response(request.creations.iter().map(|_| Err(error.clone())))
+}
+
+fn create_response(results: impl Iterator<Item = Result<(), ApiError>>) -> CreateAclsResponse {
+    let results = results.map(error_fields).map(|(code, message)| {
+        AclCreationResult::default()
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    CreateAclsResponse::default().with_results(results.collect())
+}
+
+/// Handles DeleteAcls on the controller. Responds when no live broker applies the ACLs any more.
+pub(crate) async fn delete<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    request: DeleteAclsRequest,
+) -> DeleteAclsResponse {
+    if let Err(error) = check_request(frontend, request.filters.len()) {
+        return delete_error(&request, &error);
+    }
+    let filters: Vec<_> = request.filters.iter().map(filter).collect();
+    let valid: Vec<AclFilter> = filters.iter().flatten().cloned().collect();
+    let mut deleted = match frontend.broker.metadata().delete_acls(&valid).await {
+        Ok(deleted) => deleted.into_iter(),
+        Err(error) => return delete_error(&request, &(error.wire(), error.to_string())),
+    };
+    frontend.broker.await_propagation().await;
+    let results = filters.into_iter().map(|filter| match filter {
+        Ok(_) => {
+            let acls = deleted.next().expect("each filter has a result");
+            DeleteAclsFilterResult::default()
+                .with_matching_acls(acls.iter().map(matching).collect())
+        }
+        Err(error) => filter_error(error),
+    });
+    DeleteAclsResponse::default().with_filter_results(results.collect())
+}
+
+/// The response in which every filter has `error`.
+pub(crate) fn delete_error(request: &DeleteAclsRequest, error: &ApiError) -> DeleteAclsResponse {
+    let results = request.filters.iter().map(|_| filter_error(error.clone()));
+    DeleteAclsResponse::default().with_filter_results(results.collect())
+}
+
+fn filter_error(error: ApiError) -> DeleteAclsFilterResult {
+    let (code, message) = error_fields(Err(error));
+    DeleteAclsFilterResult::default()
+        .with_error_code(code)
+        .with_error_message(message)
+}
+
+fn matching(acl: &Arc<Acl>) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl::default()
+        .with_resource_type(acl.resource_type as i8)
+        .with_resource_name(text(&acl.name))
+        .with_pattern_type(acl.pattern as i8)
+        .with_principal(text(&acl.principal))
+        .with_host(text(&acl.host))
+        .with_operation(acl.operation as i8)
+        .with_permission_type(acl.permission as i8)
+}
+
+/// ACLs that are stored but not enforced would mislead, so they need the authorizer.
+fn check_request<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    entry_count: usize,
+) -> Result<(), ApiError> {
+    if !frontend.security.settings().has_authorizer {
+        let why = "Authorization is off: start the brokers with authorizer.enable=true.";
+        return Err((ResponseError::SecurityDisabled, why.to_owned()));
+    }
+    if entry_count > ENTRIES_MAX {
+        let why = format!("A request may have at most {ENTRIES_MAX} entries.");
+        return Err((ResponseError::PolicyViolation, why));
+    }
+    Ok(())
+}
+
+fn acl(asked: &AclCreation) -> Result<Arc<Acl>, ApiError> {
+    let acl = Acl {
+        resource_type: known(
+            asked.resource_type,
+            ResourceType::from_code,
+            "resource type",
+        )?,
+        name: asked.resource_name.to_string(),
+        pattern: known(
+            asked.resource_pattern_type,
+            PatternType::from_code,
+            "pattern type",
+        )?,
+        principal: asked.principal.to_string(),
+        host: asked.host.to_string(),
+        operation: known(asked.operation, Operation::from_code, "operation")?,
+        permission: known(
+            asked.permission_type,
+            Permission::from_code,
+            "permission type",
+        )?,
+    };
+    let checked = acl.check().map(|()| Arc::new(acl));
+    checked.map_err(|error| (ResponseError::InvalidRequest, error.to_string()))
+}
+
+fn filter(asked: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
+    fn or_any<T>(code: i8, parse: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, ApiError> {
+        (code != ANY).then(|| known(code, parse, what)).transpose()
+    }
+    let owned = |text: &Option<StrBytes>| text.as_ref().map(ToString::to_string);
+    Ok(AclFilter {
+        resource_type: or_any(
+            asked.resource_type_filter,
+            ResourceType::from_code,
+            "resource type",
+        )?,
+        name: owned(&asked.resource_name_filter),
+        pattern: match asked.pattern_type_filter {
+            ANY => PatternFilter::Any,
+            MATCH => PatternFilter::Match,
+            code => PatternFilter::Only(known(code, PatternType::from_code, "pattern type")?),
+        },
+        principal: owned(&asked.principal_filter),
+        host: owned(&asked.host_filter),
+        operation: or_any(asked.operation, Operation::from_code, "operation")?,
+        permission: or_any(
+            asked.permission_type,
+            Permission::from_code,
+            "permission type",
+        )?,
+    })
+}
+
+fn known<T>(code: i8, parse: fn(i8) -> Option<T>, what: &str) -> Result<T, ApiError> {
+    parse(code).ok_or_else(|| {
+        (
+            ResponseError::InvalidRequest,
+            format!("Invalid {what} {code}."),
+        )
+    })
+}

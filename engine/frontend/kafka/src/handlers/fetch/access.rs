@@ -1,0 +1,54 @@
+//! Authorizes the partitions of a Fetch request.
+
+use std::sync::Arc;
+
+use highwater_broker::{Broker, Catalog};
+use highwater_metadata::acl::Operation;
+use highwater_runtime::Runtime;
+
+use crate::authorization::Access;
+use crate::error_code::ResponseError;
+use crate::fetch_session::Key;
+
+/// Decides once for consecutive partitions of one topic.
+pub(super) struct ReadAccess<'a, R: Runtime> {
+    access: Access<'a>,
+    catalog: Arc<Catalog<R>>,
+    last: Option<(Arc<str>, Result<(), ResponseError>)>,
+}
+
+impl<'a, R: Runtime> ReadAccess<'a, R> {
+    pub(super) fn new(broker: &Broker<R>, access: Access<'a>) -> Self {
+        Self {
+            access,
+            catalog: broker.catalog(),
+            last: None,
+        }
+    }
+
+    /// Checks READ on the topic of `key`. `is_follower` is a client that claims to be a replica
+    /// without CLUSTER_ACTION.
+    pub(super) fn check(&mut self, key: &Key, is_follower: bool) -> Result<(), ResponseError> {
+        if is_follower {
+            return Err(ResponseError::TopicAuthorizationFailed);
+        }
+        let name = match key.name.is_empty() {
+            true => {
+                &self
+                    .catalog
+                    .with_id(key.id)
+                    .ok_or(ResponseError::UnknownTopicId)?
+                    .name
+            }
+            false => &key.name,
+        };
+        match &self.last {
+            Some((last, result)) if last == name => *result,
+            _ => {
+                let result = self.access.topic(Operation::Read, name);
+                self.last = Some((Arc::clone(name), result));
+                result
+            }
+        }
+    }
+}

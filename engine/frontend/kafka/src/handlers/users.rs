@@ -1,0 +1,189 @@
+//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554; kafka item 47), and the
+//! rejection of delegation tokens (KIP-48).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_broker::Broker;
+use highwater_metadata::acl::Identity;
+use highwater_metadata::{CredentialChange, USER_NAME_BYTES_MAX, Users};
+use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use highwater_protocol_kafka::message::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+use highwater_protocol_kafka::message::messages::{
+    self as m, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
+use highwater_protocol_kafka::message::{ApiKey, StrBytes};
+use highwater_runtime::Runtime;
+use highwater_sasl::{Credential, ScramHash};
+
+use super::topics::{ApiError, Occurrence, count_occurrences, error_fields, text};
+use crate::context::Context;
+use crate::dispatch::{Reply, encoded};
+use crate::error_code::{ResponseError, WireCode};
+
+/// Handles DescribeUserScramCredentials: mechanisms and iteration counts, never a salt or a key.
+pub(crate) fn describe(
+    users: &Users,
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let mut names: Vec<StrBytes> = request
+        .users
+        .into_iter()
+        .flatten()
+        .map(|it| it.name)
+        .collect();
+    if names.is_empty() {
+        names.extend(users.names().map(|name| text(name)));
+    }
+    let results = count_occurrences(names.iter())
+        .into_iter()
+        .map(|(name, times)| {
+            let infos = users.credentials(&name).map(|credential| {
+                CredentialInfo::default()
+                    .with_mechanism(credential.hash() as i8)
+                    .with_iterations(credential.iterations().cast_signed())
+            });
+            let infos: Vec<CredentialInfo> = infos.collect();
+            let result = DescribeUserScramCredentialsResult::default().with_user(name);
+            let (code, message) = error_fields(Err(match times {
+                Occurrence::Repeated => repeated_user(),
+                Occurrence::Once if infos.is_empty() => not_found(),
+                Occurrence::Once => return result.with_credential_infos(infos),
+            }));
+            result.with_error_code(code).with_error_message(message)
+        });
+    DescribeUserScramCredentialsResponse::default().with_results(results.collect())
+}
+
+/// The response in which the request and every user have `error`.
+pub(crate) fn describe_error(
+    request: &DescribeUserScramCredentialsRequest,
+    error: ResponseError,
+) -> DescribeUserScramCredentialsResponse {
+    let result = DescribeUserScramCredentialsResult::default().with_error_code(error.code());
+    let count = request.users.as_ref().map_or(0, Vec::len);
+    DescribeUserScramCredentialsResponse::default()
+        .with_error_code(error.code())
+        .with_results(vec![result; count])
+}
+
+/// Handles AlterUserScramCredentials on the controller. As in Kafka, a request may change one
+/// credential of each user. Responds when all live brokers have applied the changes.
+pub(crate) async fn alter<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    request: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    let deletions = request
+        .deletions
+        .iter()
+        .map(|it| (&it.name, deletion(&it.name, it.mechanism)));
+    let upsertions = request
+        .upsertions
+        .iter()
+        .map(|it| (&it.name, upsertion(it)));
+    let mut changes = BTreeMap::new();
+    for (name, change) in deletions.chain(upsertions) {
+        let entry = changes
+            .entry(name)
+            .and_modify(|it| *it = Err(repeated_user()));
+        entry.or_insert(change);
+    }
+    let valid: Vec<CredentialChange> = changes.values().flatten().cloned().collect();
+    let mut applied = match broker.metadata().change_credentials(&valid).await {
+        Ok(applied) => applied.into_iter(),
+        Err(error) => return alter_error(&request, &(error.wire(), error.to_string())),
+    };
+    broker.await_propagation().await;
+    alter_response(changes.into_iter().map(|(name, change)| {
+        let is_applied = change.map(|_| applied.next().expect("each change has a result"));
+        (
+            name.clone(),
+            is_applied.and_then(|it| it.then_some(()).ok_or_else(not_found)),
+        )
+    }))
+}
+
+/// The response in which every user has `error`.
+pub(crate) fn alter_error(
+    request: &AlterUserScramCredentialsRequest,
+    error: &ApiError,
+) -> AlterUserScramCredentialsResponse {
+    let deleted = request.deletions.iter().map(|it| &it.name);
+    let names = count_occurrences(deleted.chain(request.upsertions.iter().map(|it| &it.name)));
+    alter_response(names.into_keys().map(|name| (name, Err(error.clone()))))
+}
+
+fn alter_response(
+    results: impl Iterator<Item = (StrBytes, Result<(), ApiError>)>,
+) -> AlterUserScramCredentialsResponse {
+    let results = results.map(|(name, result)| {
+        let (code, message) = error_fields(result);
+        AlterUserScramCredentialsResult::default()
+            .with_user(name)
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    AlterUserScramCredentialsResponse::default().with_results(results.collect())
+}
+
+fn deletion(name: &str, mechanism: i8) -> Result<CredentialChange, ApiError> {
+    if !(1..=USER_NAME_BYTES_MAX).contains(&name.len()) {
+        let why = format!("A user name must have 1 to {USER_NAME_BYTES_MAX} bytes.");
+        return Err((ResponseError::UnacceptableCredential, why));
+    }
+    let why = || format!("Unknown SCRAM mechanism {mechanism}.");
+    let hash = ScramHash::from_code(mechanism);
+    Ok(CredentialChange {
+        user: name.into(),
+        hash: hash.ok_or_else(|| (ResponseError::UnsupportedSaslMechanism, why()))?,
+        credential: None,
+    })
+}
+
+fn upsertion(asked: &ScramCredentialUpsertion) -> Result<CredentialChange, ApiError> {
+    let mut change = deletion(&asked.name, asked.mechanism)?;
+    let (salted, iterations) = (&asked.salted_password, asked.iterations.cast_unsigned());
+    let credential = Credential::from_salted_password(change.hash, salted, &asked.salt, iterations);
+    let credential =
+        credential.map_err(|it| (ResponseError::UnacceptableCredential, it.to_string()));
+    change.credential = Some(credential?);
+    Ok(change)
+}
+
+fn repeated_user() -> ApiError {
+    let why = "A request may name each user only once.";
+    (ResponseError::DuplicateResource, why.to_owned())
+}
+
+fn not_found() -> ApiError {
+    let why = "The user does not exist, or has no such credential.";
+    (ResponseError::ResourceNotFound, why.to_owned())
+}
+
+/// Responds to a request about delegation tokens as Kafka does when they are disabled.
+pub(crate) fn reject_token_request<R: Runtime>(broker: &Broker<R>, context: &Context<'_>) -> Reply {
+    let code = match context.access.identity.user() {
+        Identity::ANONYMOUS => ResponseError::DelegationTokenRequestNotAllowed.code(),
+        _ => ResponseError::DelegationTokenAuthDisabled.code(),
+    };
+    macro_rules! rejected {
+        ($response:ident) => {
+            encoded(
+                broker,
+                context.header,
+                &m::$response::default().with_error_code(code),
+            )
+        };
+    }
+    match context.header.key {
+        ApiKey::CreateDelegationToken => rejected!(CreateDelegationTokenResponse),
+        ApiKey::RenewDelegationToken => rejected!(RenewDelegationTokenResponse),
+        ApiKey::ExpireDelegationToken => rejected!(ExpireDelegationTokenResponse),
+        ApiKey::DescribeDelegationToken => rejected!(DescribeDelegationTokenResponse),
+        other => unreachable!("{other:?} is not about delegation tokens"),
+    }
+}

@@ -1,0 +1,118 @@
+//! Logins and ACLs of Kafka clients. `tests/clients/run-acls` compares error codes with Kafka's.
+
+#[path = "security/every_api.rs"]
+mod every_api;
+#[path = "security/logins.rs"]
+mod logins;
+#[allow(dead_code, reason = "other tests use the rest")]
+mod support;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_metadata::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
+use highwater_protocol_kafka::message::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use highwater_protocol_kafka::message::{ApiKey, StrBytes};
+use highwater_runtime::Runtime;
+use highwater_sasl::{Credential, ScramHash, plain_message};
+use highwater_sim_disk::TestRuntime;
+use support::{Client, TestBroker, batch_of, start_with};
+
+const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+const PASSWORD: &[u8] = b"correct horse";
+
+fn credential(password: &[u8]) -> Credential {
+    Credential::from_password(ScramHash::Sha256, password, b"salt", 4_096).unwrap()
+}
+
+/// A broker with the super user `admin`, and the user `ann` without rights.
+struct Secured {
+    world: TestRuntime,
+    broker: TestBroker,
+    address: String,
+}
+
+impl Secured {
+    async fn start(world: &TestRuntime, settings: &[(&str, &str)]) -> Self {
+        let credential = credential(PASSWORD).to_text();
+        let users = format!("admin={credential},ann={credential}");
+        let common = [
+            ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"),
+            ("authorizer.enable", "true"),
+            ("super.users", "User:admin"),
+            ("sasl.initial.users", &users),
+        ];
+        let (broker, _, address) = start_with(world, &[&common, settings].concat()).await;
+        let world = world.clone();
+        Self {
+            world,
+            broker,
+            address,
+        }
+    }
+
+    async fn connect(&self) -> Client {
+        Client::connect(&self.world, &self.address).await
+    }
+
+    async fn log_in(&self, user: &str) -> Client {
+        let mut client = self.connect().await;
+        assert_eq!(plain(&mut client, user, PASSWORD).await.error_code, 0);
+        client
+    }
+
+    async fn allow_ann(&self, operation: Operation, topic: &str) {
+        let acl = Arc::new(Acl {
+            resource_type: ResourceType::Topic,
+            name: topic.to_owned(),
+            pattern: PatternType::Literal,
+            principal: "User:ann".to_owned(),
+            host: "*".to_owned(),
+            operation,
+            permission: Permission::Allow,
+        });
+        self.broker.metadata().create_acls(&[acl]).await.unwrap();
+    }
+}
+
+async fn handshake(client: &mut Client, mechanism: &'static str) -> i16 {
+    let request =
+        SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
+    client.send(ApiKey::SaslHandshake, 1, &request).await;
+    let response: SaslHandshakeResponse = client.receive(ApiKey::SaslHandshake, 1).await;
+    response.error_code
+}
+
+async fn authenticate(client: &mut Client, message: Vec<u8>) -> SaslAuthenticateResponse {
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+    client.send(ApiKey::SaslAuthenticate, 2, &request).await;
+    client.receive(ApiKey::SaslAuthenticate, 2).await
+}
+
+async fn plain(client: &mut Client, user: &str, password: &[u8]) -> SaslAuthenticateResponse {
+    assert_eq!(handshake(client, "PLAIN").await, 0);
+    authenticate(client, plain_message(user, password)).await
+}
+
+#[test]
+fn a_waiting_fetch_gets_no_record_that_was_written_after_a_revocation() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let secured = Secured::start(&world, &[]).await;
+        let (mut admin, mut ann) = (secured.log_in("admin").await, secured.log_in("ann").await);
+        admin.make("t").await;
+        secured.allow_ann(Operation::Read, "t").await;
+        admin.produce("t", &batch_of(&["before"])).await;
+        assert_eq!(ann.read("t", 0).await.len(), 1);
+        ann.send_fetch("t", 1, 60_000).await;
+        world.sleep(Duration::from_secs(1)).await;
+        let all = [AclFilter::default()];
+        secured.broker.metadata().delete_acls(&all).await.unwrap();
+        admin.produce("t", &batch_of(&["after"])).await;
+        let fetched = ann.fetched().await;
+        assert_eq!(fetched.error_code, TOPIC_AUTHORIZATION_FAILED);
+        assert_eq!(support::values(&fetched), []);
+    });
+}
