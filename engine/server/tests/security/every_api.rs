@@ -33,7 +33,7 @@ const NEVER_DENIED: [ApiKey; 10] = [
 /// Part of every name and value that `ann` does not know.
 const HIDDEN: &str = "hidden";
 
-const REQUESTS_PER_VERSION: usize = 40;
+const REQUESTS_PER_VERSION: usize = 150;
 
 fn versions() -> impl Iterator<Item = (ApiKey, i16)> {
     APIS.iter()
@@ -44,12 +44,14 @@ fn versions() -> impl Iterator<Item = (ApiKey, i16)> {
 fn random_request(secured: &Secured, key: ApiKey, version: i16) -> Bytes {
     let words = ["known", "known", "new", "1"].map(str::to_owned);
     let contents = [batch::write(&batch_of(&["a"]), Codec::None).freeze()];
-    let ids: Vec<[u8; 16]> = secured
+    let mut ids: Vec<[u8; 16]> = secured
         .broker
         .catalog()
         .topics()
         .map(|it| it.id.0)
         .collect();
+    // Some versions have a field for the id that must not be used.
+    ids.extend([[0; 16]; 4]);
     let mut draw = || secured.world.draw("requests");
     let mut sample = Sample::new(&mut draw);
     (sample.words, sample.contents, sample.ids) = (&words, &contents, &ids);
