@@ -169,6 +169,11 @@ class Highwater(Broker):
         self.pid = figures["pid"]
         return figures
 
+    def add_tls_listener(self, port, keystore):
+        """Takes effect at the next start. `keystore` is a PEM file with the key and the certificate."""
+        self.more_arguments = ("--kafka", f"SSL://127.0.0.1:{port}")
+        self.settings = ("ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}")
+
     def format(self):
         """Does nothing: Highwater creates its data directory at startup, within the measured time."""
 
@@ -201,6 +206,11 @@ class Kafka(Broker):
     def __init__(self, peer, directory, load):
         super().__init__(directory, load)
         self.peer = peer
+
+    def add_tls_listener(self, port, keystore):
+        listeners = f"PLAINTEXT://{self.bootstrap},CONTROLLER://127.0.0.1:{self.port + 1},SSL://127.0.0.1:{port}"
+        self.settings = (f"listeners={listeners}", "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,"
+                         "CONTROLLER:PLAINTEXT,SSL:SSL", "ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}")
 
     def format(self):
         """Formats the data directory with Kafka's tool; this is not counted in the cold start."""

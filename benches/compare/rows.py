@@ -7,6 +7,7 @@ import time
 import mqtt
 from brokers import Baseline, Highwater, Kafka, Load
 from clusters import FLAT, catch_up, cluster, scale
+from security import acls, tls
 
 # Parameters of the produce rows, as documented in docs/benchmarks.md.
 PARTITIONS = 8
@@ -291,10 +292,11 @@ def restart(bench):
 
 ROWS = {row.__name__: row for row in (
     start, produce, produce_sync_many, produce_compressed, requests, tail, fetch, e2e, e2e_sync,
-    transactions, compaction, restart, cluster, catch_up, scale, *mqtt.ROWS)}
+    transactions, compaction, tls, acls, restart, cluster, catch_up, scale, *mqtt.ROWS)}
 
 # The figures that a run prints after each measurement.
-SHOWN = {"mb_s", "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mrec", "p50_ms",
+SHOWN = {"mb_s", "mb_cpu_s", "broker_cpu_s_mreq",
+         "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mrec", "p50_ms",
          "p99_ms", "p999_ms", "late_p99_ms", "rss_mib", "cpu_s", "acknowledged_ms", "answered_ms",
          "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
          "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib",

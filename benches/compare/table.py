@@ -3,6 +3,7 @@
 import statistics
 
 import mqtt
+from security import ACL_COUNT
 
 # A row loses against another build of Highwater if it is worse by more than this share.
 BASELINE_TOLERANCE = 0.05
@@ -105,6 +106,27 @@ TXN_AND_COMPACTION_LINES = [
     ("compaction", "seconds", "the same: duration", "s", None),
 ]
 
+SECURITY_LINES = [
+    *[
+        (f"tls_{row}", *line)
+        for row, name in (("produce", "produce 1 KiB over TLS, no fsync"), ("fetch", "hot fetch 1 KiB over TLS"))
+        for line in (
+            ("mb_cpu_s", f"{name}: data per broker CPU second", "MB", ("ratio", ">=", 1.5)),
+            ("mb_s", "the same: rate", "MB/s", None),
+        )
+    ],
+    *[
+        (f"acls_{count}", *line)
+        for count, name in ((0, "no authorizer"), (1, "1 ACL"), (ACL_COUNT, f"{ACL_COUNT:,} ACLs"))
+        for line in (
+            ("requests_s", f"1 record a request, {name}: rate", "requests/s", None),
+            ("broker_cpu_s_mreq", "the same: broker CPU", "s/M requests", None),
+        )
+    ],
+    ("acls", "rate_ratio", f"rate with {ACL_COUNT:,} ACLs / without the authorizer", "", ("value", ">=", 0.97)),
+    ("acls", "cpu_ratio", "the same for broker CPU per request", "", None),
+]
+
 MQTT_LINES = [
     ("mqtt_fan_out", "messages_s", "QoS 0 fan-out, 1 to 500: rate", "deliveries/s", ("ratio", ">=", 1)),
     ("mqtt_fan_out", "lost", "the same: lost", "deliveries", ("value", "<=", 0)),
@@ -182,6 +204,8 @@ MQTT_LINES = [
 
 # (row, metric) of a quotient -> the metric that is divided, the row of the dividend and that of the divisor
 QUOTIENTS = {
+    ("acls", "rate_ratio"): ("requests_s", f"acls_{ACL_COUNT}", "acls_0"),
+    ("acls", "cpu_ratio"): ("broker_cpu_s_mreq", f"acls_{ACL_COUNT}", "acls_0"),
     ("mqtt_stalled", "p99_ratio"): ("p99_ms", "mqtt_stalled_1", "mqtt_stalled_0"),
     **{
         (row, "cpu_ratio"):
@@ -288,6 +312,7 @@ def markdown(result):
         f"A B B A x {facts['rounds']}; median (least-most).",
         *kafka_table(result),
         *goal_table(result, TXN_AND_COMPACTION_LINES, kafka_peer(result)),
+        *goal_table(result, SECURITY_LINES, kafka_peer(result)),
         *goal_table(result, MQTT_LINES, "mosquitto"),
         *render(["not measured", "error"], failures),
     ]

@@ -1,11 +1,13 @@
 //! The command line of `highwater-load`.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use highwater_benches::cluster::{self, Led};
 use highwater_benches::codec::Codec;
+use highwater_benches::transport::Tls;
 use highwater_benches::window::Span;
 use highwater_benches::wire::FetchLimits;
 use highwater_benches::{LoadError, fetch, produce};
@@ -51,6 +53,8 @@ pub enum Load {
     Mqtt(MqttArguments),
     /// Create topics and wait for their leaders
     CreateTopics(CreateArguments),
+    /// Create ACLs, one of which allows an anonymous client to use the topic
+    CreateAcls(AclArguments),
     /// Start a broker (or wait for one) and measure the time to its first acknowledged record
     Start(StartArguments),
     /// Print CPU time and memory of a process
@@ -66,6 +70,24 @@ pub struct Target {
     /// Topic name; a missing topic is auto-created if the broker allows it
     #[arg(long, default_value = "load")]
     pub topic: String,
+}
+
+/// A TLS listener of a single broker.
+#[derive(Args, Clone, Debug)]
+pub struct TlsArguments {
+    /// Produce and fetch over TLS on this port; metadata still comes from --bootstrap
+    #[arg(long, value_name = "PORT", requires = "tls_ca")]
+    pub tls_port: Option<u16>,
+    /// PEM file with the CA that issued the broker's certificate
+    #[arg(long, value_name = "FILE", requires = "tls_port")]
+    pub tls_ca: Option<PathBuf>,
+}
+
+impl TlsArguments {
+    fn listener(&self) -> Result<Option<Tls>, LoadError> {
+        let listener = self.tls_port.zip(self.tls_ca.as_deref());
+        listener.map(|(port, ca)| Tls::new(port, ca)).transpose()
+    }
 }
 
 /// The duration of a run and the processes to measure.
@@ -130,6 +152,8 @@ pub struct ProduceArguments {
     pub target: Target,
     #[command(flatten)]
     pub span: SpanArguments,
+    #[command(flatten)]
+    pub tls: TlsArguments,
     /// Create the topic with this many partitions if it is missing
     #[arg(long, value_name = "COUNT")]
     pub partitions: Option<i32>,
@@ -192,6 +216,7 @@ impl ProduceArguments {
             bytes_max: self.bytes,
             bytes_per_second: self.mb_per_second.map(|mb| mb * 1e6),
             threads: self.threads,
+            tls: self.tls.listener()?,
         })
     }
 }
@@ -204,6 +229,8 @@ pub struct FetchArguments {
     pub span: SpanArguments,
     #[command(flatten)]
     pub limits: LimitArguments,
+    #[command(flatten)]
+    pub tls: TlsArguments,
     /// Consumers, each with its own connection
     #[arg(long, default_value_t = 1)]
     pub consumers: usize,
@@ -252,8 +279,8 @@ impl FetchArguments {
         led: Vec<Led>,
         from: BTreeMap<i32, i64>,
         until: Option<BTreeMap<i32, i64>>,
-    ) -> fetch::Plan {
-        fetch::Plan {
+    ) -> Result<fetch::Plan, LoadError> {
+        Ok(fetch::Plan {
             topic: self.target.topic.clone(),
             led,
             from,
@@ -264,7 +291,8 @@ impl FetchArguments {
             limits: self.limits.limits(),
             check: self.check,
             threads: self.threads,
-        }
+            tls: self.tls.listener()?,
+        })
     }
 }
 
@@ -296,6 +324,7 @@ impl TailArguments {
             limits: self.limits.limits(),
             check: false,
             threads: self.produce.threads,
+            tls: producers.tls.clone(),
         }
     }
 }
@@ -339,6 +368,15 @@ pub struct CreateArguments {
     /// Delete existing topics with these names first
     #[arg(long)]
     pub delete: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct AclArguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// Number of ACLs
+    #[arg(long, default_value_t = 1)]
+    pub count: usize,
 }
 
 #[derive(Args, Clone, Debug)]

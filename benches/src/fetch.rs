@@ -7,14 +7,12 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
-
 use crate::LoadError;
 use crate::batch;
 use crate::cluster::Led;
 use crate::histogram::Histogram;
 use crate::produce::{join_all, receive_answer};
+use crate::transport::{self, Tls};
 use crate::window::Progress;
 use crate::wire::{self, FetchLimits, Place};
 
@@ -41,6 +39,8 @@ pub struct Plan {
     pub check: bool,
     /// Threads that the consumers share.
     pub threads: usize,
+    /// The listener to use instead of the leader's plaintext listener.
+    pub tls: Option<Tls>,
 }
 
 /// A running consumer workload.
@@ -159,11 +159,9 @@ impl<'a> Consumer<'a> {
         leader: SocketAddr,
         latencies: &std::cell::RefCell<Histogram>,
     ) -> Result<(), LoadError> {
-        let stream = TcpStream::connect(leader)
+        let (mut reader, mut writer) = transport::connect(leader, self.plan.tls.as_ref())
             .await
             .map_err(LoadError::io("connect"))?;
-        stream.set_nodelay(true).map_err(LoadError::io("connect"))?;
-        let (mut reader, mut writer) = stream.into_split();
         let mut answer = Vec::new();
         while !self.progress.stopped() {
             self.drop_finished();

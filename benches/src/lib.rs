@@ -4,6 +4,7 @@
 //! the broker is the bottleneck even on a small machine. It also reads the broker's CPU time from
 //! `/proc`: on a shared machine, CPU seconds per GB are more meaningful than MB/s.
 
+pub mod acls;
 pub mod batch;
 pub mod client;
 pub mod cluster;
@@ -20,6 +21,7 @@ pub mod report;
 pub mod start;
 pub mod tail;
 pub mod throughput;
+pub mod transport;
 pub mod txn;
 pub mod usage;
 pub mod window;

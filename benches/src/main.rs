@@ -20,10 +20,10 @@ use highwater_benches::histogram::Histogram;
 use highwater_benches::report::Report;
 use highwater_benches::usage::Usage;
 use highwater_benches::window::watch;
-use highwater_benches::{LoadError, e2e, fetch, produce, start, tail};
+use highwater_benches::{LoadError, acls, e2e, fetch, produce, start, tail};
 
 use crate::arguments::{
-    Arguments, CreateArguments, E2eArguments, FetchArguments, Load, ProduceArguments,
+    AclArguments, Arguments, CreateArguments, E2eArguments, FetchArguments, Load, ProduceArguments,
     StartArguments, TailArguments,
 };
 
@@ -38,6 +38,7 @@ fn main() -> ExitCode {
         Load::Compaction(load) => load.run(),
         Load::Mqtt(load) => load.run(),
         Load::CreateTopics(load) => run_create(load),
+        Load::CreateAcls(load) => run_create_acls(load),
         Load::Start(load) => run_start(load),
         Load::Usage(load) => Usage::of(load.pid).map(|usage| {
             let mut report = Report::new("usage");
@@ -85,7 +86,7 @@ fn run_fetch(load: &FetchArguments) -> Result<Report, LoadError> {
     let led = cluster::leaders(&load.target.bootstrap, &load.target.topic)?;
     let from = cluster::offsets(&led, &load.target.topic, EARLIEST)?;
     let until = cluster::offsets(&led, &load.target.topic, LATEST)?;
-    let plan = load.plan(led, from, Some(until));
+    let plan = load.plan(led, from, Some(until))?;
     let running = fetch::start(&plan)?;
     let window = watch(&running.progress, &load.span.span(), running.threads());
     let histogram = running.join()?;
@@ -187,6 +188,14 @@ fn run_create(load: &CreateArguments) -> Result<Report, LoadError> {
             partitions / answered.as_secs_f64(),
             "partitions/s",
         );
+    Ok(report)
+}
+
+fn run_create_acls(load: &AclArguments) -> Result<Report, LoadError> {
+    let start = Instant::now();
+    acls::create(&load.target.bootstrap, &load.target.topic, load.count)?;
+    let mut report = Report::new("create-acls");
+    report.number("seconds", start.elapsed().as_secs_f64(), "s");
     Ok(report)
 }
 

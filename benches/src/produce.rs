@@ -7,9 +7,6 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Semaphore;
 
 use crate::LoadError;
@@ -18,6 +15,7 @@ use crate::client::{SILENCE_LIMIT, answer_len};
 use crate::cluster::Led;
 use crate::codec::Codec;
 use crate::histogram::Histogram;
+use crate::transport::{self, Reader, Tls, Writer};
 use crate::window::Progress;
 use crate::wire;
 
@@ -46,6 +44,8 @@ pub struct Plan {
     pub bytes_per_second: Option<f64>,
     /// Threads that the connections share.
     pub threads: usize,
+    /// The listener to use instead of the leader's plaintext listener.
+    pub tls: Option<Tls>,
 }
 
 /// A running producer workload.
@@ -216,11 +216,9 @@ impl Connection<'_> {
 
     async fn run(self) -> Result<(), LoadError> {
         let own = self.share();
-        let stream = TcpStream::connect(own[0].leader)
+        let (reader, writer) = transport::connect(own[0].leader, self.plan.tls.as_ref())
             .await
             .map_err(LoadError::io("connect"))?;
-        stream.set_nodelay(true).map_err(LoadError::io("connect"))?;
-        let (reader, writer) = stream.into_split();
         let Plan {
             topic,
             acks,
@@ -248,10 +246,10 @@ impl Connection<'_> {
 
     async fn send(
         &self,
-        mut writer: OwnedWriteHalf,
+        mut writer: Writer,
         mut frames: Vec<Vec<u8>>,
         flow: &Flow,
-    ) -> Result<OwnedWriteHalf, LoadError> {
+    ) -> Result<Writer, LoadError> {
         let value_bytes = self.cargo.value_bytes;
         let pause = self.plan.bytes_per_second.map(|rate| {
             Duration::from_secs_f64(value_bytes as f64 * self.plan.connections as f64 / rate)
@@ -292,7 +290,7 @@ impl Connection<'_> {
         Ok(writer)
     }
 
-    async fn receive(&self, mut reader: OwnedReadHalf, flow: &Flow) -> Result<(), LoadError> {
+    async fn receive(&self, mut reader: Reader, flow: &Flow) -> Result<(), LoadError> {
         let mut answer = Vec::new();
         for expected in 0.. {
             flow.open
@@ -328,7 +326,7 @@ impl Connection<'_> {
 
 /// Reads one response frame, without its length prefix.
 pub(crate) async fn receive_answer(
-    reader: &mut OwnedReadHalf,
+    reader: &mut Reader,
     answer: &mut Vec<u8>,
 ) -> Result<(), LoadError> {
     let read = async {
