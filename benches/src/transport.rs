@@ -49,6 +49,7 @@ fn client_config(ca: &Path) -> Result<ClientConfig, Box<dyn std::error::Error + 
     for certificate in CertificateDer::pem_file_iter(ca)? {
         roots.add(certificate?)?;
     }
+    #[allow(deprecated, reason = "the key exchange is not what is measured")]
     let mut provider = ring::default_provider();
     provider.cipher_suites = vec![ring::cipher_suite::TLS13_AES_256_GCM_SHA384];
     Ok(ClientConfig::builder_with_provider(Arc::new(provider))
