@@ -126,6 +126,9 @@ enum Command {
         /// Run only this schedule.
         #[arg(long, value_name = "N")]
         schedule: Option<u64>,
+        /// Run only the first N schedules of each file, unless an expected event needs the rest.
+        #[arg(long, value_name = "N", conflicts_with = "schedule")]
+        quick: Option<u64>,
         /// Print the raw trace of each run.
         #[arg(long, conflicts_with = "output")]
         trace: bool,
@@ -319,6 +322,7 @@ fn execute(command: Command) -> Result<u8, String> {
         Command::Run {
             files,
             schedule,
+            quick,
             trace,
             jobs,
             bug,
@@ -329,7 +333,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 print: trace,
                 mutant: bug.mutant,
             };
-            swarm::scenarios(&files, schedule, options, jobs, format.output)
+            swarm::scenarios(&files, schedule, quick, options, jobs, format.output)
         }
         Command::Mutants {
             mut names,

@@ -195,13 +195,20 @@ pub fn replay_in_subprocess(
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// The exit code if a scenario passes without one of its expected events.
+const MISSING_EVENTS: u8 = 5;
+
 /// Runs each scenario under its schedules, or `only` one, `jobs` at a time; returns the exit code.
+///
+/// With `quick`, a scenario that passes under its first `quick` schedules, expected events
+/// included, skips the others.
 ///
 /// # Errors
 /// A file cannot be read or parsed. No scenario has run.
 pub fn scenarios(
     paths: &[String],
     only: Option<u64>,
+    quick: Option<u64>,
     options: Options,
     jobs: u64,
     format: Format,
@@ -217,16 +224,12 @@ pub fn scenarios(
     let (mut worst, mut results) = (0, Vec::new());
     for (path, scenario) in paths.iter().zip(&scenarios) {
         output.bar().set_message(path.clone());
-        let outcomes = Mutex::new(Vec::new());
-        for_each(seeds(scenario), jobs, |seed| {
-            let outcome = run::run_plan(scenario.plan(seed), options);
-            let has_passed = outcome.failure.is_none();
-            outcomes.lock().expect("adding never panics").push(outcome);
-            output.bar().inc(1);
-            has_passed
-        });
-        let mut outcomes = outcomes.into_inner().expect("adding never panics");
-        outcomes.sort_by_key(|outcome| outcome.seed);
+        let Range { start, end } = seeds(scenario);
+        let middle = quick.map_or(end, |count| end.min(start.saturating_add(count.max(1))));
+        let mut outcomes = run_schedules(scenario, start..middle, options, jobs, &output);
+        if verdict(scenario, &outcomes, true).0 == MISSING_EVENTS {
+            outcomes.extend(run_schedules(scenario, middle..end, options, jobs, &output));
+        }
         let (code, remark) = verdict(scenario, &outcomes, only.is_none());
         let result = match code {
             0 => "ok",
@@ -263,6 +266,27 @@ pub fn scenarios(
     Ok(worst)
 }
 
+/// Runs `scenario` under `seeds` until one fails; returns the outcomes in the order of the seeds.
+fn run_schedules(
+    scenario: &Scenario,
+    seeds: Range<u64>,
+    options: Options,
+    jobs: u64,
+    output: &Output,
+) -> Vec<Outcome> {
+    let outcomes = Mutex::new(Vec::new());
+    for_each(seeds, jobs, |seed| {
+        let outcome = run::run_plan(scenario.plan(seed), options);
+        let has_passed = outcome.failure.is_none();
+        outcomes.lock().expect("adding never panics").push(outcome);
+        output.bar().inc(1);
+        has_passed
+    });
+    let mut outcomes = outcomes.into_inner().expect("adding never panics");
+    outcomes.sort_by_key(|outcome| outcome.seed);
+    outcomes
+}
+
 /// The exit code for the `outcomes` of a scenario, and the reason. Expected events are required
 /// only if `is_complete`: all schedules were run.
 fn verdict(scenario: &Scenario, outcomes: &[Outcome], is_complete: bool) -> (u8, String) {
@@ -292,7 +316,10 @@ fn verdict(scenario: &Scenario, outcomes: &[Outcome], is_complete: bool) -> (u8,
     let unhit: Vec<&str> = never.chain(not_always).map(String::as_str).collect();
     match unhit.is_empty() || !is_complete {
         true => (0, counted(outcomes.len(), "schedule")),
-        false => (5, format!("missing events: {}", unhit.join(", "))),
+        false => (
+            MISSING_EVENTS,
+            format!("missing events: {}", unhit.join(", ")),
+        ),
     }
 }
 
