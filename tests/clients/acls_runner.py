@@ -9,7 +9,7 @@ from pathlib import Path
 
 from cases.acls import matrix, rules, sasl
 from cases.acls.world import World
-from cases.apps.deployment import APACHE_KAFKA
+from cases.external import APACHE_KAFKA
 from cases.security.brokers import ADMIN, brokers_of
 
 EXPECTED = Path(__file__).resolve().parent / "cases/acls/expected.txt"

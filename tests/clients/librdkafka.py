@@ -3,9 +3,9 @@
 
     tests/clients/librdkafka.py target/release/highwater [--tests 0030,0113] [--jobs 2]
 
-The suite ships with the rdkafka crate's sources and is built once, in the cache of tests/clients/setup. Each test
-number runs in its own process, so a hang affects no other test. Exit code 1: a test not listed in REASONS failed,
-or a listed test passed.
+The suite ships with the rdkafka crate's sources and is built once, in the cache of tests/clients/setup. The tests
+that need TLS or SASL then run on three secured brokers. Each test number runs in its own process, so a hang affects
+no other test. Exit code 1: a test failed, or a test in SECURED was skipped.
 """
 
 import argparse
@@ -19,19 +19,17 @@ import sys
 import tempfile
 from pathlib import Path
 
+from cases.security import scram
+from cases.security.brokers import ADMIN, Highwater
+from cases.security.identities import RSA, Authority, openssl
 from ledgers.book import Broken
 from ledgers.nodes import Nodes
 
 HERE = Path(__file__).resolve().parent
 CACHE = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients"))
 
-# Expected failures. The missing features are listed under "Not yet" in the README.
-REASONS = {
-    "0081_admin": "ACLs",
-    "0109_auto_create_topics": "ACLs",
-    "0115_producer_auth": "ACLs",
-    "0119_consumer_auth": "ACLs",
-}
+# The tests that are skipped, or do less, without TLS and SASL.
+SECURED = ("0081", "0097", "0135", "0142")
 
 # What the suite calls in KAFKA_PATH/bin.
 TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
@@ -51,8 +49,7 @@ PATCHES = (("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576")
 # 0098 starts a JVM for each of its steps.
 TIMEOUT_MULTIPLIERS = {"0098": 5}
 
-# 0101 expects these rack names.
-SETTINGS = ("num.partitions=4", "broker.rack=RACK{number}")
+SETTINGS = {"num.partitions": 4, "authorizer.enable": "true", "allow.everyone.if.no.acl.found": "true"}
 
 
 def sources():
@@ -93,14 +90,15 @@ def build():
     return suite
 
 
-def run_number(suite, number, bootstrap, directory):
+def run_number(suite, number, brokers):
     """Runs all tests with one number and returns the name, state and output of each."""
-    own = Path(directory) / number
+    own, bootstrap = brokers.directory / number, brokers.bootstrap
     own.mkdir()
     (own / "test.conf").write_text(f"bootstrap.servers={bootstrap}\n"
-                                   f"test.timeout.multiplier={TIMEOUT_MULTIPLIERS.get(number, 1)}\n")
+                                   f"test.timeout.multiplier={TIMEOUT_MULTIPLIERS.get(number, 1)}\n"
+                                   + "".join(f"{key}={value}\n" for key, value in brokers.client.items()))
     report = own / "report.json"
-    environment = {**os.environ, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0", "BROKERS": bootstrap,
+    environment = {**os.environ, **brokers.environment, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0", "BROKERS": bootstrap,
                    "TEST_REPORT": str(report), "RDKAFKA_TEST_CONF": str(own / "test.conf"),
                    "KAFKA_PATH": str(suite / "kafka"), "TEST_CONSUMER_GROUP_PROTOCOL": "classic",
                    "LD_LIBRARY_PATH": f"{suite}/src:{suite}/src-cpp"}
@@ -134,6 +132,86 @@ def numbers(suite, wanted):
     return [number for number in known if not wanted or number in wanted.split(",")]
 
 
+class Open:
+    """Three brokers that need no login. `client` and `environment` are added to those of each test."""
+
+    def __init__(self, binary, directory):
+        self.directory, self.client, self.environment = directory, {}, {}
+        # 0101 expects these rack names.
+        settings = [*(f"{key}={value}" for key, value in SETTINGS.items()), "broker.rack=RACK{number}"]
+        self.nodes = Nodes(binary, directory, settings)
+
+    def start(self):
+        self.nodes.start(*self.nodes.brokers)
+        self.bootstrap = self.nodes.bootstrap
+
+    def stop(self):
+        try:
+            if not is_alive(self):
+                raise Broken(f"a broker exited: {self.nodes.tails()}")
+            self.nodes.stop(*self.nodes.brokers)
+        finally:
+            self.nodes.end()
+
+
+class Secured:
+    """The interface of `Open` for three brokers that need a client certificate and a SCRAM login."""
+
+    def __init__(self, binary, directory):
+        self.directory, authority = directory, Authority(directory, "trusted")
+        ca, client, password = authority.certificate, authority.issue(ADMIN, RSA), scram.password_of(ADMIN)
+        self.nodes = Highwater(binary, directory, 3, {"SASL_SSL": "SASL_SSL"}, SETTINGS | {
+            "ssl.keystore.location": authority.issue("broker"), "ssl.keystore.type": "PEM", "ssl.truststore.location": ca,
+            "ssl.client.auth": "required", "connections.max.reauth.ms": 5000}, [ADMIN])
+        # 0097 reads the client's identity in each format.
+        commands = {"SSL_pub_pem": ("x509", "-in", client), "SSL_pub_der": ("x509", "-in", client, "-outform", "DER"),
+                    "SSL_priv_pem": ("pkey", "-in", client, "-aes256", "-passout", f"pass:{password}"),
+                    "SSL_priv_der": ("rsa", "-in", client, "-outform", "DER", "-traditional"),
+                    "SSL_all_cas_pem": ("x509", "-in", ca), "SSL_ca_der": ("x509", "-in", ca, "-outform", "DER"),
+                    "SSL_pkcs": ("pkcs12", "-export", "-in", client, "-certfile", ca, "-passout", f"pass:{password}")}
+        for name, command in commands.items():
+            openssl(*command, "-out", directory / name)
+        self.environment = {"SSL_password": password, **{name: str(directory / name) for name in commands}}
+        self.client = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": ADMIN,
+                       "sasl.password": password, "ssl.ca.location": ca, "ssl.key.password": password,
+                       "ssl.certificate.location": directory / "SSL_pub_pem", "ssl.key.location": directory / "SSL_priv_pem"}
+
+    def start(self):
+        self.nodes.start()
+        self.bootstrap = ",".join(addresses["SASL_SSL"] for addresses in self.nodes.addresses.values())
+
+    def stop(self):
+        if failures := self.nodes.stop():
+            raise Broken("; ".join(failures))
+
+
+def is_alive(brokers):
+    return all(broker.process and broker.alive() for broker in brokers.nodes.brokers.values())
+
+
+def run_all(suite, chosen, kind, binary, jobs):
+    """Runs the tests with the numbers `chosen` on new brokers of `kind`; returns the name and state of each."""
+    outcomes = []
+    with tempfile.TemporaryDirectory(prefix="librdkafka-") as directory:
+        brokers = kind(binary, Path(directory))
+
+        def run(number):
+            # Without brokers every test would wait for its time limit.
+            return run_number(suite, number, brokers) if is_alive(brokers) else []
+
+        try:
+            brokers.start()
+            with concurrent.futures.ThreadPoolExecutor(jobs) as pool:
+                for of_one in pool.map(run, chosen):
+                    for name, state, reason in of_one:
+                        print(f"{state:8}{name:34}{reason}", flush=True)
+                        outcomes.append((name, state))
+        finally:
+            brokers.stop()
+    print(", ".join(f"{sum(one == state for _, one in outcomes)} {state.lower()}" for state in ("PASSED", "FAILED", "SKIPPED")))
+    return outcomes
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
@@ -141,37 +219,17 @@ def main():
     parser.add_argument("--jobs", type=int, default=2)
     options = parser.parse_args()
     suite = build()
-    with tempfile.TemporaryDirectory(prefix="librdkafka-") as directory:
-        nodes = Nodes(options.binary, directory, SETTINGS)
-        outcomes, broken = [], None
-
-        def run(number):
-            # Without brokers every test would wait for its time limit.
-            alive = all(broker.alive() for broker in nodes.brokers.values())
-            return run_number(suite, number, nodes.bootstrap, directory) if alive else []
-
-        try:
-            nodes.start(*nodes.brokers)
-            with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
-                for of_one in pool.map(run, numbers(suite, options.tests)):
-                    for name, state, reason in of_one:
-                        print(f"{state:8}{name:34}{f'({REASONS[name]}) ' if name in REASONS else ''}{reason}", flush=True)
-                        outcomes.append((name, state))
-            if not all(broker.alive() for broker in nodes.brokers.values()):
-                raise Broken(f"a broker exited: {nodes.tails()}")
-            nodes.stop(*nodes.brokers)
-        except Broken as error:
-            broken = error
-        finally:
-            nodes.end()
-    counts = {state: sum(one == state for _, one in outcomes) for state in ("PASSED", "FAILED", "SKIPPED")}
-    odd = [name for name, state in outcomes if state != "SKIPPED" and (state == "FAILED") != (name in REASONS)]
-    print(", ".join(f"{count} {state.lower()}" for state, count in counts.items()))
-    if odd:
-        print(f"not as expected: {', '.join(odd)}")
-    if broken:
-        print(broken)
-    sys.exit(bool(odd or broken))
+    chosen = numbers(suite, options.tests)
+    try:
+        odd = [name for name, state in run_all(suite, chosen, Open, options.binary, options.jobs) if state == "FAILED"]
+        if secured := [number for number in chosen if number in SECURED]:
+            print("with TLS and SASL:")
+            # One at a time, because 0081 creates ACLs on the cluster.
+            odd += [f"{name} (secured)" for name, state in run_all(suite, secured, Secured, options.binary, 1)
+                    if state != "PASSED"]
+    except Broken as error:
+        sys.exit(str(error))
+    sys.exit(f"not as expected: {', '.join(odd)}" if odd else 0)
 
 
 main()

@@ -3,13 +3,14 @@
 import os
 import sys
 
-from cases.apps.deployment import APACHE_KAFKA
+from cases.external import APACHE_KAFKA
 # These modules register the cases.
-from cases.security import logins, tools  # noqa: F401
+from cases.security import logins, mqtt_acls, mqtt_logins, secure_init, tools  # noqa: F401
 from cases.security.world import CASES, SLOW_CASES
 from runner import parser_of, run_concurrently, select, summarise
 
-KAFKA_CLIENTS = ("java", "confluent-kafka", "kcat", "kafka-python", "kafkajs", "tools")
+# Apache Kafka 4.3.1 rejects the SCRAM nonce of librdkafka before 2.6.1, which Debian's kcat uses.
+KAFKA_CLIENTS = ("java", "confluent-kafka", "kafka-python", "kafkajs", "tools")
 
 
 def main():

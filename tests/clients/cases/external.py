@@ -14,6 +14,8 @@ JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xsh
         "-cp", f"{CACHE}/classes:{CACHE}/java/*"]
 JVM = [*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
 NODE_ENVIRONMENT = {"NODE_PATH": f"{CACHE}/node_modules"}
+# In place of the binary: runs a case against Apache Kafka.
+APACHE_KAFKA = "apache-kafka"
 # These change broker settings that other cases depend on.
 EXCLUSIVE = {"broker_configs_are_altered_dynamically"}
 

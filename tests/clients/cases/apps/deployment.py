@@ -15,12 +15,10 @@ from ledgers.broker import HIGHWATER, Broker
 from ledgers.nodes import Nodes
 
 from .. import confluent
-from ..external import JAVA, program
+from ..external import APACHE_KAFKA, JAVA, program
 from ..model import Case, eventually
 
 CASES = []
-# In place of the binary: runs a case against Apache Kafka.
-APACHE_KAFKA = "apache-kafka"
 # The longest wait for one event, and for a whole case.
 WAIT_S, TIMEOUT_S = 240, 900
 # For the applications that run on a JVM; the log of a failed case shows their warnings.

@@ -11,7 +11,8 @@ PROPERTIES = {
     0x01: ("payload_format", "B"), 0x02: ("expiry", "I"), 0x03: ("content_type", "string"),
     0x08: ("response_topic", "string"), 0x09: ("correlation_data", "binary"), 0x0B: ("subscription_ids", "varint"),
     0x11: ("session_expiry", "I"), 0x12: ("assigned_client_id", "string"), 0x13: ("server_keep_alive", "H"),
-    0x15: ("authentication_method", "string"), 0x17: ("request_problem_information", "B"),
+    0x15: ("authentication_method", "string"), 0x16: ("authentication_data", "binary"),
+    0x17: ("request_problem_information", "B"),
     0x18: ("will_delay", "I"), 0x1F: ("reason_string", "string"), 0x21: ("receive_maximum", "H"),
     0x22: ("topic_alias_maximum", "H"), 0x23: ("topic_alias", "H"), 0x24: ("maximum_qos", "B"),
     0x25: ("retain_available", "B"), 0x26: ("user", "pair"), 0x27: ("maximum_packet_size", "I"),
@@ -81,11 +82,14 @@ def properties(values, version):
     return varint(len(out)) + out
 
 
-def connect(client_id, version=5, clean=True, keep_alive=0, will=None, bridge=False, **values):
+def connect(client_id, version=5, clean=True, keep_alive=0, will=None, bridge=False, login=None, **values):
     flags, tail = clean << 1, b""
     if will:
         flags |= 4 | will.qos << 3 | will.retain << 5
         tail = properties(will.properties, version) + string(will.topic) + binary(will.payload)
+    if login:
+        flags |= 0xC0
+        tail += b"".join(map(string, login))
     head = string("MQIsdp" if version == 3 else "MQTT") + struct.pack(">BBH", version | bridge << 7, flags, keep_alive)
     return packet(0x10, head + properties(values, version) + string(client_id) + tail)
 
@@ -111,6 +115,10 @@ def unsubscribe(topic_filter, packet_id, version=5):
 
 def disconnect(**values):
     return packet(0xE0, b"\0" + properties(values, 5) if values else b"")
+
+
+def auth(reason, **values):
+    return packet(0xF0, bytes([reason]) + properties(values, 5))
 
 
 PINGREQ, DISCONNECT = packet(0xC0), disconnect()

@@ -8,12 +8,12 @@ import subprocess
 from ledgers.broker import Broker
 from ledgers.nodes import free_ports
 
-from ..apps.deployment import APACHE_KAFKA, JVM, WAIT_S
-from ..external import program
+from ..external import APACHE_KAFKA, JVM, program
 from ..model import eventually
 from . import scram
 
 ADMIN = "admin"
+WAIT_S = 240
 
 
 def brokers_of(binary, directory, count, listeners, settings, users=(ADMIN,)):

@@ -3,7 +3,7 @@
 import concurrent.futures
 import dataclasses
 import json
-import logging
+import logging.handlers
 import re
 import time
 
@@ -146,7 +146,7 @@ def confluent_round_trip(login):
         producer.purge()
         producer.flush(0)
         raise ck.KafkaException(rejections()[0])
-    equal(delivered, [None] * login.partitions, "delivery errors")
+    equal(list(map(str, delivered)), ["None"] * login.partitions, "delivery errors")
     consumer = ck.Consumer(settings | {"group.id": login.topic, "auto.offset.reset": "earliest"})
     consumer.subscribe([login.topic])
 
@@ -209,7 +209,7 @@ class Token(AbstractTokenProvider):
 
 def kafka_python_round_trip(login):
     settings = {"bootstrap_servers": login.bootstrap, "ssl_cafile": login.ca,
-                "bootstrap_timeout_ms": 1000 * (WAIT_S if login.is_valid else 5)}
+                "bootstrap_timeout_ms": 1000 * (WAIT_S if login.is_valid else 1)}
     if login.mechanism == CERTIFICATE:
         settings |= {"security_protocol": "SSL", "ssl_certfile": login.secret, "ssl_keyfile": login.secret}
     else:
@@ -229,8 +229,19 @@ def kafka_python_round_trip(login):
 
 @case("kafka-python", oauth=True, name=EVERY_MECHANISM)
 def kafka_python_logins(world):
-    attempts = logins(world, MECHANISMS)
-    check(attempts, each(attempts, kafka_python_round_trip), "SaslAuthenticationFailed", "alert")
+    attempts, log = logins(world, MECHANISMS), logging.handlers.BufferingHandler(100_000)
+    logging.getLogger("kafka").addHandler(log)
+    valid, invalid = attempts[::2], attempts[1::2]
+
+    def logged(login):
+        """kafka-python raises only a timeout, and logs the reason."""
+        log.flush()
+        equal("Unable to bootstrap" in each([login], kafka_python_round_trip)[0], True, "the login fails")
+        return " ".join({record.getMessage().split(": ", 1)[-1] for record in log.buffer})
+
+    outcomes = each(valid, kafka_python_round_trip)
+    check(valid + invalid, outcomes + [eventually(lambda: logged(login), "a log message") for login in invalid],
+          "SaslAuthenticationFailed", "ALERT")
 
 
 # kafkajs
@@ -240,7 +251,8 @@ def kafkajs_logins(world):
     attempts = logins(world, MECHANISMS)
     printed = program(["node", HERE / "js/security/logins.js"], timeout_s=2 * WAIT_S, environment=NODE_ENVIRONMENT,
                       stdin=json.dumps([dataclasses.asdict(login) for login in attempts]).encode())
-    check(attempts, json.loads(printed), "SASLAuthenticationError", "alert")
+    # kafkajs takes the challenge that rejects a token for a success, and fails on its next request.
+    check(attempts, json.loads(printed), "SASLAuthenticationError|current SASL state", "alert")
 
 
 # Re-authentication (KIP-368)
@@ -283,7 +295,7 @@ def a_producer_authenticates_again_and_a_client_that_does_not_is_disconnected(wo
             return is_last
 
         eventually(is_done, "two re-authentications", WAIT_S)
-        equal(set(errors), {None}, "delivery errors")
+        equal(set(map(str, errors)), {"None"}, "delivery errors")
         return values(login)
 
     expired = logged_in(world.address("INTERNAL"), APP)

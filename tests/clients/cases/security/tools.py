@@ -7,7 +7,7 @@ import time
 import confluent_kafka as ck
 
 from .. import confluent
-from ..external import JVM
+from ..external import APACHE_KAFKA, JVM
 from ..model import equal, eventually
 from . import scram
 from .brokers import ADMIN
@@ -72,7 +72,8 @@ def kafka_configs_and_kafka_acls_admit_a_user_and_remove_it(world):
     tools("acls", "--remove", "--force", *rights)
     expect("TOPIC_AUTHORIZATION_FAILED")
     # Kafka's tools cannot parse an MQTT rule, so they must not be sent one.
-    world.acls.allow(user, "READ", "mqtt:#")
+    if world.binary != APACHE_KAFKA:
+        world.acls.allow(user, "READ", "mqtt:#")
     tools.until(f"User:{user}", "acls", "--list", shown=False)
     tools("configs", "--alter", *entity, "--delete-config", "SCRAM-SHA-512")
     expect("SASL authentication error")
@@ -85,7 +86,7 @@ def fill(world, topic, megabytes, **settings):
     for _ in range(megabytes * 20):
         producer.produce(topic, bytes(50_000), partition=0, on_delivery=lambda error, _: errors.append(error))
     producer.flush(WAIT_S)
-    equal(errors, [None] * megabytes * 20, "delivery errors")
+    equal(list(map(str, errors)), ["None"] * megabytes * 20, "delivery errors")
 
 
 def read(world, topic, megabytes, **settings):

@@ -81,7 +81,7 @@ class World:
         """librdkafka's settings for the listener without TLS."""
         return {"bootstrap.servers": self.address("INTERNAL"), "security.protocol": "SASL_PLAINTEXT", "log_level": 0,
                 "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": user, "sasl.password": scram.password_of(user),
-                **{key.replace("_", "."): value for key, value in more.items()}}
+                **{key if key.endswith("_cb") else key.replace("_", "."): value for key, value in more.items()}}
 
     def create_topics(self, count, assignment=None):
         """Returns the names of new topics of `APP`. By default each node leads one partition and replicates all."""

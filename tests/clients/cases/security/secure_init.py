@@ -1,0 +1,61 @@
+"""The files that `highwater secure init` writes work as they are. Only the ports are replaced, by options."""
+
+import json
+import runpy
+import tempfile
+from pathlib import Path
+
+import confluent_kafka as ck
+import kafka
+import paho.mqtt.publish
+
+from ledgers.broker import Broker
+
+from ..external import JVM, program
+from ..model import Case, equal
+from .world import CASES, SLOW_CASES, TIMEOUT_S
+
+COMMAND = "{binary} start --data-dir {data} --ready-file {ready} --kafka SASL_SSL://127.0.0.1:0 --mqtt-tls 127.0.0.1:0"
+TOPIC = "mqtt.messages"
+
+
+def use_every_file(binary, files, ready):
+    """Each client writes a record whose value is its name. kcat, Java and mosquitto_sub read."""
+    bootstrap, port = ready["kafka"], ready["mqtt_tls"].split(":")[1]
+    python = runpy.run_path(files / "client_settings.py")
+    mosquitto = {"environment": {"XDG_CONFIG_HOME": str(files)}}
+    kcat = ["kcat", "-F", files / "client.properties", "-b", bootstrap, "-t", TOPIC]
+
+    program(["mosquitto_pub", "-p", port, "-q", "1", "-r", "-t", "a", "-m", "mosquitto"], **mosquitto)
+    equal(program(["mosquitto_sub", "-p", port, "-t", "a", "-C", "1"], **mosquitto), "mosquitto\n", "mosquitto_sub")
+    paho.mqtt.publish.single("a", "paho", qos=1, **python["PAHO_MQTT"] | {"port": int(port)})
+    program([*kcat, "-P"], stdin=b"kcat")
+    program([binary, "produce", TOPIC, "--client-config", files / "client.properties", "-b", bootstrap], stdin=b"highwater\n")
+    producer = ck.Producer(python["CONFLUENT_KAFKA"] | {"bootstrap.servers": bootstrap})
+    producer.produce(TOPIC, b"confluent-kafka")
+    producer.flush(60)
+    kafka.KafkaProducer(**python["KAFKA_PYTHON"] | {"bootstrap_servers": bootstrap}).send(TOPIC, b"kafka-python").get(60)
+
+    names = sorted(["mosquitto", "paho", "kcat", "highwater", "confluent-kafka", "kafka-python"])
+    equal(sorted(program([*kcat, "-C", "-e", "-q"]).split()), names, "what kcat reads")
+    equal(sorted(program([*JVM, "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", bootstrap,
+                          "--command-config", files / "java.properties", "--topic", TOPIC, "--from-beginning",
+                          "--max-messages", str(len(names))], timeout_s=120).split()), names, "what Java reads")
+
+
+def run(binary, nodes):
+    with tempfile.TemporaryDirectory(prefix="highwater-security-") as directory:
+        files = Path(directory) / "secure"
+        program([binary, "secure", "init", files])
+        broker = Broker(f"{COMMAND} --config {files}/broker.toml -c group.initial.rebalance.delay.ms=0"
+                        + f" --nodes {nodes}" * (nodes > 1), binary, directory)
+        try:
+            broker.start()
+            use_every_file(binary, files, json.loads(broker.ready.read_text()))
+        finally:
+            broker.stop()
+        equal(broker.process.wait(), 0, "the broker's exit code")
+
+
+CASES.append(Case("secure init", "the_settings_files_work_unchanged[3 nodes]", lambda binary: run(binary, 3), TIMEOUT_S))
+SLOW_CASES.append(Case("secure init", "the_settings_files_work_unchanged[1 node]", lambda binary: run(binary, 1), TIMEOUT_S))
