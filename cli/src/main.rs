@@ -3,6 +3,7 @@
 mod client;
 mod command;
 mod inspect;
+mod login;
 mod mqtt;
 mod sealed;
 mod settings_file;
@@ -14,7 +15,7 @@ use std::{env, panic, process, thread};
 use clap::Parser;
 use highwater_real_runtime::log;
 
-use crate::command::{BOOTSTRAP, Cli, MQTT};
+use crate::command::{BOOTSTRAP, CLIENT_CONFIG, Cli, MQTT, PASSWORD};
 
 fn main() -> ExitCode {
     panic::set_hook(Box::new(report_bug));
@@ -35,9 +36,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Treats an empty `HIGHWATER_BOOTSTRAP` or `HIGHWATER_MQTT` as unset, as most shell scripts do.
+/// Treats an empty `HIGHWATER_*` variable as unset, as most shell scripts do.
 fn unset_empty_variables() {
-    for name in [BOOTSTRAP, MQTT] {
+    for name in [BOOTSTRAP, MQTT, CLIENT_CONFIG, PASSWORD] {
         if env::var_os(name).is_some_and(|value| value.is_empty()) {
             // SAFETY: no other thread runs yet.
             unsafe { env::remove_var(name) };

@@ -4,7 +4,7 @@ mod harness;
 
 use harness::stdout_of;
 
-const COMMANDS: [&[&str]; 50] = [
+const COMMANDS: &[&[&str]] = &[
     &[],
     &["start"],
     &["topic"],
@@ -44,6 +44,18 @@ const COMMANDS: [&[&str]; 50] = [
     &["cluster", "reassign"],
     &["cluster", "remove"],
     &["cluster", "elect"],
+    &["secure"],
+    &["secure", "init"],
+    &["secure", "cert"],
+    &["user"],
+    &["user", "list"],
+    &["user", "set"],
+    &["user", "delete"],
+    &["acl"],
+    &["acl", "allow"],
+    &["acl", "deny"],
+    &["acl", "list"],
+    &["acl", "delete"],
     &["log"],
     &["log", "dump"],
     &["log", "verify"],
@@ -69,7 +81,22 @@ fn help_matches_the_snapshots() {
                 .map(|word| format!("-{word}"))
                 .collect::<String>()
         );
-        insta::assert_snapshot!(name, stdout_of(&args));
+        insta::assert_snapshot!(name, without_login(&args));
+    }
+}
+
+/// The help with only the heading of the login options, which all client commands share. They are
+/// in the snapshot of `user list`.
+fn without_login(args: &[&str]) -> String {
+    let help = stdout_of(args);
+    let parts = help
+        .split_once("\nLogin:\n")
+        .zip(help.split_once("\nExamples:\n"));
+    match parts {
+        Some(((before, _), (_, examples))) if !args.starts_with(&["user", "list"]) => {
+            format!("{before}\nLogin: ...\n\nExamples:\n{examples}")
+        }
+        _ => help,
     }
 }
 

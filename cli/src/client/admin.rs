@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Cluster, TIMEOUT, Topic};
+use super::{Client, ClientError, Cluster, Right, TIMEOUT, Topic};
 
 const CREATE_TOPICS_MAX: i16 = 7;
 /// Later versions identify topics by a structure that also allows topic ids.
@@ -49,6 +49,14 @@ impl ConfigResource<'_> {
             Self::Topic(name) => (2, name.to_owned()),
             Self::Broker(id) => (4, id.to_string()),
             Self::AllBrokers => (4, String::new()),
+        }
+    }
+
+    /// The right to perform `operation` on the settings.
+    fn right(&self, operation: &'static str) -> Right<'_> {
+        match self {
+            Self::Topic(name) => Right::Topic(operation, name),
+            Self::Broker(_) | Self::AllBrokers => Right::Cluster(operation),
         }
     }
 }
@@ -122,7 +130,12 @@ impl Client {
         let response = self.call(&request, CREATE_TOPICS_MAX)?;
         for result in response.topics {
             let what = format!("create topic {:?}", topic.name);
-            ClientError::check(what, result.error_code, own(result.error_message))?;
+            self.check(
+                Right::Topic("create", &topic.name),
+                what,
+                result.error_code,
+                own(result.error_message),
+            )?;
         }
         Ok(())
     }
@@ -138,7 +151,12 @@ impl Client {
         let response = self.call(&request, DELETE_TOPICS_MAX)?;
         for result in response.responses {
             let what = format!("delete topic {name:?}");
-            ClientError::check(what, result.error_code, own(result.error_message))?;
+            self.check(
+                Right::Topic("delete", name),
+                what,
+                result.error_code,
+                own(result.error_message),
+            )?;
         }
         Ok(())
     }
@@ -175,7 +193,12 @@ impl Client {
         let mut configs = Vec::new();
         for result in response.results {
             let what = format!("show the settings of {owner}");
-            ClientError::check(what, result.error_code, own(result.error_message))?;
+            self.check(
+                owner.right("describe-configs"),
+                what,
+                result.error_code,
+                own(result.error_message),
+            )?;
             configs.extend(result.configs.into_iter().map(|config| Config {
                 name: config.name.to_string(),
                 value: own(config.value),
@@ -213,7 +236,12 @@ impl Client {
         let response = self.call(&request, ALTER_CONFIGS_MAX)?;
         for result in response.responses {
             let what = format!("change the settings of {owner}");
-            ClientError::check(what, result.error_code, own(result.error_message))?;
+            self.check(
+                owner.right("alter-configs"),
+                what,
+                result.error_code,
+                own(result.error_message),
+            )?;
         }
         Ok(())
     }
@@ -233,7 +261,12 @@ impl Client {
         let response = self.call(&request, CREATE_PARTITIONS_MAX)?;
         for result in response.results {
             let what = format!("add partitions to topic {name:?}");
-            ClientError::check(what, result.error_code, own(result.error_message))?;
+            self.check(
+                Right::Topic("alter", name),
+                what,
+                result.error_code,
+                own(result.error_message),
+            )?;
         }
         Ok(())
     }
@@ -278,7 +311,12 @@ impl Client {
             addr: leader,
             why: "the response omits the partition".to_owned(),
         })?;
-        ClientError::check(what, response.error_code, None)?;
+        self.check(
+            Right::Topic("delete", &topic.name),
+            what,
+            response.error_code,
+            None,
+        )?;
         Ok(response.low_watermark)
     }
 }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Connection};
+use super::{Client, ClientError, Connection, Right};
 
 const DESCRIBE_CLUSTER_MAX: i16 = 2;
 const DESCRIBE_QUORUM_MAX: i16 = 2;
@@ -67,7 +67,12 @@ impl Client {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
         let response = self.call(&request, UNREGISTER_BROKER_MAX)?;
         let message = response.error_message.map(|text| text.to_string());
-        ClientError::check("remove the broker", response.error_code, message)
+        self.check(
+            Right::Cluster("alter"),
+            "remove the broker",
+            response.error_code,
+            message,
+        )
     }
 
     /// Lists the brokers, including fenced ones.
@@ -85,7 +90,12 @@ impl Client {
             response => response?,
         };
         let message = response.error_message.map(|text| text.to_string());
-        ClientError::check("describe the cluster", response.error_code, message)?;
+        self.check(
+            Right::Cluster("describe"),
+            "describe the cluster",
+            response.error_code,
+            message,
+        )?;
         let brokers = response.brokers.into_iter().map(|broker| {
             let host = broker.host.as_str();
             let colons = host.contains(':');
@@ -113,6 +123,7 @@ impl Client {
     /// See [`ClientError`].
     pub fn quorum(&mut self) -> Result<Quorum, ClientError> {
         Quorum::read(&self.call(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
+            .map_err(|error| self.needs(Right::Cluster("describe"), error))
     }
 }
 

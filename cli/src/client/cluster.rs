@@ -7,7 +7,7 @@ use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, Right};
 
 /// The explanation for a topic name with a slash, which Kafka never allows.
 const MQTT_NAME_HINT: &str = "this is not a valid Kafka topic name. MQTT messages are in the topic \
@@ -79,7 +79,8 @@ impl Client {
             ]))
             .with_allow_auto_topic_creation(create);
         let response = self.call(&request, METADATA_MAX)?;
-        let cluster = read(&response, Some(name))?;
+        let cluster = read(&response, Some(name))
+            .map_err(|error| self.needs(Right::Topic("describe", name), error))?;
         self.discovered = cluster.brokers.values().cloned().collect();
         let topic = cluster.topics.get(name).cloned();
         let topic = topic.ok_or_else(|| ClientError::Rejected {
@@ -88,6 +89,20 @@ impl Client {
             message: None,
         })?;
         Ok((cluster, topic))
+    }
+
+    /// Like [`Client::topic`], for a command that goes on to perform `operation`. A denial names
+    /// that right, which implies DESCRIBE.
+    ///
+    /// # Errors
+    /// As for [`Client::topic`].
+    pub fn topic_for(
+        &mut self,
+        name: &str,
+        operation: &'static str,
+    ) -> Result<(Cluster, Topic), ClientError> {
+        self.topic(name, false)
+            .map_err(|error| self.needs(Right::Topic(operation, name), error))
     }
 }
 

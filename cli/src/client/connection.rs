@@ -1,8 +1,9 @@
 //! A connection to one broker: version negotiation, requests and responses.
 
+mod sasl;
+
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -13,6 +14,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
 use super::{CONNECT_LIMIT, ClientError, TIMEOUT};
+use crate::login::{DialError, Login, LoginError, Stream, is_timeout, is_tls_alert, reason};
 
 /// The maximum response size. A peer that announces a larger frame is not a Kafka broker.
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -21,7 +23,7 @@ const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
 const API_VERSIONS_MAX: i16 = 3;
 
 /// Requests that need the controller. Without one, a broker holds them until they time out.
-const FOR_CONTROLLER: [ApiKey; 9] = [
+const FOR_CONTROLLER: [ApiKey; 12] = [
     ApiKey::CreateTopics,
     ApiKey::DeleteTopics,
     ApiKey::CreatePartitions,
@@ -31,6 +33,9 @@ const FOR_CONTROLLER: [ApiKey; 9] = [
     ApiKey::AlterPartitionReassignments,
     ApiKey::UnregisterBroker,
     ApiKey::DescribeQuorum,
+    ApiKey::CreateAcls,
+    ApiKey::DeleteAcls,
+    ApiKey::AlterUserScramCredentials,
 ];
 
 /// While such a request is pending, the client checks for a controller at this interval.
@@ -42,7 +47,12 @@ const CONTROLLER_LIMIT: Duration = Duration::from_secs(9);
 /// A connection to one broker.
 pub struct Connection {
     addr: String,
-    stream: TcpStream,
+    stream: Stream,
+    login: Login,
+    /// When to authenticate next, if the login has credentials; `None` if never.
+    login_due: Option<Instant>,
+    /// Whether a request other than ApiVersions has received a response.
+    has_served: bool,
     /// The timeout for each response.
     timeout: Duration,
     correlation_id: i32,
@@ -51,35 +61,52 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and negotiates API versions.
-    pub(super) fn open(addr: &str) -> Result<Self, ClientError> {
-        let stream = dial(addr).map_err(|error| ClientError::Connect {
-            addr: addr.to_owned(),
-            why: reason(&error),
+    /// Connects, negotiates API versions and authenticates.
+    pub(super) fn open(addr: &str, login: &Login) -> Result<Self, ClientError> {
+        // The kernel accepts connections even for a hung broker, so the first response gets a short
+        // timeout: another broker may be available.
+        let stream = Stream::dial(addr, login.tls.as_ref(), CONNECT_LIMIT);
+        let addr = addr.to_owned();
+        let stream = stream.map_err(|error| match (error, addr.clone()) {
+            (DialError::Connect(error), addr) => ClientError::Connect {
+                addr,
+                why: reason(&error),
+            },
+            (DialError::Handshake(error), addr) if is_timeout(&error) => ClientError::TimedOut {
+                addr,
+                seconds: CONNECT_LIMIT.as_secs(),
+            },
+            (DialError::Handshake(_), addr) => closed(addr, login),
+            (DialError::Login(error), _) => error.into(),
         })?;
         let mut connection = Self {
-            addr: addr.to_owned(),
+            addr,
             stream,
-            timeout: TIMEOUT,
+            login: login.clone(),
+            login_due: Some(Instant::now()),
+            has_served: false,
+            timeout: CONNECT_LIMIT,
             correlation_id: 0,
             served: BTreeMap::new(),
         };
-        // The kernel accepts connections even for a hung broker, so the first response gets a short
-        // timeout: another broker may be available.
-        connection.set_timeout(CONNECT_LIMIT)?;
-        connection
-            .negotiate_versions()
-            .map_err(|error| match error {
-                ClientError::Broken { addr, .. } => ClientError::Closed { addr },
-                error => error,
-            })?;
-        connection.set_timeout(TIMEOUT)?;
+        connection.start().map_err(|error| match error {
+            ClientError::Broken { addr, .. } => closed(addr, login),
+            error => error,
+        })?;
         Ok(connection)
+    }
+
+    fn start(&mut self) -> Result<(), ClientError> {
+        self.negotiate_versions()?;
+        self.set_timeout(TIMEOUT)?;
+        let set = self.stream.socket().set_write_timeout(Some(TIMEOUT));
+        set.map_err(|error| self.broken(&error))?;
+        self.authenticate_if_due()
     }
 
     /// Sets the response timeout to `patience`.
     pub(super) fn set_timeout(&mut self, patience: Duration) -> Result<(), ClientError> {
-        let set = self.stream.set_read_timeout(Some(patience));
+        let set = self.stream.socket().set_read_timeout(Some(patience));
         set.map_err(|error| self.broken(&error))?;
         self.timeout = patience;
         Ok(())
@@ -114,6 +141,25 @@ impl Connection {
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
+        self.authenticated(|connection| connection.round_trip(request, version_max))
+    }
+
+    /// Runs `call`, after re-authenticating if the session is about to expire.
+    fn authenticated<T>(
+        &mut self,
+        call: impl FnOnce(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.authenticate_if_due()?;
+        let response = call(self).map_err(|error| self.explain_close(error))?;
+        self.has_served = true;
+        Ok(response)
+    }
+
+    fn round_trip<Q: Request>(
+        &mut self,
+        request: &Q,
+        version_max: i16,
+    ) -> Result<Q::Response, ClientError> {
         let version = self.version::<Q>(version_max)?;
         let mut response = self.exchange(request, version)?;
         Q::Response::decode(&mut response, version)
@@ -127,6 +173,7 @@ impl Connection {
         version_max: i16,
     ) -> Result<(), ClientError> {
         let version = self.version::<Q>(version_max)?;
+        self.authenticate_if_due()?;
         self.send(request, version)
     }
 
@@ -161,7 +208,7 @@ impl Connection {
         let len = u32::try_from(frame.len() - 4).expect("a request is smaller than 4 GiB");
         frame[..4].copy_from_slice(&len.to_be_bytes());
         self.stream
-            .write_all(&frame)
+            .send(&frame)
             .map_err(|error| self.broken(&error))
     }
 
@@ -176,11 +223,14 @@ impl Connection {
 
     /// Sends one of Highwater's own requests and waits for the response.
     pub(super) fn call_admin(&mut self, call: &AdminCall) -> Result<Reply, ClientError> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = call.encode_request(self.correlation_id.cast_unsigned());
-        let sent = self.stream.write_all(&frame.concat());
-        sent.map_err(|error| self.broken(&error))?;
-        let reply = Reply::decode_admin_response(self.receive(0)?);
+        let response = self.authenticated(|this| {
+            this.correlation_id = this.correlation_id.wrapping_add(1);
+            let frame = call.encode_request(this.correlation_id.cast_unsigned());
+            let sent = this.stream.send(&frame.concat());
+            sent.map_err(|error| this.broken(&error))?;
+            this.receive(0)
+        })?;
+        let reply = Reply::decode_admin_response(response);
         reply.map_err(|error| self.malformed(error.to_string()))
     }
 
@@ -190,6 +240,10 @@ impl Connection {
         self.stream
             .read_exact(&mut prefix)
             .map_err(|error| self.broken(&error))?;
+        if self.served.is_empty() && is_tls_alert(&prefix) {
+            let addr = self.addr.clone();
+            return Err(LoginError::TlsRequired { addr }.into());
+        }
         let len = u32::from_be_bytes(prefix) as usize;
         if !(4..=FRAME_BYTES_MAX).contains(&len) {
             return Err(self.malformed(format!("a frame of {len} bytes")));
@@ -213,7 +267,7 @@ impl Connection {
 
     /// Waits for the first byte of a response that needs the controller. If the response is slow,
     /// reports the reason on standard error.
-    fn await_controller(&self) -> Result<(), ClientError> {
+    fn await_controller(&mut self) -> Result<(), ClientError> {
         let began = Instant::now();
         let mut reported = false;
         while self.timeout > CONTROLLER_CHECK_INTERVAL && self.is_silent()? {
@@ -238,14 +292,11 @@ impl Connection {
     }
 
     /// Waits up to [`CONTROLLER_CHECK_INTERVAL`] for data and returns whether none arrived.
-    fn is_silent(&self) -> Result<bool, ClientError> {
-        let limit = |limit| {
-            let set = self.stream.set_read_timeout(Some(limit));
-            set.map_err(|error| self.broken(&error))
-        };
-        limit(CONTROLLER_CHECK_INTERVAL)?;
-        let first = self.stream.peek(&mut [0]);
-        limit(self.timeout)?;
+    fn is_silent(&mut self) -> Result<bool, ClientError> {
+        let timeout = self.timeout;
+        self.set_timeout(CONTROLLER_CHECK_INTERVAL)?;
+        let first = self.stream.wait_for_data();
+        self.set_timeout(timeout)?;
         // Any other error surfaces when the response is read.
         Ok(first.is_err_and(|error| is_timeout(&error)))
     }
@@ -253,7 +304,7 @@ impl Connection {
     /// Whether the broker knows of a controller. Returns true if the query fails, since the broker
     /// may be another Kafka implementation.
     fn has_controller(&self) -> bool {
-        let quorum = Self::open(&self.addr).and_then(|mut other| {
+        let quorum = Self::open(&self.addr, &self.login).and_then(|mut other| {
             // With this short timeout, the query does not recursively check for the controller.
             other.set_timeout(CONTROLLER_CHECK_INTERVAL)?;
             other.quorum()
@@ -270,6 +321,10 @@ impl Connection {
 
     fn broken(&self, error: &io::Error) -> ClientError {
         let addr = self.addr.clone();
+        let tls = self.login.tls.as_ref().filter(|_| self.served.is_empty());
+        if let Some(rejected) = tls.and_then(|tls| tls.explain(&addr, error)) {
+            return rejected.into();
+        }
         match error.kind() {
             _ if is_timeout(error) => ClientError::TimedOut {
                 addr,
@@ -287,38 +342,8 @@ impl Connection {
     }
 }
 
-/// Whether a read timed out.
-pub fn is_timeout(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
-    )
-}
-
-/// Connects to the first reachable IP address of `addr`.
-pub fn dial(addr: &str) -> io::Result<TcpStream> {
-    let mut rejected = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
-    for addr in addr.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&addr, CONNECT_LIMIT) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(TIMEOUT))?;
-                stream.set_write_timeout(Some(TIMEOUT))?;
-                return Ok(stream);
-            }
-            Err(error) => rejected = error,
-        }
-    }
-    Err(rejected)
-}
-
-/// The OS error message, without its error number and with a lowercase first letter.
-pub fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or(&text);
-    let mut letters = text.chars();
-    match letters.next() {
-        Some(first) => first.to_lowercase().chain(letters).collect(),
-        None => text.to_owned(),
-    }
+/// The error for a peer that closes a new connection without giving a reason.
+fn closed(addr: String, login: &Login) -> ClientError {
+    let tls_hint = login.tls_hint();
+    ClientError::Closed { addr, tls_hint }
 }

@@ -3,7 +3,7 @@
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::protocol::{Request, StrBytes};
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, Right};
 
 /// Later versions batch several keys.
 const FIND_COORDINATOR_MAX: i16 = 3;
@@ -30,6 +30,10 @@ impl Client {
         &mut self,
         key: CoordinatorKey<'_>,
     ) -> Result<Coordinator, ClientError> {
+        let right = match key {
+            CoordinatorKey::Group(name) => Right::Group("describe", name),
+            CoordinatorKey::Transaction(id) => Right::Transaction("describe", id),
+        };
         let (key_type, key, subject) = match key {
             CoordinatorKey::Group(name) => (0, name, format!("group {name:?}")),
             CoordinatorKey::Transaction(id) => (1, id, format!("transactional id {id:?}")),
@@ -40,7 +44,7 @@ impl Client {
         let response = self.call(&request, FIND_COORDINATOR_MAX)?;
         let message = response.error_message.map(|text| text.to_string());
         let what = format!("find the coordinator of {subject}");
-        ClientError::check(what, response.error_code, message)?;
+        self.check(right, what, response.error_code, message)?;
         let host = response.host.as_str();
         let host = if host.contains(':') {
             format!("[{host}]")

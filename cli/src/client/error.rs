@@ -2,6 +2,9 @@
 
 use kafka_protocol::error::ResponseError;
 
+use super::rights::is_denial;
+use crate::login::LoginError;
+
 /// A failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -19,13 +22,18 @@ pub enum ClientError {
     /// The peer accepted the connection and closed it before the first response.
     #[error(
         "the broker at {addr} closes connections immediately. Check that this is its Kafka port, \
-         not its MQTT port. A cluster node serves no clients until a majority of the nodes is up \
-         (all nodes, for a new cluster): check its output and retry."
+         not its MQTT port. {tls_hint} A cluster node serves no clients until a majority of the \
+         nodes is up (all nodes, for a new cluster): check its output and retry."
     )]
     Closed {
         /// The broker's address.
         addr: String,
+        /// What to check about TLS.
+        tls_hint: &'static str,
     },
+    /// The TLS handshake or the login failed.
+    #[error(transparent)]
+    Login(#[from] LoginError),
     /// The leader of a partition is unreachable.
     #[error(
         "the leader of {partition}, broker {broker} at {addr}, is unreachable: {why}. A new leader \
@@ -170,10 +178,17 @@ impl ClientError {
             Self::Connect { .. }
             | Self::LeaderUnreachable { .. }
             | Self::CoordinatorUnreachable { .. }
+            | Self::Login(_)
             | Self::Corrupt { .. }
             | Self::Malformed { .. }
             | Self::UnsupportedVersion { .. } => false,
         }
+    }
+
+    /// Whether the ACLs do not allow the request.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Self::Rejected { code, .. } if is_denial(*code))
     }
 
     /// Whether the error is MESSAGE_TOO_LARGE.
@@ -216,7 +231,11 @@ impl ClientError {
 /// The broker's error message if there is one, otherwise advice for the error code.
 fn explained(code: i16, message: Option<&str>) -> String {
     let advice = match (message, ResponseError::try_from_code(code)) {
+        (_, Some(ResponseError::SecurityDisabled)) => {
+            "authorization is off. Start the brokers with authorizer.enable=true"
+        }
         (Some(text), _) => text,
+        (None, _) if is_denial(code) => "the ACLs do not allow it; see `highwater acl --help`",
         (None, Some(ResponseError::UnknownTopicOrPartition)) => {
             "`highwater topic list` shows the topics, `highwater topic create NAME` creates one"
         }

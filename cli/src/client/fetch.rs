@@ -11,7 +11,7 @@ use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, Topic
 use kafka_protocol::protocol::StrBytes;
 
 use super::fetched::{Aborted, Fetched};
-use super::{Client, ClientError, Cluster, RETRY_PAUSE, Topic};
+use super::{Client, ClientError, Cluster, RETRY_PAUSE, Right, Topic};
 
 const LIST_OFFSETS_MAX: i16 = 7;
 /// Later versions identify topics by id.
@@ -147,7 +147,12 @@ impl Client {
             for found in response.topics.iter().flat_map(|topic| &topic.partitions) {
                 let index = found.partition_index;
                 let what = format!("look up an offset in {}-{index}", topic.name);
-                ClientError::check(what, found.error_code, None)?;
+                self.check(
+                    Right::Topic("describe", &topic.name),
+                    what,
+                    found.error_code,
+                    None,
+                )?;
                 offsets.insert(index, found.offset);
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -12,7 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::coordinator::{Coordinator, CoordinatorKey};
-use super::{Client, ClientError};
+use super::{Client, ClientError, Right};
 
 const LIST_GROUPS_MAX: i16 = 5;
 const DESCRIBE_GROUPS_MAX: i16 = 5;
@@ -105,7 +106,12 @@ impl Client {
             committed: BTreeMap::new(),
         };
         for group in response.groups {
-            ClientError::check(format!("describe group {name:?}"), group.error_code, None)?;
+            self.check(
+                Right::Group("describe", name),
+                format!("describe group {name:?}"),
+                group.error_code,
+                None,
+            )?;
             detail.state = group.group_state.to_string();
             detail.assignor = group.protocol_data.to_string();
             detail
@@ -122,7 +128,8 @@ impl Client {
             .with_group_id(id)
             .with_topics(None);
         let response = self.call_coordinator(&coordinator, &request, OFFSET_FETCH_MAX)?;
-        ClientError::check(
+        self.check(
+            Right::Group("describe", name),
             format!("read the offsets of {name:?}"),
             response.error_code,
             None,
@@ -151,7 +158,12 @@ impl Client {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![id]);
         let response = self.call_coordinator(&coordinator, &request, DELETE_GROUPS_MAX)?;
         for result in response.results {
-            ClientError::check(format!("delete group {name:?}"), result.error_code, None)?;
+            self.check(
+                Right::Group("delete", name),
+                format!("delete group {name:?}"),
+                result.error_code,
+                None,
+            )?;
         }
         Ok(())
     }
@@ -188,7 +200,11 @@ impl Client {
                 "set an offset of group {name:?} in {topic}-{}",
                 found.partition_index
             );
-            ClientError::check(what, found.error_code, None)?;
+            let right = match ResponseError::try_from_code(found.error_code) {
+                Some(ResponseError::TopicAuthorizationFailed) => Right::Topic("read", topic),
+                _ => Right::Group("read", name),
+            };
+            self.check(right, what, found.error_code, None)?;
         }
         Ok(())
     }

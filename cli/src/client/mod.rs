@@ -3,6 +3,7 @@
 //! Works with any Kafka broker. For each request it uses the highest version that the broker
 //! supports and that still identifies topics by name rather than by id.
 
+mod acls;
 mod admin;
 mod brokers;
 mod cluster;
@@ -16,7 +17,9 @@ mod mqtt_admin;
 mod producer;
 mod producer_state;
 mod replicas;
+mod rights;
 mod transactions;
+mod users;
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -24,12 +27,14 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::protocol::Request;
 
+use crate::login::{Login, LoginError};
+
 pub use admin::{Config, ConfigResource, NewTopic};
 #[cfg(test)]
 pub use brokers::QuorumMember;
 pub use brokers::{Brokers, Quorum};
 pub use cluster::{Cluster, Partition, Topic};
-pub use connection::{Connection, dial, is_timeout, reason};
+pub use connection::Connection;
 pub use error::ClientError;
 pub use fetch::{Isolation, OffsetSpec};
 pub use fetched::Fetched;
@@ -37,6 +42,7 @@ pub use groups::{Group, GroupDetail, GroupMember};
 pub use producer::{Acks, Producer};
 pub use producer_state::OpenTransaction;
 pub use replicas::{Election, Outcome, Reassignment};
+pub use rights::Right;
 pub use transactions::{Transaction, TransactionFilter};
 
 /// The response timeout. Requests that have a timeout field derive it from this value.
@@ -51,6 +57,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Connections to the brokers of one cluster.
 pub struct Client {
     bootstrap: Vec<String>,
+    /// Applies to every connection.
+    login: Login,
     /// Brokers discovered from metadata; used when no bootstrap broker responds.
     discovered: Vec<String>,
     connections: BTreeMap<String, Connection>,
@@ -60,10 +68,11 @@ impl Client {
     /// Connects to the first reachable `host:port` in `bootstrap`.
     ///
     /// # Errors
-    /// [`ClientError::Connect`] if none is reachable.
-    pub fn connect(bootstrap: &[String]) -> Result<Self, ClientError> {
+    /// [`ClientError::Connect`] if none is reachable, [`ClientError::Login`] if the login fails.
+    pub fn connect(bootstrap: &[String], login: &Login) -> Result<Self, ClientError> {
         let mut client = Self {
             bootstrap: bootstrap.to_owned(),
+            login: login.clone(),
             discovered: Vec::new(),
             connections: BTreeMap::new(),
         };
@@ -81,6 +90,8 @@ impl Client {
         for addr in bootstrap.chain(named).cloned().collect::<Vec<_>>() {
             match self.connection(&addr) {
                 Ok(_) => return Ok(addr),
+                // The other brokers have the same users.
+                Err(error @ ClientError::Login(LoginError::Rejected { .. })) => return Err(error),
                 Err(error) => refusals.push(error),
             }
             // Move the unreachable broker to the end of the list.
@@ -146,7 +157,7 @@ impl Client {
     fn connection(&mut self, addr: &str) -> Result<&mut Connection, ClientError> {
         if !self.connections.contains_key(addr) {
             self.connections
-                .insert(addr.to_owned(), Connection::open(addr)?);
+                .insert(addr.to_owned(), Connection::open(addr, &self.login)?);
         }
         Ok(self.connections.get_mut(addr).expect("inserted above"))
     }

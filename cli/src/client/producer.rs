@@ -10,7 +10,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Cluster, NewTopic, TIMEOUT, Topic};
+use super::{Client, ClientError, Cluster, NewTopic, Right, TIMEOUT, Topic};
 
 /// Later versions identify topics by id.
 const PRODUCE_MAX: i16 = 12;
@@ -98,6 +98,14 @@ impl Producer {
                     }
                     thread::sleep(RETRY_PAUSE);
                 }
+                Err(error) if error.is_denied() => {
+                    // Only a client that may describe a topic is told that it does not exist.
+                    let is_missing = client
+                        .topic(name, false)
+                        .is_err_and(|it| it.is_unknown_topic());
+                    let operation = if is_missing { "create" } else { "write" };
+                    return Err(client.needs(Right::Topic(operation, name), error));
+                }
                 Err(error) => return Err(error),
             }
         };
@@ -110,7 +118,12 @@ impl Producer {
             let response = client.call(&request, INIT_PRODUCER_ID_MAX)?;
             let why = (response.error_code == COORDINATOR_LOAD_IN_PROGRESS)
                 .then(|| NO_CONTROLLER.to_owned());
-            ClientError::check("get a producer id", response.error_code, why)?;
+            client.check(
+                Right::Topic("write", name),
+                "get a producer id",
+                response.error_code,
+                why,
+            )?;
             identity = Some((*response.producer_id, response.producer_epoch));
         }
         Ok(Self {
@@ -278,7 +291,9 @@ impl Producer {
             why: "the response omits the partition".to_owned(),
         })?;
         let message = response.error_message.map(|text| text.to_string());
-        ClientError::check(what(), response.error_code, message)?;
+        let right = Right::Topic("write", &self.topic.name);
+        self.client
+            .check(right, what(), response.error_code, message)?;
         Ok(Written {
             partition,
             base_offset: Some(response.base_offset),

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, Right};
 
 const DESCRIBE_PRODUCERS_MAX: i16 = 0;
 const WRITE_TXN_MARKERS_MAX: i16 = 1;
@@ -93,7 +93,7 @@ impl Client {
         let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         for result in topics.flat_map(|topic| &topic.partitions) {
             let what = format!("write an abort marker to {name}-{index}");
-            ClientError::check(what, result.error_code, None)?;
+            self.check(Right::Cluster("alter"), what, result.error_code, None)?;
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ impl Client {
                 let (name, index) = (topic.name.as_str(), found.partition_index);
                 let what = format!("describe the producers of {name}-{index}");
                 let message = found.error_message.map(|text| text.to_string());
-                ClientError::check(what, found.error_code, message)?;
+                self.check(Right::Topic("read", name), what, found.error_code, message)?;
                 for producer in &found.active_producers {
                     if producer.current_txn_start_offset >= 0 {
                         open.push(read(leader, (name.to_owned(), index), producer)?);

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, TIMEOUT};
+use super::{Client, ClientError, Right, TIMEOUT};
 
 const ELECT_LEADERS_MAX: i16 = 2;
 const ALTER_REASSIGNMENTS_MAX: i16 = 1;
@@ -70,7 +70,12 @@ impl Client {
             .with_topic_partitions(Some(wanted.collect()))
             .with_timeout_ms(timeout_ms());
         let response = self.call(&request, ELECT_LEADERS_MAX)?;
-        ClientError::check("elect leaders", response.error_code, None)?;
+        self.check(
+            Right::Cluster("alter"),
+            "elect leaders",
+            response.error_code,
+            None,
+        )?;
         let mut outcomes = Vec::new();
         for topic in response.replica_election_results {
             for result in topic.partition_result {
@@ -81,7 +86,10 @@ impl Client {
                 };
                 let message = result.error_message.map(|text| text.to_string());
                 let what = format!("elect a leader of {}-{}", place.0, place.1);
-                outcomes.push((place, ClientError::check(what, code, message)));
+                outcomes.push((
+                    place,
+                    self.check(Right::Cluster("alter"), what, code, message),
+                ));
             }
         }
         Ok(outcomes)
@@ -114,7 +122,12 @@ impl Client {
             .with_timeout_ms(timeout_ms());
         let response = self.call(&request, ALTER_REASSIGNMENTS_MAX)?;
         let message = response.error_message.map(|text| text.to_string());
-        ClientError::check("reassign partitions", response.error_code, message)?;
+        self.check(
+            Right::Cluster("alter"),
+            "reassign partitions",
+            response.error_code,
+            message,
+        )?;
         let mut outcomes = Vec::new();
         for topic in response.responses {
             for result in topic.partitions {
@@ -137,7 +150,12 @@ impl Client {
             .with_timeout_ms(timeout_ms());
         let response = self.call(&request, LIST_REASSIGNMENTS_MAX)?;
         let message = response.error_message.map(|text| text.to_string());
-        ClientError::check("list partition reassignments", response.error_code, message)?;
+        self.check(
+            Right::Cluster("describe"),
+            "list partition reassignments",
+            response.error_code,
+            message,
+        )?;
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();
         let mut moves = BTreeMap::new();
         for topic in response.topics {

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::coordinator::{Coordinator, CoordinatorKey};
-use super::{Client, ClientError, Cluster};
+use super::{Client, ClientError, Cluster, Right};
 
 const LIST_TRANSACTIONS_MAX: i16 = 1;
 const DESCRIBE_TRANSACTIONS_MAX: i16 = 0;
@@ -126,7 +126,12 @@ impl Client {
             let coordinator = client.coordinator(CoordinatorKey::Transaction(id))?;
             let response = client.call_coordinator(&coordinator, &request, INIT_PRODUCER_ID_MAX)?;
             let what = format!("abort the transaction of {id:?}");
-            ClientError::check(what, response.error_code, None)
+            client.check(
+                Right::Transaction("write", id),
+                what,
+                response.error_code,
+                None,
+            )
         })
     }
 
@@ -169,7 +174,12 @@ impl Client {
             }
             let id = state.transactional_id.as_str();
             let what = format!("describe transactional id {id:?}");
-            ClientError::check(what, state.error_code, None)?;
+            self.check(
+                Right::Transaction("describe", id),
+                what,
+                state.error_code,
+                None,
+            )?;
             found.push(Transaction::read(&state, coordinator.broker));
         }
         Ok(found)

@@ -8,6 +8,7 @@ use highwater_real_runtime::process::{ProcessError, ProcessErrorKind};
 use kafka_protocol::error::ResponseError;
 
 use crate::client::ClientError;
+use crate::login::LoginError;
 use crate::mqtt::MqttError;
 
 /// Exit codes, the same for every command.
@@ -85,6 +86,7 @@ impl From<ClientError> for Failure {
             ClientError::TimedOut { .. }
             | ClientError::NoController
             | ClientError::Unavailable { .. } => exit::TIMED_OUT,
+            ClientError::Login(error) => exit_code_for_login(error),
             ClientError::Rejected { code, .. } => exit_code_for(*code),
             ClientError::Corrupt { .. } => exit::CORRUPT,
             ClientError::Broken { .. }
@@ -113,15 +115,38 @@ fn exit_code_for(code: i16) -> u8 {
     }
 }
 
+impl From<LoginError> for Failure {
+    fn from(error: LoginError) -> Self {
+        Self {
+            code: exit_code_for_login(&error),
+            message: error.to_string(),
+        }
+    }
+}
+
+fn exit_code_for_login(error: &LoginError) -> u8 {
+    match error {
+        LoginError::File { .. } | LoginError::NoRoots => exit::USAGE,
+        LoginError::TlsRequired { .. } | LoginError::Tls { .. } => exit::NO_CONNECTION,
+        LoginError::LoginRequired { .. }
+        | LoginError::NoSasl { .. }
+        | LoginError::Mechanism { .. }
+        | LoginError::Rejected { .. }
+        | LoginError::Unverified { .. } => exit::NOT_AUTHORISED,
+    }
+}
+
 impl From<MqttError> for Failure {
     fn from(error: MqttError) -> Self {
         let code = match &error {
             MqttError::Connect { .. } | MqttError::Closed { .. } => exit::NO_CONNECTION,
+            MqttError::Login(error) => exit_code_for_login(error),
             MqttError::TimedOut { .. } => exit::TIMED_OUT,
             MqttError::ConnectRejected { cause, .. } => match cause.code {
                 ReasonCode::SERVER_UNAVAILABLE | ReasonCode::SERVER_BUSY => exit::NO_CONNECTION,
                 code => exit_code_for_reason(code),
             },
+            MqttError::Denied { .. } => exit::NOT_AUTHORISED,
             MqttError::Rejected { cause, .. } | MqttError::Disconnected { cause, .. } => {
                 exit_code_for_reason(cause.code)
             }
@@ -138,7 +163,9 @@ impl From<MqttError> for Failure {
 
 fn exit_code_for_reason(code: ReasonCode) -> u8 {
     match code {
-        ReasonCode::NOT_AUTHORIZED | ReasonCode::BAD_USER_NAME_OR_PASSWORD => exit::NOT_AUTHORISED,
+        ReasonCode::NOT_AUTHORIZED
+        | ReasonCode::BAD_USER_NAME_OR_PASSWORD
+        | ReasonCode::BAD_AUTHENTICATION_METHOD => exit::NOT_AUTHORISED,
         _ => exit::FAILED,
     }
 }

@@ -3,6 +3,7 @@
 //! Results go to standard output, everything else to standard error. Exit codes are defined in
 //! [`failure`].
 
+pub mod acl;
 mod bootstrap;
 pub mod cluster;
 pub mod config;
@@ -15,30 +16,43 @@ pub mod group;
 pub mod jsonl;
 mod lines;
 pub mod log;
+mod login_args;
 pub mod map;
 mod mqtt_args;
 pub mod output;
 pub mod place;
 pub mod produce;
 pub mod publish;
+pub mod secure;
 pub mod session;
 pub mod start;
 pub mod subscribe;
 pub mod topic;
 pub mod txn;
+pub mod user;
 
 use std::io::{self, Write};
 
 use clap::{Args, Parser, Subcommand};
+use highwater_sasl::{Mechanism, ScramHash};
 
 use crate::client::Client;
+use crate::login::Login;
+use bootstrap::Addresses;
 use failure::Failure;
+use login_args::LoginArgs;
 
 /// The environment variable that holds the bootstrap brokers.
 pub const BOOTSTRAP: &str = "HIGHWATER_BOOTSTRAP";
 
 /// The environment variable that holds the address of the MQTT listener.
 pub const MQTT: &str = "HIGHWATER_MQTT";
+
+/// The environment variable that holds the path of the client configuration file.
+pub const CLIENT_CONFIG: &str = "HIGHWATER_CLIENT_CONFIG";
+
+/// The environment variable that holds the password of `--user`.
+pub const PASSWORD: &str = "HIGHWATER_PASSWORD";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -90,6 +104,15 @@ enum Command {
     /// Show cluster status, transfer leadership and reassign replicas.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Create a CA, certificates and the settings of a broker with TLS, login and ACLs.
+    #[command(subcommand)]
+    Secure(secure::SecureCommand),
+    /// List, set and delete users.
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Allow, deny, list, delete and test what users may do.
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
     /// Inspect and repair the files of a data directory.
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -108,10 +131,11 @@ impl Cli {
     }
 }
 
-/// The `--bootstrap` option, shared by all client commands.
+/// The options for connecting to the brokers, shared by all commands that use the Kafka listener.
 #[derive(Args)]
 pub struct Bootstrap {
-    /// Comma-separated bootstrap brokers; the first one that responds is used.
+    /// Comma-separated bootstrap brokers; the first one that responds is used [default: from
+    /// --client-config, or 127.0.0.1:9092].
     #[arg(
         long,
         short,
@@ -119,15 +143,31 @@ pub struct Bootstrap {
         value_name = "HOST:PORT",
         env = BOOTSTRAP,
         hide_env_values = true,
-        default_value = "127.0.0.1:9092",
         value_parser = bootstrap::parse
     )]
-    bootstrap: bootstrap::Addresses,
+    bootstrap: Option<Addresses>,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 impl Bootstrap {
     fn connect(&self) -> Result<Client, Failure> {
-        Ok(Client::connect(self.bootstrap.list())?)
+        let (addresses, login) = self.resolve()?;
+        Ok(Client::connect(&addresses.list(), &login)?)
+    }
+
+    /// Combines the options with the client configuration. May prompt for a password.
+    fn resolve(&self) -> Result<(Addresses, Login), Failure> {
+        let config = self.login.config()?;
+        let addresses = match &self.bootstrap {
+            Some(addresses) => addresses.clone(),
+            None => Addresses::configured(&config)?,
+        };
+        let login = self
+            .login
+            .login(&config, Mechanism::Scram(ScramHash::Sha256))?;
+        addresses.check_protocol(&login)?;
+        Ok((addresses, login))
     }
 }
 
@@ -148,6 +188,9 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
         Command::Cluster(command) => cluster::run(command),
+        Command::Secure(command) => secure::run(command),
+        Command::User(command) => user::run(command),
+        Command::Acl(command) => acl::run(command),
         Command::Log(command) => log::run(command),
         Command::Config(command) => config::run(command),
         Command::Version => {

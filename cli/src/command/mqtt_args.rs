@@ -2,24 +2,28 @@
 
 use clap::Args;
 use highwater_protocol_mqtt::{QoS, topic};
+use highwater_sasl::Mechanism;
 
+use super::MQTT;
+use super::bootstrap::{self, Addresses};
 use super::failure::Failure;
-use super::{MQTT, bootstrap};
+use super::login_args::LoginArgs;
+use crate::login::Sasl;
 use crate::mqtt::Connection;
 
 /// How to connect to the broker.
 #[derive(Args)]
 pub(super) struct MqttArgs {
-    /// The broker's MQTT listener; any node of a cluster.
+    /// The broker's MQTT listener; any node of a cluster [default: the host from --client-config, or
+    /// 127.0.0.1; port 1883, or 8883 with TLS].
     #[arg(
         long,
         value_name = "HOST:PORT",
         env = MQTT,
         hide_env_values = true,
-        default_value = "127.0.0.1:1883",
         value_parser = bootstrap::parse_mqtt
     )]
-    mqtt: String,
+    mqtt: Option<Addresses>,
     /// The client id; another client with the same id is disconnected [default: assigned by the
     /// broker].
     #[arg(long, value_name = "ID", value_parser = string)]
@@ -27,12 +31,37 @@ pub(super) struct MqttArgs {
     /// The keep alive interval; 0 disables it.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     keep_alive: u16,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 impl MqttArgs {
     pub(super) fn connect(&self) -> Result<Connection, Failure> {
-        let client_id = self.client_id.as_deref().unwrap_or("");
-        Ok(Connection::open(&self.mqtt, client_id, self.keep_alive)?)
+        let config = self.login.config()?;
+        let address = match &self.mqtt {
+            Some(address) => address.clone(),
+            None => Addresses::configured(&config)?.without_ports(),
+        };
+        let login = self.login.login(&config, Mechanism::Plain)?;
+        address.check_protocol(&login)?;
+        match &login.sasl {
+            Some(Sasl::Token { .. }) => {
+                return Err(Failure::usage(
+                    "MQTT clients cannot log in with a token. Use --user NAME or --cert FILE.",
+                ));
+            }
+            Some(Sasl::Password { user, .. }) => {
+                string(user).map_err(|why| Failure::usage(format!("invalid user name: {why}")))?;
+            }
+            None => {}
+        }
+        let (addr, client_id) = (address.mqtt(&login), self.client_id.as_deref());
+        Ok(Connection::open(
+            &addr,
+            login,
+            client_id.unwrap_or(""),
+            self.keep_alive,
+        )?)
     }
 }
 

@@ -18,7 +18,7 @@ use super::failure::Failure;
 use super::lines;
 use super::mqtt_args::{self, MqttArgs};
 use super::output::{self, Output};
-use crate::client::reason;
+use crate::login::reason;
 use crate::mqtt::Publisher;
 
 const EXAMPLES: &str = "\

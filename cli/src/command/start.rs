@@ -13,7 +13,7 @@ use highwater_real_runtime::subscriber::LevelFilter;
 
 use super::failure::Failure;
 use super::topic::key_value;
-use crate::settings_file::{self, FileError};
+use crate::settings_file::{self, FileError, LocatedSetting};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -143,8 +143,13 @@ impl StartArgs {
             named(&self.mqtt_tls, "MQTT_TLS"),
             named(&self.mqtt_wss, "MQTT_WSS"),
         );
+        let kafka_name = only_listener_name(&file);
+        let kafka = |list: &Option<String>| match &kafka_name {
+            Some(name) => named(list, name),
+            None => list.clone(),
+        };
         let flags = [
-            ("--kafka", "listeners", self.kafka.clone()),
+            ("--kafka", "listeners", kafka(&self.kafka)),
             with_tls(
                 ("--mqtt", &self.mqtt),
                 ("--mqtt-tls", &mqtt_tls),
@@ -163,7 +168,7 @@ impl StartArgs {
             (
                 "--advertised",
                 "advertised.listeners",
-                self.advertised.clone(),
+                kafka(&self.advertised),
             ),
             ("--data-dir", "data_dir", path(&self.data_dir)),
             (
@@ -192,6 +197,14 @@ impl StartArgs {
         require_tls("--mqtt-wss", mqtt_wss.as_deref(), &settings)?;
         Ok(settings)
     }
+}
+
+/// The name of the Kafka listener in `file`, if it has exactly one. `--kafka HOST:PORT` moves that
+/// listener, and does not replace it with one that has neither TLS nor a login.
+fn only_listener_name(file: &[LocatedSetting]) -> Option<String> {
+    let (.., list) = file.iter().find(|(_, key, _)| key == "listeners")?;
+    let (name, _) = list.split_once("://").filter(|_| !list.contains(','))?;
+    Some(name.trim().to_owned())
 }
 
 /// The listeners of a flag, with `name` for an entry that has none.

@@ -190,10 +190,8 @@ impl Subscriber<'_> {
         let mut granted = Vec::new();
         for (filter, code) in self.args.filters.iter().zip(suback.reasons) {
             if ReasonCode(*code).is_error() {
-                return Err(MqttError::Rejected {
-                    what: format!("subscribe to {filter:?}"),
-                    cause: Cause::new(ReasonCode(*code), suback.properties),
-                });
+                let cause = Cause::new(ReasonCode(*code), suback.properties);
+                return Err(self.connection.rejected("subscribe", filter, cause));
             }
             granted.push(format!("{filter} (QoS {code})"));
         }

@@ -241,6 +241,15 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
     Ok((json, text))
 }
 
+/// Whether the `cleanup.policy` of the topic `name` includes `policy`. Returns true if the ACLs hide
+/// the settings: deleting does not require DESCRIBE_CONFIGS.
+fn may_have_policy(client: &mut Client, name: &str, policy: &str) -> Result<bool, Failure> {
+    match client.configs(ConfigResource::Topic(name)) {
+        Err(error) if error.is_denied() => Ok(true),
+        configs => Ok(has_policy(&configs?, policy)),
+    }
+}
+
 /// The settings that the table of `describe` shows.
 fn setting_rows(configs: &[Config]) -> Vec<Vec<String>> {
     let mut shown = vec!["durability"];

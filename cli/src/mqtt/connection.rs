@@ -1,17 +1,17 @@
 //! An MQTT 5 connection: CONNECT, packet framing, keep alive and DISCONNECT.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+mod handshake;
+
+use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{
-    Connect, FixedHeader, PACKET_BYTES_MAX, Packet, Properties, Property, Reason, ReasonCode,
-    Sender, Version,
+    FixedHeader, PACKET_BYTES_MAX, Packet, Reason, ReasonCode, Sender, Version,
 };
 
 use super::{Cause, MqttError};
-use crate::client::{dial, is_timeout, reason};
+use crate::login::{DialError, Login, LoginError, Stream, is_timeout, is_tls_alert, reason};
 
 /// The only protocol version that this client uses.
 pub(super) const VERSION: Version = Version::V5;
@@ -20,13 +20,19 @@ pub(super) const VERSION: Version = Version::V5;
 /// so that the user sees the broker's reason.
 const TIMEOUT: Duration = Duration::from_secs(40);
 
+/// The timeout for connecting, and for each step of the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The size of one socket read, and the amount of buffered output that triggers a write.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A connection to one broker.
 pub struct Connection {
     addr: String,
-    stream: TcpStream,
+    stream: Stream,
+    login: Login,
+    /// Whether the broker has accepted the connection.
+    is_connected: bool,
     input: BytesMut,
     output: BytesMut,
     /// Zero disables keep alive.
@@ -47,18 +53,34 @@ impl Connection {
     ///
     /// # Errors
     /// [`MqttError`] if the broker is unreachable or rejects the connection.
-    pub fn open(addr: &str, client_id: &str, keep_alive_s: u16) -> Result<Self, MqttError> {
-        let stream = dial(addr).and_then(|stream| {
-            stream.set_write_timeout(Some(TIMEOUT))?;
-            Ok(stream)
+    pub fn open(
+        addr: &str,
+        login: Login,
+        client_id: &str,
+        keep_alive_s: u16,
+    ) -> Result<Self, MqttError> {
+        let tls_hint = login.tls_hint();
+        let stream = Stream::dial(addr, login.tls.as_ref(), CONNECT_TIMEOUT).and_then(|stream| {
+            let set = stream.socket().set_write_timeout(Some(TIMEOUT));
+            set.map(|()| stream).map_err(DialError::Connect)
         });
-        let stream = stream.map_err(|error| MqttError::Connect {
-            addr: addr.to_owned(),
-            why: reason(&error),
+        let stream = stream.map_err(|error| match (error, addr.to_owned()) {
+            (DialError::Connect(error), addr) => MqttError::Connect {
+                addr,
+                why: reason(&error),
+            },
+            (DialError::Handshake(error), addr) if is_timeout(&error) => MqttError::TimedOut {
+                addr,
+                seconds: CONNECT_TIMEOUT.as_secs(),
+            },
+            (DialError::Handshake(_), addr) => MqttError::Closed { addr, tls_hint },
+            (DialError::Login(error), _) => error.into(),
         })?;
         let mut connection = Self {
             addr: addr.to_owned(),
             stream,
+            login,
+            is_connected: false,
             input: BytesMut::new(),
             output: BytesMut::new(),
             keep_alive: Duration::ZERO,
@@ -70,47 +92,10 @@ impl Connection {
         };
         let connected = connection.handshake(client_id, keep_alive_s);
         connected.map_err(|error| match error {
-            MqttError::Broken { addr, .. } => MqttError::Closed { addr },
+            MqttError::Broken { addr, .. } => MqttError::Closed { addr, tls_hint },
             error => error,
         })?;
         Ok(connection)
-    }
-
-    fn handshake(&mut self, client_id: &str, mut keep_alive_s: u16) -> Result<(), MqttError> {
-        self.send(&Packet::Connect(Connect {
-            version: VERSION,
-            is_bridge: false,
-            clean_start: true,
-            keep_alive_s,
-            properties: Properties::EMPTY,
-            client_id,
-            will: None,
-            username: None,
-            password: None,
-        }))?;
-        let mut buffer = BytesMut::new();
-        let connack = match self.response(&mut buffer)? {
-            Packet::ConnAck(connack) => connack,
-            other => return Err(self.unexpected(&other)),
-        };
-        if connack.reason.is_error() {
-            return Err(MqttError::ConnectRejected {
-                addr: self.addr.clone(),
-                cause: Cause::new(connack.reason, connack.properties),
-            });
-        }
-        for property in connack.properties {
-            match property {
-                Property::ServerKeepAlive(seconds) => keep_alive_s = seconds,
-                Property::ReceiveMaximum(count) => self.receive_max = count,
-                Property::MaximumPacketSize(len) => {
-                    self.packet_len_max = PACKET_BYTES_MAX.min(len as usize);
-                }
-                _ => {}
-            }
-        }
-        self.keep_alive = Duration::from_secs(keep_alive_s.into());
-        Ok(())
     }
 
     /// How many QoS 1 and QoS 2 publishes may be in flight; at least 1.
@@ -218,6 +203,10 @@ impl Connection {
     }
 
     fn buffered_packet_len(&self) -> Result<Option<usize>, MqttError> {
+        if !self.is_connected && is_tls_alert(&self.input) {
+            let addr = self.addr.clone();
+            return Err(LoginError::TlsRequired { addr }.into());
+        }
         let header = FixedHeader::parse(&self.input).map_err(|error| self.malformed(error))?;
         let len = header.map(|header| header.packet_len());
         Ok(len.filter(|len| *len <= self.input.len()))
@@ -244,7 +233,7 @@ impl Connection {
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let timeout = left.map(|left| left.max(Duration::from_millis(1)));
         let mut chunk = [0; CHUNK_BYTES];
-        let set = self.stream.set_read_timeout(timeout);
+        let set = self.stream.socket().set_read_timeout(timeout);
         match set.and_then(|()| self.stream.read(&mut chunk)) {
             Ok(0) => Err(self.broken("closed by the broker".to_owned())),
             Ok(len) => {
@@ -256,7 +245,11 @@ impl Connection {
             Err(error) if is_timeout(&error) || error.kind() == io::ErrorKind::Interrupted => {
                 Ok(false)
             }
-            Err(error) => Err(self.broken(reason(&error))),
+            Err(error) => {
+                let tls = self.login.tls.as_ref().filter(|_| !self.is_connected);
+                let rejected = tls.and_then(|tls| tls.explain(&self.addr, &error));
+                Err(rejected.map_or_else(|| self.broken(reason(&error)), MqttError::from))
+            }
         }
     }
 
@@ -266,7 +259,7 @@ impl Connection {
         if self.output.is_empty() {
             return Ok(());
         }
-        let written = self.stream.write_all(&self.output);
+        let written = self.stream.send(&self.output);
         self.output.clear();
         self.last_write = Instant::now();
         match written {
@@ -280,6 +273,32 @@ impl Connection {
     pub fn close(mut self) {
         let disconnect = Packet::Disconnect(Reason::new(ReasonCode::SUCCESS));
         let _ = self.send(&disconnect).and_then(|()| self.flush());
+    }
+
+    /// The error for a rejected `operation`, `publish` or `subscribe`, on a topic name or filter.
+    #[must_use]
+    pub fn rejected(&self, operation: &str, topic: &str, cause: Cause) -> MqttError {
+        let what = format!("{operation} to {topic:?}");
+        if cause.code != ReasonCode::NOT_AUTHORIZED {
+            return MqttError::Rejected { what, cause };
+        }
+        let grant = |operation, resource: String| self.login.grant_command(operation, &resource);
+        let shared = topic
+            .strip_prefix("$share/")
+            .filter(|_| operation == "subscribe");
+        let grant_command = match shared.and_then(|rest| rest.split_once('/')) {
+            None => grant(operation, format!("mqtt:{topic}")),
+            Some((group, filter)) => format!(
+                "{} && {}",
+                grant(operation, format!("mqtt:{filter}")),
+                grant("read", format!("group:{group}"))
+            ),
+        };
+        MqttError::Denied {
+            what,
+            cause,
+            grant_command,
+        }
     }
 
     /// The error for a packet that the broker must not send at this point.

@@ -4,6 +4,8 @@ use std::fmt;
 
 use highwater_protocol_mqtt::{Properties, Property, ReasonCode};
 
+use crate::login::LoginError;
+
 /// A failed MQTT operation. The connection must not be used after any of these but `TooLarge`.
 #[derive(Debug, thiserror::Error)]
 pub enum MqttError {
@@ -22,14 +24,32 @@ pub enum MqttError {
     /// The peer closed the connection without sending CONNACK.
     #[error(
         "{addr} closed the connection without a CONNACK. Check that this is the broker's MQTT \
-         port, not its Kafka port, and that a majority of its cluster's nodes is up."
+         port, not its Kafka port, and that a majority of its cluster's nodes is up. {tls_hint}"
     )]
     Closed {
         /// The broker's address.
         addr: String,
+        /// What to check about TLS.
+        tls_hint: &'static str,
+    },
+    /// The TLS handshake or the login failed.
+    #[error(transparent)]
+    Login(#[from] LoginError),
+    /// A publish or a subscription is not authorized.
+    #[error(
+        "cannot {what}: {cause} If no ACL allows it, an administrator can add one with \
+         `{grant_command}`."
+    )]
+    Denied {
+        /// The attempted operation, such as `subscribe to "a/#"`.
+        what: String,
+        /// The broker's reason.
+        cause: Cause,
+        /// The command that allows the operation.
+        grant_command: String,
     },
     /// CONNACK has an error reason code.
-    #[error("the broker at {addr} rejected the connection: {cause}")]
+    #[error("the broker at {addr} rejected the connection: {}", .cause.for_connack())]
     ConnectRejected {
         /// The broker's address.
         addr: String,
@@ -115,6 +135,32 @@ impl Cause {
         }
     }
 
+    /// The broker's explanation, if it gave one.
+    pub(super) fn reason_string(&self) -> Option<&str> {
+        self.reason_string.as_deref()
+    }
+
+    /// The description of a rejected CONNECT.
+    fn for_connack(&self) -> String {
+        self.with_advice(match self.code {
+            ReasonCode::NOT_AUTHORIZED => Some(
+                "If the listener requires a login, add --user NAME. If the client id belongs to \
+                 another user, use a different --client-id.",
+            ),
+            ReasonCode::BAD_AUTHENTICATION_METHOD => Some(
+                "The listener does not offer this SCRAM mechanism. Choose another with \
+                 --mechanism, or omit the login if the listener has none.",
+            ),
+            _ => self.advice(),
+        })
+    }
+
+    fn with_advice(&self, advice: Option<&str>) -> String {
+        let text = self.reason_string().map(|text| format!(": {text}"));
+        let advice = advice.unwrap_or("Check the broker's output.");
+        format!("{}{}. {advice}", self.code, text.unwrap_or_default())
+    }
+
     fn advice(&self) -> Option<&'static str> {
         Some(match self.code {
             ReasonCode::SERVER_UNAVAILABLE | ReasonCode::SERVER_BUSY => {
@@ -149,13 +195,6 @@ impl Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.code)?;
-        if let Some(text) = &self.reason_string {
-            write!(f, ": {text}")?;
-        }
-        match self.advice() {
-            Some(advice) => write!(f, ". {advice}"),
-            None => f.write_str(". Check the broker's output."),
-        }
+        f.write_str(&self.with_advice(self.advice()))
     }
 }

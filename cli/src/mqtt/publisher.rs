@@ -137,10 +137,10 @@ impl<'a> Publisher<'a> {
         if !ack.reason.is_error() {
             return Ok(());
         }
-        Err(MqttError::Rejected {
-            what: format!("publish to {:?}", self.template.topic),
-            cause: Cause::new(ack.reason, ack.properties),
-        })
+        let cause = Cause::new(ack.reason, ack.properties);
+        Err(self
+            .connection
+            .rejected("publish", self.template.topic, cause))
     }
 
     /// Waits until no message is in flight.

@@ -26,6 +26,8 @@ pub fn highwater(args: &[&str]) -> Command {
         .env_remove("RUST_LOG")
         .env_remove("HIGHWATER_BOOTSTRAP")
         .env_remove("HIGHWATER_MQTT")
+        .env_remove("HIGHWATER_CLIENT_CONFIG")
+        .env_remove("HIGHWATER_PASSWORD")
         .stdin(Stdio::null());
     command
 }

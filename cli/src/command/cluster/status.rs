@@ -46,8 +46,10 @@ pub struct StatusArgs {
 pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let limit = Duration::from_secs(args.wait.unwrap_or(0));
     let began = Instant::now();
+    let (addresses, login) = args.bootstrap.resolve()?;
     let mut client = loop {
-        match args.bootstrap.connect() {
+        match Client::connect(&addresses.list(), &login) {
+            Err(error @ ClientError::Login(_)) => return Err(error.into()),
             // The whole cluster may still be starting.
             Err(_) if began.elapsed() < limit => thread::sleep(POLL_INTERVAL),
             connected => break connected?,

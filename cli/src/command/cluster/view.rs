@@ -184,6 +184,7 @@ impl PartitionHealth {
             let min = match mins.get(topic) {
                 Some(min) => *min,
                 None => match min_in_sync(client, topic) {
+                    Err(error) if error.is_denied() => return Err(error),
                     // The topic has been deleted in the meantime.
                     Err(ClientError::Rejected { .. }) => {
                         gone.insert(topic);

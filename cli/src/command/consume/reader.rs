@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, ClientError, Cluster, Fetched, Isolation, OffsetSpec, TIMEOUT, Topic};
+use crate::client::{
+    Client, ClientError, Cluster, Fetched, Isolation, OffsetSpec, Right, TIMEOUT, Topic,
+};
 
 /// The `max_wait_ms` of each Fetch request.
 const WAIT_MS: i32 = 500;
@@ -45,7 +47,7 @@ impl Reader {
         topic: &str,
         isolation: Isolation,
     ) -> Result<Self, ClientError> {
-        let (cluster, topic) = client.topic(topic, false)?;
+        let (cluster, topic) = client.topic_for(topic, "read")?;
         Ok(Self {
             client,
             cluster,
@@ -179,11 +181,13 @@ impl Reader {
             // This error names the valid range.
             self.check_in_range(&[partition], at)?;
         }
-        Err(ClientError::Rejected {
-            what: format!("read {}-{partition} at offset {at}", self.topic.name),
+        let name = &self.topic.name;
+        let error = ClientError::Rejected {
+            what: format!("read {name}-{partition} at offset {at}"),
             code: failed.error,
             message: None,
-        })
+        };
+        Err(self.client.needs(Right::Topic("read", name), error))
     }
 }
 

@@ -9,8 +9,8 @@ use super::super::confirm::confirmed;
 use super::super::each::each;
 use super::super::failure::Failure;
 use super::super::output;
-use super::{has_policy, key_value};
-use crate::client::{Client, ClientError, ConfigResource, NewTopic, OffsetSpec};
+use super::{key_value, may_have_policy};
+use crate::client::{Client, ClientError, NewTopic, OffsetSpec};
 
 pub(super) const CREATE_EXAMPLES: &str = "\
 Examples:
@@ -106,7 +106,7 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
 }
 
 fn delete_one(client: &mut Client, args: &DeleteArgs, name: &str) -> Result<(), Failure> {
-    let (cluster, topic) = client.topic(name, false)?;
+    let (cluster, topic) = client.topic_for(name, "delete")?;
     if topic.internal {
         return Err(Failure::failed(format!(
             "cannot delete topic {name:?}: it is internal, and the brokers keep their state in it"
@@ -119,7 +119,7 @@ fn delete_one(client: &mut Client, args: &DeleteArgs, name: &str) -> Result<(), 
         let records = ends.values().sum::<i64>() - starts.values().sum::<i64>();
         let records = output::count(u64::try_from(records).unwrap_or(0), "record");
         // Compaction leaves offsets without records.
-        if has_policy(&client.configs(ConfigResource::Topic(name))?, "compact") {
+        if may_have_policy(client, name, "compact")? {
             format!("up to {records}")
         } else {
             records

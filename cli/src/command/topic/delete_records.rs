@@ -8,8 +8,8 @@ use super::super::Bootstrap;
 use super::super::confirm::confirmed;
 use super::super::failure::Failure;
 use super::super::output;
-use super::has_policy;
-use crate::client::{ConfigResource, OffsetSpec};
+use super::may_have_policy;
+use crate::client::OffsetSpec;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -56,9 +56,9 @@ fn before(text: &str) -> Result<Before, String> {
 
 pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
-    let (cluster, topic) = client.topic(&args.topic, false)?;
+    let (cluster, topic) = client.topic_for(&args.topic, "delete")?;
     let (name, partition) = (&args.topic, args.partition);
-    if !has_policy(&client.configs(ConfigResource::Topic(name))?, "delete") {
+    if !may_have_policy(&mut client, name, "delete")? {
         return Err(Failure::failed(format!(
             "cannot delete records of {name}: its cleanup.policy does not include `delete`. Write \
              tombstones, or set cleanup.policy=compact,delete."

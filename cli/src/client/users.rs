@@ -1,0 +1,93 @@
+//! The requests that describe and change SCRAM users (KIP-554).
+
+use std::collections::BTreeMap;
+
+use highwater_sasl::{Credential, ScramHash};
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::{Client, ClientError, Right};
+use crate::login::random_bytes;
+
+const DESCRIBE_MAX: i16 = 0;
+const ALTER_MAX: i16 = 0;
+
+/// The iteration count of each credential, by user name.
+pub type Users = BTreeMap<String, BTreeMap<ScramHash, i32>>;
+
+impl Client {
+    /// Lists the users that have a password.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn users(&mut self) -> Result<Users, ClientError> {
+        let request = DescribeUserScramCredentialsRequest::default().with_users(None);
+        let response = self.call(&request, DESCRIBE_MAX)?;
+        let (right, what) = (Right::Cluster("describe"), "list the users");
+        let message = response.error_message.map(|text| text.to_string());
+        self.check(right, what, response.error_code, message)?;
+        let mut users = Users::new();
+        for user in response.results {
+            let message = user.error_message.map(|text| text.to_string());
+            self.check(right, what, user.error_code, message)?;
+            let credentials = user.credential_infos.iter();
+            let known = credentials
+                .filter_map(|it| Some((ScramHash::from_code(it.mechanism)?, it.iterations)));
+            users.insert(user.user.to_string(), known.collect());
+        }
+        Ok(users)
+    }
+
+    /// Creates or replaces one credential of `user`. Only the salted password is sent. A request
+    /// may change a user only once, so each mechanism takes its own.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn set_credential(
+        &mut self,
+        user: &str,
+        hash: ScramHash,
+        password: &str,
+        iterations: u16,
+    ) -> Result<(), ClientError> {
+        let salt: [u8; Credential::SALT_LEN] = random_bytes();
+        let salted = hash.salted_password(password.as_bytes(), &salt, iterations.into());
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name(StrBytes::from_string(user.to_owned()))
+            .with_mechanism(hash as i8)
+            .with_iterations(iterations.into())
+            .with_salt(salt.to_vec().into())
+            .with_salted_password(salted.into());
+        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+        self.alter_user(&request, &format!("set the password of {user:?}"))
+    }
+
+    /// Deletes one credential of `user`.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn delete_credential(&mut self, user: &str, hash: ScramHash) -> Result<(), ClientError> {
+        let deletion = ScramCredentialDeletion::default()
+            .with_name(StrBytes::from_string(user.to_owned()))
+            .with_mechanism(hash as i8);
+        let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+        self.alter_user(&request, &format!("delete user {user:?}"))
+    }
+
+    fn alter_user(
+        &mut self,
+        request: &AlterUserScramCredentialsRequest,
+        what: &str,
+    ) -> Result<(), ClientError> {
+        for result in self.call(request, ALTER_MAX)?.results {
+            let message = result.error_message.map(|text| text.to_string());
+            self.check(Right::Cluster("alter"), what, result.error_code, message)?;
+        }
+        Ok(())
+    }
+}

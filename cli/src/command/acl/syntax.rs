@@ -1,0 +1,199 @@
+//! The arguments of `highwater acl`: users, operations, resources and hosts.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use highwater_metadata::acl::{Acl, CLUSTER_NAME, Operation, PatternType, ResourceType};
+
+/// The resource name, user or host that matches all.
+pub(super) const WILDCARD: &str = "*";
+
+/// The resources that an ACL names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Resource {
+    pub(super) kind: ResourceType,
+    pub(super) name: String,
+    pub(super) pattern: PatternType,
+}
+
+impl Resource {
+    pub(super) fn of(acl: &Acl) -> Self {
+        Self {
+            kind: acl.resource_type,
+            name: acl.name.clone(),
+            pattern: acl.pattern,
+        }
+    }
+
+    /// Parses `cluster` or `TYPE:NAME`. Except in an MQTT filter, a final `*` makes the name a
+    /// prefix, and a final `\*` is a literal `*`.
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        use PatternType::{Literal, Prefixed};
+        const EXPECTED: &str = "expected topic:NAME, group:NAME, txn:NAME, mqtt:FILTER or cluster";
+        let (kind, name) = text.split_once(':').unwrap_or((text, ""));
+        let mut kinds = ResourceType::VALUES.iter().copied();
+        let kind = kinds.find(|it| it.name().eq_ignore_ascii_case(kind));
+        let kind = kind.ok_or(EXPECTED)?;
+        let (name, pattern) = match (kind, name, name.strip_suffix('*')) {
+            (ResourceType::Cluster, "", _) => (CLUSTER_NAME.to_owned(), Literal),
+            (_, "", _) => return Err(EXPECTED),
+            (ResourceType::MqttTopic, ..) | (_, WILDCARD, _) | (.., None) => {
+                (name.to_owned(), Literal)
+            }
+            (.., Some(prefix)) => match prefix.strip_suffix('\\') {
+                Some(start) => (format!("{start}*"), Literal),
+                None => (prefix.to_owned(), Prefixed),
+            },
+        };
+        Ok(Self {
+            kind,
+            name,
+            pattern,
+        })
+    }
+
+    /// Rejects an operation that no request performs on this type of resource.
+    pub(super) fn check_operation(&self, operation: Operation) -> Result<(), String> {
+        use Operation::*;
+        let known: &[Operation] = match self.kind {
+            ResourceType::Topic => &[
+                Read,
+                Write,
+                Create,
+                Delete,
+                Alter,
+                Describe,
+                DescribeConfigs,
+                AlterConfigs,
+            ],
+            ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            ResourceType::Cluster => &[
+                Create,
+                Delete,
+                Alter,
+                Describe,
+                ClusterAction,
+                DescribeConfigs,
+                AlterConfigs,
+                IdempotentWrite,
+            ],
+            ResourceType::TransactionalId => &[Write, Describe, TwoPhaseCommit],
+            ResourceType::DelegationToken => &[Describe],
+            ResourceType::User => &[CreateTokens, DescribeTokens],
+            ResourceType::MqttTopic => &[Read, Write],
+        };
+        if operation == All || known.contains(&operation) {
+            return Ok(());
+        }
+        let names: Vec<_> = known
+            .iter()
+            .map(|it| operation_name(*it, self.kind))
+            .collect();
+        Err(format!(
+            "{} is not an operation on {self}. Use {} or all.",
+            operation.name(),
+            names.join(", ")
+        ))
+    }
+}
+
+/// The form that [`Resource::parse`] reads.
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = (self.kind.name(), self.name.as_str());
+        match (self.kind, self.pattern, name.strip_suffix('*')) {
+            (_, PatternType::Prefixed, _) => write!(f, "{kind}:{name}*"),
+            (ResourceType::Cluster, ..) if name == CLUSTER_NAME => f.write_str(kind),
+            (ResourceType::MqttTopic, ..) | (.., None | Some("")) => write!(f, "{kind}:{name}"),
+            (.., Some(start)) => write!(f, "{kind}:{start}\\*"),
+        }
+    }
+}
+
+/// Parses `NAME` or `User:NAME` into a principal.
+pub(super) fn principal(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("expected a user name, or '*' for everyone"),
+        name => Ok(format!("User:{name}")),
+    }
+}
+
+/// Parses the name of an operation, also as Kafka's tools spell it.
+pub(super) fn operation(text: &str) -> Result<Operation, String> {
+    let plain = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
+    let mut all = Operation::VALUES.iter().copied();
+    match plain(text).as_str() {
+        "publish" => Ok(Operation::Write),
+        "subscribe" => Ok(Operation::Read),
+        wanted => all.find(|it| plain(it.name()) == wanted).ok_or_else(|| {
+            format!("unknown operation {text:?}; `highwater acl --help` lists the operations")
+        }),
+    }
+}
+
+/// Operations separated by commas.
+#[derive(Clone, Debug)]
+pub(super) struct Operations(pub(super) Vec<Operation>);
+
+impl Operations {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let operations = text.split(',').map(|part| operation(part.trim()));
+        operations.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// The name of `operation` in the protocol of the resource.
+pub(super) fn operation_name(operation: Operation, kind: ResourceType) -> &'static str {
+    match (kind, operation) {
+        (ResourceType::MqttTopic, Operation::Write) => "publish",
+        (ResourceType::MqttTopic, Operation::Read) => "subscribe",
+        _ => operation.name(),
+    }
+}
+
+/// Parses the host of a new ACL. A host name would be stored and never match.
+pub(super) fn host(text: &str) -> Result<String, &'static str> {
+    match text.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) if text == WILDCARD => Ok(WILDCARD.to_owned()),
+        Err(_) => Err("expected one IP address; host names and networks are not supported"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_is_shown_as_it_is_parsed() {
+        use PatternType::{Literal, Prefixed};
+        for (text, name, pattern) in [
+            ("topic:orders", "orders", Literal),
+            ("topic:orders*", "orders", Prefixed),
+            ("topic:*", "*", Literal),
+            ("group:a:b", "a:b", Literal),
+            (r"group:a\*", "a*", Literal),
+            ("txn:**", "*", Prefixed),
+            ("mqtt:a/b*", "a/b*", Literal),
+            ("cluster", CLUSTER_NAME, Literal),
+        ] {
+            let resource = Resource::parse(text).expect(text);
+            assert_eq!((resource.name.as_str(), resource.pattern), (name, pattern));
+            assert_eq!(resource.to_string(), text);
+        }
+        for text in ["", "orders", "topic", "topic:", "queue:a"] {
+            assert!(Resource::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn operations_have_the_names_of_kafka_and_of_mqtt() {
+        use Operation::{AlterConfigs, DescribeConfigs, Read, Write};
+        let parsed = Operations::parse("DescribeConfigs,ALTER_CONFIGS, publish,subscribe");
+        assert_eq!(
+            parsed.expect("it is valid").0,
+            [DescribeConfigs, AlterConfigs, Write, Read]
+        );
+        assert!(Operations::parse("read,").is_err());
+    }
+}

@@ -1,0 +1,207 @@
+//! Credentials, and the client side of a SASL exchange.
+
+use std::fs::File;
+use std::io::Read;
+use std::mem;
+use std::path::{Path, PathBuf};
+
+use highwater_sasl::{
+    Mechanism, SaslError, ScramClient, ServerSignature, bearer_message, plain_message,
+};
+
+use super::{LoginError, random_bytes, reason};
+
+/// The longest password or token. MQTT cannot carry a longer field.
+pub const SECRET_BYTES_MAX: usize = u16::MAX as usize;
+
+/// The credentials of a login. It has no `Debug`, which would show the password.
+#[derive(Clone)]
+pub enum Sasl {
+    /// PLAIN or SCRAM.
+    Password {
+        /// Never OAUTHBEARER.
+        mechanism: Mechanism,
+        /// The user name.
+        user: String,
+        /// At most [`SECRET_BYTES_MAX`] bytes.
+        password: String,
+    },
+    /// OAUTHBEARER.
+    Token {
+        /// Read for every login, so that another process can replace the token before it expires.
+        file: PathBuf,
+    },
+}
+
+impl Sasl {
+    /// The mechanism.
+    #[must_use]
+    pub fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Password { mechanism, .. } => *mechanism,
+            Self::Token { .. } => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// The error for a broker that rejects these credentials, with its reason.
+    #[must_use]
+    pub fn rejected(&self, addr: &str, why: Option<&str>) -> LoginError {
+        let (identity, advice) = match self {
+            Self::Password {
+                mechanism, user, ..
+            } => (
+                format!("as {user:?} with {mechanism}"),
+                "Check the user name and the password. An administrator can see the user's \
+                 mechanisms with `highwater user list`, and set a password with `highwater user \
+                 set`.",
+            ),
+            Self::Token { file } => (
+                format!("with the token in {}", file.display()),
+                "Check the token's expiry, issuer and audience; the broker's log has the reason.",
+            ),
+        };
+        let why = why
+            .filter(|it| !it.is_empty())
+            .unwrap_or("invalid credentials");
+        LoginError::Rejected {
+            addr: addr.to_owned(),
+            identity,
+            why: why.trim_end_matches('.').to_owned(),
+            advice,
+        }
+    }
+}
+
+/// One authentication exchange with the broker at one address.
+pub struct Exchange<'a> {
+    sasl: &'a Sasl,
+    addr: String,
+    step: Step<'a>,
+}
+
+/// The message that the client waits for.
+enum Step<'a> {
+    /// SCRAM's server-first message. Holds the password.
+    Challenge(ScramClient, &'a str),
+    /// SCRAM's server-final message.
+    Signature(ServerSignature),
+    /// An empty message, or else the reason for rejecting a token (RFC 7628, 3.2.2).
+    Outcome,
+}
+
+impl<'a> Exchange<'a> {
+    /// Starts an exchange and returns the first message to send.
+    ///
+    /// # Errors
+    /// [`LoginError::File`] if the token cannot be read.
+    pub fn start(sasl: &'a Sasl, addr: &str) -> Result<(Self, Vec<u8>), LoginError> {
+        let (step, message) = match sasl {
+            Sasl::Password {
+                mechanism: Mechanism::Scram(hash),
+                user,
+                password,
+            } => {
+                let (client, message) = ScramClient::start(*hash, user, random_bytes());
+                (Step::Challenge(client, password), message)
+            }
+            Sasl::Password { user, password, .. } => {
+                (Step::Outcome, plain_message(user, password.as_bytes()))
+            }
+            Sasl::Token { file } => {
+                let token = read_secret(file, "the token file")?;
+                (Step::Outcome, bearer_message(token.trim()))
+            }
+        };
+        let addr = addr.to_owned();
+        Ok((Self { sasl, addr, step }, message))
+    }
+
+    /// Returns the response to the broker's `message`, or `None` if the exchange is complete.
+    ///
+    /// # Errors
+    /// [`LoginError::Rejected`] or [`LoginError::Unverified`]: close the connection.
+    pub fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, LoginError> {
+        let unverified = |error: SaslError| LoginError::Unverified {
+            addr: self.addr.clone(),
+            why: error.to_string(),
+        };
+        match mem::replace(&mut self.step, Step::Outcome) {
+            Step::Challenge(client, password) => {
+                let response = client.respond(message, password.as_bytes());
+                let (signature, proof) = response.map_err(unverified)?;
+                self.step = Step::Signature(signature);
+                Ok(Some(proof))
+            }
+            Step::Signature(signature) => {
+                signature.verify(message).map(|()| None).map_err(unverified)
+            }
+            Step::Outcome if message.is_empty() => Ok(None),
+            Step::Outcome => {
+                let why = String::from_utf8_lossy(message);
+                Err(self.sasl.rejected(&self.addr, Some(&why)))
+            }
+        }
+    }
+}
+
+/// Reads a password or token: one line of UTF-8, whose line break is optional.
+///
+/// # Errors
+/// [`LoginError::File`], with `role` as the file's description.
+pub fn read_secret(path: &Path, role: &'static str) -> Result<String, LoginError> {
+    let mut text = String::new();
+    // Leaves room for a line break, and for one byte that shows that the file is too long.
+    let limit = SECRET_BYTES_MAX as u64 + 3;
+    let read = File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text));
+    let why = match (read, text.lines().collect::<Vec<_>>().as_slice()) {
+        (Err(error), _) => reason(&error),
+        (_, [] | [""]) => "it is empty".to_owned(),
+        (_, [line]) if line.len() <= SECRET_BYTES_MAX && !line.contains('\0') => {
+            return Ok((*line).to_owned());
+        }
+        _ => format!("expected one line of text, of at most {SECRET_BYTES_MAX} bytes"),
+    };
+    let path = path.to_owned();
+    Err(LoginError::File { path, role, why })
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_sasl::ScramHash;
+
+    use super::*;
+
+    #[test]
+    fn a_server_that_does_not_know_the_credential_is_detected() {
+        let sasl = Sasl::Password {
+            mechanism: Mechanism::Scram(ScramHash::Sha256),
+            user: "alice".to_owned(),
+            password: "secret".to_owned(),
+        };
+        for server_final in ["", "v=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="] {
+            let (mut exchange, first) = Exchange::start(&sasl, "h:1").expect("it reads no file");
+            let first = String::from_utf8(first).expect("it is text");
+            let (_, nonce) = first.split_once(",r=").expect("it has a nonce");
+            let proof = exchange.respond(format!("r={nonce}x,s=c2FsdA==,i=4096").as_bytes());
+            assert!(matches!(proof, Ok(Some(_))));
+            let end = exchange.respond(server_final.as_bytes());
+            assert!(matches!(end, Err(LoginError::Unverified { .. })));
+        }
+    }
+
+    #[test]
+    fn a_secret_is_one_line_and_keeps_its_spaces() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let read = |content: &str| {
+            let path = dir.path().join("secret");
+            std::fs::write(&path, content).expect("it is writable");
+            read_secret(&path, "a secret").ok()
+        };
+        for content in [" a b ", " a b \n", " a b \r\n"] {
+            assert_eq!(read(content).as_deref(), Some(" a b "));
+        }
+        for content in ["", "\n", "a\nb", "a\0b", &"a".repeat(SECRET_BYTES_MAX + 1)] {
+            assert_eq!(read(content), None);
+        }
+    }
+}
