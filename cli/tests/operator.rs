@@ -7,13 +7,15 @@ use std::fs::{self, File};
 use harness::{Broker, run, stdout_of};
 
 #[test]
-fn sighup_causes_a_clean_shutdown() {
+fn sighup_does_not_stop_the_broker() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(dir.path(), &[]);
-    let (code, said) = broker.signal(libc::SIGHUP);
+    broker.send(libc::SIGHUP);
+    stdout_of(&["topic", "list", "-b", &broker.addr]);
+    let (code, said) = broker.stop();
     assert_eq!(code, Some(0), "{said}");
     assert!(
-        said.contains("SIGHUP: stopping.") && said.contains("Stopped cleanly"),
+        said.contains("SIGTERM: stopping.") && said.contains("Stopped cleanly"),
         "{said}"
     );
 }

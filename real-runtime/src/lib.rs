@@ -17,6 +17,7 @@ pub mod runtime;
 pub mod subscriber;
 pub mod text;
 pub mod time;
+pub mod tls;
 
 pub use disk::{OpenError, RealDisk, RealFile};
 pub use kv::RealKv;

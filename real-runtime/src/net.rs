@@ -1,8 +1,10 @@
-//! TCP on tokio, with one listening port shared by several cores.
+//! TCP on tokio, with or without TLS, and with one listening port shared by several cores.
+
+mod halves;
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
-use std::io::{self, ErrorKind, IoSlice};
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream as StdStream};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,15 +12,16 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use highwater_runtime::{Listener, Net, NetError, Reader, Writer};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use highwater_runtime::{Listener, Net, NetError};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
 use crate::lookup::lookup;
 use crate::rlimit::limit_of;
+use crate::tls::TlsContext;
+pub(crate) use halves::advance;
+pub use halves::{RealReader, RealWriter};
+use halves::{plain_halves, tls_halves};
 
 /// The listen backlog: connections that the kernel queues while the accepting core is busy.
 const BACKLOG: u32 = 4096;
@@ -27,12 +30,34 @@ const BACKLOG: u32 = 4096;
 /// process's limit if that is less.
 const RESERVE_MAX: u64 = 1_000;
 
-/// Maximum buffers in one vectored write. The kernel allows 1,024, but more than 64 gain nothing.
-const PARTS_MAX: usize = 64;
-
 /// The host's network.
-#[derive(Clone, Copy, Debug)]
-pub struct RealNet;
+#[derive(Clone, Default)]
+pub struct RealNet {
+    tls: Option<Arc<TlsContext>>,
+}
+
+impl RealNet {
+    /// A network on which all connections, accepted and opened, use `tls` if it is given.
+    #[must_use]
+    pub fn new(tls: Option<Arc<TlsContext>>) -> Self {
+        Self { tls }
+    }
+
+    /// The halves of the new connection to `addr`, after any handshake.
+    async fn opened(
+        &self,
+        stream: TcpStream,
+        addr: &str,
+    ) -> Result<(RealReader, RealWriter), NetError> {
+        stream
+            .set_nodelay(true)
+            .map_err(|error| net_error(&error))?;
+        match &self.tls {
+            None => Ok(plain_halves(stream, None)),
+            Some(tls) => Box::pin(tls.connect(stream, addr)).await.map(tls_halves),
+        }
+    }
+}
 
 impl Net for RealNet {
     type Listener = RealListener;
@@ -70,6 +95,7 @@ impl Net for RealNet {
         Ok(RealListener {
             addr,
             load: Load::default(),
+            tls: self.tls.clone(),
             source,
         })
     }
@@ -79,15 +105,20 @@ impl Net for RealNet {
         addr: &str,
         limit: Duration,
     ) -> Result<(RealReader, RealWriter), NetError> {
+        let began = std::time::Instant::now();
         let named = tokio::time::timeout(limit, lookup(addr)).await;
         let named = named.map_err(|_| NetError::TimedOut)?;
         let named = named.map_err(|error| net_error(&error))?;
         // An unresponsive address must not consume the time of the others.
         let share = limit / u32::try_from(named.len().max(1)).unwrap_or(u32::MAX);
         let mut failed = NetError::Failed(format!("{addr:?} resolves to no address"));
-        for addr in named {
-            match tokio::time::timeout(share, TcpStream::connect(addr)).await {
-                Ok(Ok(stream)) => return halves(stream, None),
+        for resolved in named {
+            match tokio::time::timeout(share, TcpStream::connect(resolved)).await {
+                Ok(Ok(stream)) => {
+                    let left = limit.saturating_sub(began.elapsed());
+                    let opened = tokio::time::timeout(left, self.opened(stream, addr)).await;
+                    return opened.unwrap_or(Err(NetError::TimedOut));
+                }
                 Ok(Err(error)) => failed = net_error(&error),
                 Err(_) => failed = NetError::TimedOut,
             }
@@ -112,6 +143,7 @@ fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
 pub struct RealListener {
     addr: SocketAddr,
     load: Load,
+    tls: Option<Arc<TlsContext>>,
     source: Source,
 }
 
@@ -165,6 +197,7 @@ impl RealListener {
             rest.push(Self {
                 addr: self.addr,
                 load,
+                tls: self.tls.clone(),
                 source: Source::Handed(receiver),
             });
         }
@@ -209,7 +242,14 @@ impl Listener for RealListener {
                 return Err(NetError::Exhausted);
             };
             // If the connection broke meanwhile, take the next one.
-            if let Ok((reader, writer)) = halves(stream, Some(Arc::new(counted))) {
+            if stream.set_nodelay(true).is_err() {
+                continue;
+            }
+            let halves = match &self.tls {
+                None => Ok(plain_halves(stream, Some(Arc::new(counted)))),
+                Some(tls) => tls.accept(stream, counted).map(tls_halves),
+            };
+            if let Ok((reader, writer)) = halves {
                 return Ok((reader, writer, peer));
             }
         }
@@ -281,123 +321,12 @@ impl Share {
 }
 
 /// Counts one connection of a core for as long as either half lives.
-struct Counted(Load);
+pub(crate) struct Counted(Load);
 
 impl Drop for Counted {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-fn halves(
-    stream: TcpStream,
-    counted: Option<Arc<Counted>>,
-) -> Result<(RealReader, RealWriter), NetError> {
-    stream
-        .set_nodelay(true)
-        .map_err(|error| net_error(&error))?;
-    let (reader, writer) = stream.into_split();
-    let reader = RealReader {
-        stream: reader,
-        _counted: counted.clone(),
-    };
-    Ok((
-        reader,
-        RealWriter {
-            stream: writer,
-            _counted: counted,
-        },
-    ))
-}
-
-/// The receiving half of a TCP connection.
-pub struct RealReader {
-    stream: OwnedReadHalf,
-    _counted: Option<Arc<Counted>>,
-}
-
-impl Reader for RealReader {
-    async fn readable(&mut self) -> Result<(), NetError> {
-        self.stream
-            .readable()
-            .await
-            .map_err(|error| net_error(&error))
-    }
-
-    async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
-        assert!(into.capacity() > into.len(), "a read needs room");
-        self.stream
-            .read_buf(into)
-            .await
-            .map_err(|error| net_error(&error))
-    }
-}
-
-/// The sending half of a TCP connection.
-pub struct RealWriter {
-    stream: OwnedWriteHalf,
-    _counted: Option<Arc<Counted>>,
-}
-
-impl Writer for RealWriter {
-    async fn write_all(&mut self, parts: &mut Vec<Bytes>) -> Result<(), NetError> {
-        let mut first = 0;
-        loop {
-            while parts.get(first).is_some_and(Bytes::is_empty) {
-                first += 1;
-            }
-            if first == parts.len() {
-                parts.clear();
-                return Ok(());
-            }
-            match self.try_write(&parts[first..]) {
-                Ok(0) => return Err(NetError::Closed),
-                Ok(written) => first += advance(&mut parts[first..], written),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.stream
-                        .writable()
-                        .await
-                        .map_err(|error| net_error(&error))?;
-                }
-                Err(error) => return Err(net_error(&error)),
-            }
-        }
-    }
-
-    async fn shutdown(&mut self) -> Result<(), NetError> {
-        let done = self.stream.shutdown().await;
-        done.map_err(|error| net_error(&error))
-    }
-}
-
-impl RealWriter {
-    fn try_write(&self, parts: &[Bytes]) -> io::Result<usize> {
-        if let [one] = parts {
-            return self.stream.try_write(one);
-        }
-        let mut slices = [IoSlice::new(&[]); PARTS_MAX];
-        let count = parts.len().min(PARTS_MAX);
-        for (slice, part) in slices.iter_mut().zip(parts) {
-            *slice = IoSlice::new(part);
-        }
-        self.stream.try_write_vectored(&slices[..count])
-    }
-}
-
-/// Advances `parts` by `written` bytes and returns the number of fully written parts.
-fn advance(parts: &mut [Bytes], mut written: usize) -> usize {
-    let mut done = 0;
-    for part in parts {
-        if written < part.len() {
-            part.advance(written);
-            break;
-        }
-        written -= part.len();
-        // Release the buffer now: a slow peer may delay the remaining parts for a long time.
-        *part = Bytes::new();
-        done += 1;
-    }
-    done
 }
 
 /// Errors of `accept` that concern one connection and not the port. Source: accept(2).
@@ -419,7 +348,7 @@ fn is_per_connection_error(error: &io::Error) -> bool {
 }
 
 /// Converts a socket error into a [`NetError`].
-fn net_error(error: &io::Error) -> NetError {
+pub(crate) fn net_error(error: &io::Error) -> NetError {
     // ENOSPC: the user's processes have reached the limit of sockets that epoll may watch.
     if let Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM | libc::ENOSPC) =
         error.raw_os_error()
@@ -445,15 +374,23 @@ mod tests {
 
     #[tokio::test]
     async fn listening_on_a_name_fails_if_one_of_its_addresses_is_in_use() {
-        let taken = RealNet.listen("127.0.0.1:0").await.expect("a free port");
+        let taken = RealNet::default()
+            .listen("127.0.0.1:0")
+            .await
+            .expect("a free port");
         let port = taken.local_addr().port();
-        let rejected = RealNet.listen(&format!("localhost:{port}")).await;
+        let rejected = RealNet::default()
+            .listen(&format!("localhost:{port}"))
+            .await;
         assert_eq!(rejected.map(|_| ()), Err(NetError::InUse));
     }
 
     #[tokio::test]
     async fn every_address_of_a_name_accepts_connections() {
-        let mut listener = RealNet.listen("localhost:0").await.expect("a free port");
+        let mut listener = RealNet::default()
+            .listen("localhost:0")
+            .await
+            .expect("a free port");
         let port = listener.local_addr().port();
         let named = lookup(&format!("localhost:{port}")).await;
         for addr in named.expect("a known name") {
@@ -468,7 +405,10 @@ mod tests {
 
     #[tokio::test]
     async fn new_connections_go_to_the_least_loaded_core() {
-        let listener = RealNet.listen("127.0.0.1:0").await.expect("a free port");
+        let listener = RealNet::default()
+            .listen("127.0.0.1:0")
+            .await
+            .expect("a free port");
         let addr = listener.local_addr();
         let shares = listener.split(3);
         let loads: Vec<Load> = shares.iter().map(|share| Arc::clone(&share.load)).collect();

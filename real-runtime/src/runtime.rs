@@ -58,15 +58,21 @@ impl RealRuntime {
     /// # Errors
     /// If the OS random source cannot be read; the broker cannot start.
     pub fn new(disk: RealDisk) -> io::Result<Self> {
-        Self::for_node(disk, None, 1)
+        Self::for_node(disk, RealNet::default(), None, 1)
     }
 
-    /// Like [`RealRuntime::new`], with `node` as a field of every log event. The broker gets an
-    /// equal share of the connections with the others of the `broker_count` in this process.
+    /// Like [`RealRuntime::new`], with `net` between brokers and `node` as a field of every log
+    /// event. The broker gets an equal share of the connections with the others of the
+    /// `broker_count` in this process.
     ///
     /// # Errors
     /// As [`RealRuntime::new`].
-    pub fn for_node(disk: RealDisk, node: Option<BrokerId>, broker_count: u8) -> io::Result<Self> {
+    pub fn for_node(
+        disk: RealDisk,
+        net: RealNet,
+        node: Option<BrokerId>,
+        broker_count: u8,
+    ) -> io::Result<Self> {
         let incarnation = u64::from_ne_bytes(os_random()?);
         let streams = Streams {
             seeds: ChaCha8Rng::from_seed(os_random()?),
@@ -75,7 +81,7 @@ impl RealRuntime {
         let shared = Shared {
             node,
             broker_count: u64::from(broker_count.max(1)),
-            net: RealNet,
+            net,
             disk,
             compute: Blocking::named("compute", core_count().div_ceil(2)),
             clock: Clock::start(),
@@ -141,7 +147,7 @@ pub fn core_count() -> usize {
 }
 
 /// Random bytes from the operating system.
-fn os_random<const N: usize>() -> io::Result<[u8; N]> {
+pub(crate) fn os_random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     File::open("/dev/urandom")?.read_exact(&mut bytes)?;
     Ok(bytes)

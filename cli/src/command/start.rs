@@ -18,8 +18,8 @@ use crate::settings_file::{self, FileError, LocatedSetting};
 const EXAMPLES: &str = "\
 Examples:
   highwater start                                            data in ./highwater-data
-  highwater start --kafka 0.0.0.0:9092 --advertised broker.example:9092
-  highwater start --kafka 0.0.0.0:9092 --mqtt 0.0.0.0:1883   both protocols, from any host
+  highwater start --insecure --kafka 0.0.0.0:9092 --advertised broker.example:9092
+  highwater start --insecure --kafka :9092 --mqtt :1883      both protocols, open to any host
   highwater start --config highwater.toml -c num.partitions=8
   highwater start --ephemeral --kafka 127.0.0.1:0 --ready-file ready.json
   highwater start --nodes 3                                  three brokers, to try a cluster
@@ -27,8 +27,8 @@ Examples:
 
 Setting precedence, lowest to highest: default, --config FILE, -c KEY=VALUE, other flags,
 `highwater config set`. Settings use Kafka's names; `highwater config default` lists them all.
-SIGTERM, SIGHUP or Ctrl-C shuts down cleanly, and a second signal exits immediately. kill -9 loses
-nothing that was acknowledged at durability=fsync.
+SIGTERM or Ctrl-C shuts down cleanly, and a second signal exits immediately. kill -9 loses nothing
+that was acknowledged at durability=fsync. SIGHUP reloads certificates and token keys.
 
 A cluster node waits until a majority of the nodes is up; a new cluster waits for all of them.";
 

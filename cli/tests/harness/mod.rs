@@ -191,10 +191,15 @@ impl Broker {
 
     /// Sends a terminating signal, and returns the broker's exit code and standard output.
     pub fn signal(mut self, signal: libc::c_int) -> (Option<i32>, String) {
+        self.send(signal);
+        self.wait()
+    }
+
+    /// Sends a signal.
+    pub fn send(&self, signal: libc::c_int) {
         let pid = libc::pid_t::try_from(self.child.id()).expect("a valid pid");
         // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
-        self.wait()
     }
 
     fn wait(&mut self) -> (Option<i32>, String) {

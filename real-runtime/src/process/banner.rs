@@ -208,8 +208,8 @@ fn cluster(text: &mut String, members: &Members, node: &Node) {
     if members.is_on_a_network() && endpoints.iter().all(|it| members::is_loopback(&it.host)) {
         let _ = writeln!(
             text,
-            "  Clients on other machines cannot reach the advertised host {}: start with --kafka \
-             0.0.0.0:9092 and --advertised NAME:9092.",
+            "  Clients on other machines cannot reach the advertised host {}: listen on \
+             0.0.0.0 and set --advertised to this machine's name.",
             endpoints[0].host
         );
     }

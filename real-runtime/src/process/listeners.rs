@@ -1,22 +1,33 @@
 //! Binds a broker's client listeners, including the default MQTT port.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Address, Listener, ListenerSettings, NamedAddress, Protocol};
-use highwater_runtime::{Listener as _, Net, Runtime};
+use highwater_runtime::{Listener as _, Net};
 use highwater_types::Endpoint;
 
-use super::{ProcessError, limits, start_error};
+use super::certificates::Certificates;
+use super::jwks::JwksSource;
+use super::{ProcessError, limits, members, start_error};
 use crate::net::RealListener;
-use crate::runtime::RealRuntime;
 
 /// The port that IANA assigns to MQTT.
 pub(super) const MQTT_PORT: u16 = 1883;
 
 /// A listener and its socket.
 pub(super) type Socket = (Arc<Listener>, RealListener);
+
+/// A broker's validated listeners, with the certificates and token keys that they need.
+#[derive(Clone)]
+pub(super) struct ListenerPlan {
+    listeners: Vec<Listener>,
+    /// An MQTT listener that is served only if its port is free.
+    default_mqtt: Option<Listener>,
+    pub certificates: Certificates,
+    pub jwks: Option<JwksSource>,
+}
 
 /// The listeners on which a broker serves clients.
 #[derive(Clone, Debug, Default)]
@@ -89,49 +100,102 @@ pub(super) fn default_mqtt(settings: &StaticSettings, index: u8) -> Option<Addre
     })
 }
 
-/// Binds the listeners in `settings`, and `default_mqtt` if its port is free.
-///
-/// # Errors
-/// If a listener in `settings` cannot be bound.
-pub(super) async fn bind(
-    runtime: &RealRuntime,
-    settings: &StaticSettings,
-    default_mqtt: Option<&Address>,
-) -> Result<(Vec<Socket>, Bound), ProcessError> {
-    let (mut sockets, mut bound) = (Vec::new(), Bound::default());
-    for listener in settings_of(settings)?.listeners {
-        if listener.security.has_tls() {
-            return Err(ProcessError::usage("this build has no TLS."));
+impl ListenerPlan {
+    /// Validates the listeners of `settings` and reads their files. `default_mqtt` is served only
+    /// if it is free. A broker that `is_in_cluster` also needs the files for other brokers.
+    ///
+    /// # Errors
+    /// The first setting or file that the operator must correct.
+    pub(super) fn new(
+        settings: &StaticSettings,
+        default_mqtt: Option<Address>,
+        is_in_cluster: bool,
+    ) -> Result<Self, ProcessError> {
+        let known = settings_of(settings)?;
+        if !known.is_insecure {
+            known.listeners.iter().try_for_each(reject_open_access)?;
         }
-        let listening = runtime.net().listen(&listener.address.addr()).await;
-        let listening = listening.map_err(|error| start_error::listen_failed(&listener, &error))?;
-        sockets.push((Arc::new(listener), listening));
+        let default_mqtt = default_mqtt.map(|address| {
+            let listener = settings.listener(
+                Protocol::Mqtt,
+                NamedAddress {
+                    name: None,
+                    address,
+                },
+            );
+            listener.map_err(|error| ProcessError::usage(format!("{error}.")))
+        });
+        let default_mqtt = default_mqtt.transpose()?;
+        let all: Vec<Listener> = known
+            .listeners
+            .iter()
+            .chain(&default_mqtt)
+            .cloned()
+            .collect();
+        let inter_broker = known.inter_broker_tls.as_ref().filter(|_| is_in_cluster);
+        Ok(Self {
+            certificates: Certificates::load(&all, inter_broker)?,
+            jwks: JwksSource::of(settings, &all)?,
+            listeners: known.listeners,
+            default_mqtt,
+        })
     }
-    if let Some(address) = default_mqtt.cloned() {
-        let addr = address.addr();
-        let entry = NamedAddress {
-            name: None,
-            address,
-        };
-        let listener = settings.listener(Protocol::Mqtt, entry);
-        let listener = listener.map_err(|error| ProcessError::usage(format!("{error}.")))?;
-        match runtime.net().listen(&addr).await {
-            Ok(listening) => sockets.push((Arc::new(listener), listening)),
-            Err(error) => bound.mqtt_skipped = Some(format!("cannot listen on {addr}: {error}")),
+
+    /// Binds the listeners.
+    ///
+    /// # Errors
+    /// If a listener other than the default one for MQTT cannot be bound.
+    pub(super) async fn bind(&self) -> Result<(Vec<Socket>, Bound), ProcessError> {
+        let (mut sockets, mut bound) = (Vec::new(), Bound::default());
+        let named = self.listeners.iter().map(|listener| (listener, true));
+        for (listener, is_named) in named.chain(self.default_mqtt.iter().map(|it| (it, false))) {
+            let addr = listener.address.addr();
+            match self.certificates.net_of(listener).listen(&addr).await {
+                Ok(socket) => {
+                    let (listener, address) = (Arc::new(listener.clone()), socket.local_addr());
+                    sockets.push((Arc::clone(&listener), socket));
+                    bound.listeners.push(BoundListener { listener, address });
+                }
+                Err(error) if is_named => return Err(start_error::listen_failed(listener, &error)),
+                Err(error) => {
+                    bound.mqtt_skipped = Some(format!("cannot listen on {addr}: {error}"))
+                }
+            }
+        }
+        Ok((sockets, bound))
+    }
+
+    /// Replaces port 0 by the ports in `bound`, so that clients find the broker after a restart.
+    pub(super) fn keep_ports(&mut self, bound: &Bound) {
+        for (listener, bound) in self.listeners.iter_mut().zip(&bound.listeners) {
+            listener.address.port = bound.address.port();
         }
     }
-    let listeners = sockets.iter().map(|(listener, socket)| BoundListener {
-        listener: Arc::clone(listener),
-        address: socket.local_addr(),
-    });
-    bound.listeners = listeners.collect();
-    Ok((sockets, bound))
+}
+
+/// Rejects a listener that other machines can reach and that authenticates no one.
+fn reject_open_access(listener: &Listener) -> Result<(), ProcessError> {
+    let (name, addr) = (&listener.name, listener.address.addr());
+    // A name that does not resolve now may resolve to anything when it is bound.
+    let is_local = || {
+        let resolved = addr.to_socket_addrs();
+        resolved.is_ok_and(|mut all| all.all(|one| members::is_loopback(&one.ip().to_string())))
+    };
+    if listener.authenticates() || is_local() {
+        return Ok(());
+    }
+    Err(ProcessError::usage(format!(
+        "listener {name} on {addr} is not limited to loopback and has no authentication: anyone \
+         who reaches the port could use the broker. Give it SASL (`highwater secure init` writes \
+         the settings) or ssl.client.auth=required, or accept the risk with --insecure (setting \
+         insecure=true)."
+    )))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{RealDisk, runtime};
+    use crate::runtime;
 
     fn settings(pairs: &[(&str, &str)]) -> StaticSettings {
         StaticSettings::parse(pairs.iter().copied(), Default::default()).expect("they are valid")
@@ -147,6 +211,25 @@ mod tests {
     }
 
     #[test]
+    fn a_listener_beyond_loopback_needs_authentication_or_insecure() {
+        let is_accepted = |pairs: &[_]| ListenerPlan::new(&settings(pairs), None, false).is_ok();
+        for address in [
+            "127.0.0.2:1",
+            "localhost:1",
+            "[::1]:1",
+            "SASL_PLAINTEXT://:1",
+        ] {
+            assert!(is_accepted(&[("listeners", address)]), "{address}");
+        }
+        for (_, key) in Protocol::SETTINGS {
+            for address in [":1", "0.0.0.0:1", "[::]:1", "192.0.2.1:1"] {
+                assert!(!is_accepted(&[(key, address)]), "{key}={address}");
+                assert!(is_accepted(&[(key, address), ("insecure", "true")]));
+            }
+        }
+    }
+
+    #[test]
     fn a_port_in_use_is_skipped_if_it_is_the_default_and_an_error_if_it_was_named() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = taken.local_addr().expect("it is bound").port();
@@ -154,18 +237,20 @@ mod tests {
             host: "127.0.0.1".to_owned(),
             port,
         };
-        let dir = tempfile::tempdir().expect("a directory");
-        let disk = RealDisk::open(dir.path()).expect("it is not in use");
-        let world = RealRuntime::new(disk).expect("random bytes");
+        let bind = async |settings: StaticSettings, default_mqtt| {
+            ListenerPlan::new(&settings, default_mqtt, false)?
+                .bind()
+                .await
+        };
         let kafka = ("listeners", "127.0.0.1:0");
         let test = async {
-            let bound = bind(&world, &settings(&[kafka]), Some(&address)).await;
+            let bound = bind(settings(&[kafka]), Some(address.clone())).await;
             let (_, bound) = bound.expect("the broker starts without MQTT");
             assert_eq!(bound.listeners.len(), 1);
             assert!(bound.mqtt_skipped.is_some_and(|why| why.contains("in use")));
 
             let named = settings(&[kafka, ("mqtt.listeners", &address.addr())]);
-            let error = bind(&world, &named, None).await.err().expect("an error");
+            let error = bind(named, None).await.err().expect("an error");
             assert!(error.to_string().contains("--mqtt HOST:PORT"), "{error}");
         };
         runtime::on_core(test).expect("an event loop");

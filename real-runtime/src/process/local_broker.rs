@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
+use highwater_broker::ClusterConfig;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Address, Listener, Protocol};
 use highwater_types::BrokerId;
@@ -10,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::banner::BrokerInfo;
 use super::data_dir::Directory;
+use super::listeners::ListenerPlan;
 use super::members::Members;
 use super::node::{Node, NodeConfig};
 use super::{ProcessError, TAIL_BYTES, listeners, start_error};
@@ -54,7 +56,7 @@ impl LocalBroker {
         count: u8,
         settings: &StaticSettings,
         dir: &Directory,
-        nodes: &str,
+        (nodes, secret): (&str, &[u8]),
     ) -> Result<Self, ProcessError> {
         let dir = dir.path().join(format!("node-{number}"));
         let known = listeners::settings_of(settings)?.listeners;
@@ -78,12 +80,16 @@ impl LocalBroker {
         let settings = settings.expect("each setting was validated or is generated here");
         let members = Members::of(&settings)?;
         let cluster = members.as_ref().map(Members::config).transpose()?;
+        let cluster = cluster.map(|cluster| ClusterConfig {
+            secret: secret.to_vec(),
+            ..cluster
+        });
         Ok(Self {
             number,
             directory: dir,
             plan: NodeConfig {
+                listeners: ListenerPlan::new(&settings, default_mqtt, true)?,
                 settings,
-                default_mqtt,
                 cluster,
                 cores: 1,
                 broker_count: count,
@@ -117,23 +123,7 @@ impl LocalBroker {
 
     /// Pins the ports that the OS assigned, so that clients find the broker again after a restart.
     pub(super) fn keep_port(&mut self, info: &BrokerInfo) {
-        for (protocol, key) in Protocol::SETTINGS {
-            if self.plan.settings.value(key).is_none() {
-                continue;
-            }
-            let bound = info.bound.of(protocol).map(|bound| {
-                let (host, port) = (bound.listener.address.host.clone(), bound.address.port());
-                format!(
-                    "{}://{}",
-                    bound.listener.name,
-                    Address { host, port }.addr()
-                )
-            });
-            let bound = bound.collect::<Vec<_>>().join(",");
-            let settings = self.plan.settings.clone();
-            let settings = settings.overridden_by([(key, bound.as_str())]);
-            self.plan.settings = settings.expect("the address was bound");
-        }
+        self.plan.listeners.keep_ports(&info.bound);
     }
 
     /// Joins the thread of a broker that has exited.
@@ -198,7 +188,9 @@ fn run_broker(
     report: impl Fn(BrokerEvent),
 ) -> Result<(), ProcessError> {
     let disk = RealDisk::open(dir).map_err(|error| start_error::directory_failed(&error))?;
-    let runtime = RealRuntime::for_node(disk, Some(BrokerId(number.into())), plan.broker_count);
+    let net = plan.listeners.certificates.inter_broker_net();
+    let runtime =
+        RealRuntime::for_node(disk, net, Some(BrokerId(number.into())), plan.broker_count);
     let runtime = runtime.map_err(|error| start_error::random_failed(&error))?;
     let ended = runtime::on_core(serve(plan, &runtime, dir, received, report));
     ended.map_err(|error| start_error::event_loop_failed(&error))?

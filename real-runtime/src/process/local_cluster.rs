@@ -70,8 +70,11 @@ pub(super) fn run(
     }
     let nodes = ports::nodes(dir.path(), count)?;
     let settings = members::with_replicas(settings, usize::from(count));
+    // Without a secret, any process on this machine could pose as a broker and bypass the ACLs.
+    let secret = crate::runtime::os_random::<32>();
+    let secret = secret.map_err(|error| start_error::random_failed(&error))?;
     let local_brokers: Result<Vec<LocalBroker>, ProcessError> = (1..=count)
-        .map(|number| LocalBroker::new(number, count, &settings, &dir, &nodes))
+        .map(|number| LocalBroker::new(number, count, &settings, &dir, (&nodes, &secret)))
         .collect();
     let (tell, update) = mpsc::unbounded_channel();
     let service = LocalCluster {

@@ -4,8 +4,10 @@
 //! this crate, and a change to the command line does not compile it again.
 
 mod banner;
+mod certificates;
 mod data_dir;
 mod error;
+mod jwks;
 mod keys;
 mod limits;
 mod listeners;
@@ -33,6 +35,7 @@ use crate::runtime::{self, RealRuntime};
 use crate::subscriber::{self, LevelFilter};
 use data_dir::Directory;
 pub use error::{EXIT_CORRUPT, ProcessError, ProcessErrorKind};
+use listeners::ListenerPlan;
 use members::Members;
 use node::{Node, NodeConfig};
 use ready::ReadyFile;
@@ -74,17 +77,21 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
         .as_deref()
         .map(ReadyFile::new)
         .transpose()?;
-    listeners::settings_of(&settings)?;
     limits::raise_open_files();
     signals::install_sigbus_handler();
     signals::ignore_sigxfsz();
+    signals::ignore_sighup();
     if let Some(count) = options.nodes {
         return local_cluster::run(count, settings, options.ephemeral, ready, began);
     }
     let members = Members::of(&settings)?;
     let count = members.as_ref().map_or(1, Members::count);
     let plan = NodeConfig {
-        default_mqtt: listeners::default_mqtt(&settings, 0),
+        listeners: ListenerPlan::new(
+            &settings,
+            listeners::default_mqtt(&settings, 0),
+            members.is_some(),
+        )?,
         settings: members::with_replicas(settings, count),
         cluster: members.as_ref().map(Members::config).transpose()?,
         cores: runtime::core_count(),
@@ -96,7 +103,7 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     if members.is_none() {
         ports::reject_local_cluster_directory(dir.path())?;
     }
-    let runtime = open_runtime(&dir, BrokerId(broker.node_id))?;
+    let runtime = open_runtime(&dir, &plan, BrokerId(broker.node_id))?;
     if members.is_none() {
         members::reject_member_as_single_node(runtime.disk(), &dir.shown())?;
     }
@@ -112,21 +119,28 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     on_core(started.run())
 }
 
-/// Validates the listener and cluster settings and reads the cluster secret, as [`run`] does.
+/// Validates the listener and cluster settings and reads their files, as [`run`] does.
 ///
 /// # Errors
 /// [`ProcessError`] with the setting that the operator must correct.
 pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessError> {
-    listeners::settings_of(settings)?;
-    if let Some(members) = Members::of(settings)? {
+    let members = Members::of(settings)?;
+    ListenerPlan::new(settings, None, members.is_some())?;
+    if let Some(members) = members {
         members.config()?;
     }
     Ok(())
 }
 
-fn open_runtime(dir: &Directory, node: BrokerId) -> Result<RealRuntime, ProcessError> {
+fn open_runtime(
+    dir: &Directory,
+    plan: &NodeConfig,
+    node: BrokerId,
+) -> Result<RealRuntime, ProcessError> {
     let disk = RealDisk::open(dir.path()).map_err(|error| start_error::directory_failed(&error))?;
-    RealRuntime::for_node(disk, Some(node), 1).map_err(|error| start_error::random_failed(&error))
+    let net = plan.listeners.certificates.inter_broker_net();
+    RealRuntime::for_node(disk, net, Some(node), 1)
+        .map_err(|error| start_error::random_failed(&error))
 }
 
 fn on_core(main: impl Future<Output = Result<(), ProcessError>>) -> Result<(), ProcessError> {

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use highwater_broker::{Broker, BrokerConfig, ClusterConfig, StartReport};
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::Address;
 use highwater_runtime::Listener;
 use highwater_server::Server;
 
-use super::listeners::{self, Bound, Socket};
+use super::listeners::{Bound, ListenerPlan, Socket};
 use super::{ProcessError, serve, start_error};
 use crate::net::RealListener;
 use crate::runtime::RealRuntime;
@@ -29,8 +28,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct NodeConfig {
     pub settings: StaticSettings,
-    /// An MQTT address that is served only if it is free.
-    pub default_mqtt: Option<Address>,
+    pub listeners: ListenerPlan,
     /// `None` for a single-node broker.
     pub cluster: Option<ClusterConfig>,
     /// The number of cores that serve clients.
@@ -63,8 +61,9 @@ impl Node {
         dir: &str,
     ) -> Result<Self, ProcessError> {
         // Bind before recovery, so that a port in use is reported before the directory is modified.
-        let (mut listeners, bound) =
-            listeners::bind(runtime, &plan.settings, plan.default_mqtt.as_ref()).await?;
+        let (mut listeners, bound) = plan.listeners.bind().await?;
+        // A node that waits for the others may be waiting for a corrected certificate.
+        plan.listeners.certificates.watch(runtime)?;
         let config = BrokerConfig {
             settings: plan.settings.clone(),
             endpoints: bound.endpoints(),
@@ -86,6 +85,10 @@ impl Node {
                 partition = name.partition,
                 "partition {name} is offline: {why}"
             );
+        }
+        if let Some(jwks) = &plan.listeners.jwks {
+            jwks.start(runtime, &plan.settings, server.security())
+                .await?;
         }
         let cores = serve::Cores::start(
             &server,

@@ -1,4 +1,4 @@
-//! Signal handling: shutdown signals, SIGBUS and SIGXFSZ.
+//! Signal handling: shutdown signals, SIGHUP, SIGBUS and SIGXFSZ.
 
 use std::time::{Duration, Instant};
 
@@ -36,31 +36,45 @@ pub(super) fn ignore_sigxfsz() {
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
-/// Listens for SIGTERM, SIGINT and SIGHUP. Until this value is created, these signals kill the
+/// Ignores SIGHUP for as long as there are no [`Hangups`]. By default it kills the process.
+pub(super) fn ignore_sighup() {
+    // SAFETY: ignoring a signal installs no handler.
+    unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
+}
+
+/// Listens for SIGHUP, which asks for a reload. Each value sees every signal.
+pub(super) struct Hangups(Signal);
+
+impl Hangups {
+    pub(super) fn new() -> Result<Self, ProcessError> {
+        listen(SignalKind::hangup()).map(Self)
+    }
+
+    /// Waits for the next SIGHUP. Cancel safe.
+    pub(super) async fn next(&mut self) {
+        self.0.recv().await;
+    }
+}
+
+fn listen(kind: SignalKind) -> Result<Signal, ProcessError> {
+    signal(kind)
+        .map_err(|error| ProcessError::failed(format!("cannot install signal handlers: {error}")))
+}
+
+/// Listens for SIGTERM and SIGINT. Until this value is created, these signals kill the
 /// process immediately, which is safe.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// `None` when the process was started with SIGHUP ignored, as by `nohup`.
-    hangup: Option<Signal>,
     /// The last signal that [`Signals::wait`] returned, and when it arrived.
     last: Option<(&'static str, Instant)>,
 }
 
 impl Signals {
     pub(super) fn new() -> Result<Self, ProcessError> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| {
-                ProcessError::failed(format!("cannot install signal handlers: {error}"))
-            })
-        };
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-            hangup: match hangup_is_ignored() {
-                true => None,
-                false => Some(listen(SignalKind::hangup())?),
-            },
             last: None,
         })
     }
@@ -71,7 +85,6 @@ impl Signals {
             let signal = tokio::select! {
                 _ = self.terminate.recv() => "SIGTERM",
                 _ = self.interrupt.recv() => "SIGINT",
-                () = received(&mut self.hangup) => "SIGHUP",
             };
             let now = Instant::now();
             if !is_duplicate(self.last, signal, now) {
@@ -93,21 +106,6 @@ pub(super) async fn first_of(signals: &mut Option<Signals>) -> &'static str {
         Some(signals) => signals.wait().await,
         None => std::future::pending().await,
     }
-}
-
-async fn received(signal: &mut Option<Signal>) {
-    match signal {
-        Some(signal) => drop(signal.recv().await),
-        None => std::future::pending().await,
-    }
-}
-
-fn hangup_is_ignored() -> bool {
-    // SAFETY: an all-zero `sigaction` is valid, and the call below only fills it in.
-    let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
-    // SAFETY: with a null new action the call changes nothing, and `action` outlives it.
-    let requested = unsafe { libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut action) };
-    requested == 0 && action.sa_sigaction == libc::SIG_IGN
 }
 
 #[cfg(test)]

@@ -15,10 +15,15 @@ use crate::disk::OpenError;
 pub(super) fn listen_failed(listener: &Listener, error: &NetError) -> ProcessError {
     let (address, (protocol, flag)) = (
         &listener.address,
-        match listener.protocol {
-            Protocol::Kafka => ("Kafka", "--kafka HOST:PORT"),
-            Protocol::Mqtt => ("MQTT", "--mqtt HOST:PORT"),
-            Protocol::MqttWebSocket => ("MQTT over WebSocket", "--mqtt-ws HOST:PORT"),
+        match (listener.protocol, listener.security.has_tls()) {
+            (Protocol::Kafka, _) if *listener.name == *"PLAINTEXT" => {
+                ("Kafka", "--kafka HOST:PORT")
+            }
+            (Protocol::Kafka, _) => ("Kafka", "--kafka NAME://HOST:PORT"),
+            (Protocol::Mqtt, false) => ("MQTT", "--mqtt HOST:PORT"),
+            (Protocol::Mqtt, true) => ("MQTT", "--mqtt-tls HOST:PORT"),
+            (Protocol::MqttWebSocket, false) => ("MQTT over WebSocket", "--mqtt-ws HOST:PORT"),
+            (Protocol::MqttWebSocket, true) => ("MQTT over WebSocket", "--mqtt-wss HOST:PORT"),
         },
     );
     let (why, fix) = explain_listen_error(error, address.port, flag);

@@ -145,10 +145,19 @@ impl<R: Runtime, S: Service> Acceptor<R, S> {
 
     async fn authenticate<I: Reader, O: Writer>(
         &self,
-        reader: I,
+        mut reader: I,
         mut output: O,
         from: SocketAddr,
     ) -> Option<(Hello, Input<I>, O)> {
+        // The certificate's subject does not matter: the cluster secret identifies a node.
+        if let Err(why) = timeout(&self.runtime, HANDSHAKE_LIMIT, reader.handshake()).await? {
+            if why != NetError::Closed {
+                self.log_rate_limited(format_args!(
+                    "TLS handshake with {from} on the peer port failed: {why}"
+                ));
+            }
+            return None;
+        }
         let mut input = Input::new(reader);
         let accepted = handshake::accept(&self.runtime, &self.me, from, &mut input, &mut output);
         match timeout(&self.runtime, HANDSHAKE_LIMIT, accepted).await? {

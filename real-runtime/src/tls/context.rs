@@ -1,0 +1,351 @@
+//! The certificates of one listener, or of the connections between brokers, and their reloading.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant, SystemTime};
+
+use highwater_metadata::settings::{ClientAuth, TlsSettings};
+use highwater_runtime::{LogLimiter, NetError};
+use rustls::client::{Resumption, UnbufferedClientConnection};
+use rustls::pki_types::ServerName;
+use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio::net::TcpStream;
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::time::Validity;
+
+use super::pem::{PemFile, TlsFileError};
+use super::session::{Session, Side};
+use super::stream::TlsStream;
+use super::{explain, provider};
+use crate::net::Counted;
+
+/// How long before its end a certificate causes a warning, unless that is more than a fifth of its
+/// lifetime: short-lived certificates are renewed later.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
+
+/// Minimum interval between log lines about failed handshakes with other brokers.
+const LOG_PAUSE: Duration = Duration::from_secs(10);
+
+const VERSIONS: &str = "the provider supports the default versions";
+
+/// The keystore and truststore that new connections use. Open connections keep what they had.
+pub struct TlsContext {
+    settings: TlsSettings,
+    loaded: Mutex<Arc<Loaded>>,
+    /// The files that were last loaded or rejected, and those that the last reload read.
+    history: Mutex<[Result<Files, TlsFileError>; 2]>,
+    created: Instant,
+    connect_log: LogLimiter,
+}
+
+/// When [`TlsContext::reload`] applies the files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reload {
+    /// At once.
+    Always,
+    /// If they have changed, and two calls in a row have read the same content. A file that is
+    /// being written, or a certificate whose key follows a moment later, is not applied.
+    IfChanged,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Files {
+    keystore: PemFile,
+    key: Option<PemFile>,
+    truststore: Option<PemFile>,
+}
+
+struct Loaded {
+    server: Arc<ServerConfig>,
+    /// For connections to other brokers; present with a truststore.
+    client: Option<Arc<ClientConfig>>,
+    validity: Option<Validity>,
+}
+
+impl TlsContext {
+    /// Reads the files of `settings`.
+    ///
+    /// # Errors
+    /// [`TlsFileError`]; the broker must not start.
+    pub fn load(settings: &TlsSettings) -> Result<Arc<Self>, TlsFileError> {
+        let files = Files::read(settings)?;
+        Ok(Arc::new(Self {
+            settings: settings.clone(),
+            loaded: Mutex::new(Arc::new(files.parse(settings.client_auth)?)),
+            history: Mutex::new([Ok(files.clone()), Ok(files)]),
+            created: Instant::now(),
+            connect_log: LogLimiter::default(),
+        }))
+    }
+
+    /// Reads the files again, and returns whether they were applied. Blocks on the disk. Contents
+    /// are compared, so a replaced symbolic link counts as a change.
+    ///
+    /// # Errors
+    /// [`TlsFileError`], with [`Reload::IfChanged`] once per content. The previous certificates
+    /// stay in use.
+    pub fn reload(&self, when: Reload) -> Result<bool, TlsFileError> {
+        let files = Files::read(&self.settings);
+        let [tried, last] = &mut *lock(&self.history);
+        let is_due = when == Reload::Always || (files != *tried && files == *last);
+        last.clone_from(&files);
+        if is_due {
+            tried.clone_from(&files);
+            let loaded = files?.parse(self.settings.client_auth)?;
+            *lock(&self.loaded) = Arc::new(loaded);
+        }
+        Ok(is_due)
+    }
+
+    /// A sentence for the operator if the broker's certificate is not valid at `now`, or expires
+    /// soon.
+    pub fn validity_warning(&self, now: SystemTime) -> Option<String> {
+        let Validity {
+            not_before,
+            not_after,
+        } = self.loaded().validity?;
+        let (start, end) = (not_before.to_system_time(), not_after.to_system_time());
+        let notice = EXPIRY_NOTICE.min(end.duration_since(start).unwrap_or_default() / 5);
+        let state = match end.duration_since(now) {
+            Err(_) => format!("expired at {not_after}, and clients reject it: replace it"),
+            Ok(_) if now < start => format!("is not valid before {not_before}: check the clock"),
+            Ok(left) if left < notice => format!("expires at {not_after}: replace it"),
+            Ok(_) => return None,
+        };
+        Some(format!(
+            "the certificate in {} {state}",
+            self.settings.keystore
+        ))
+    }
+
+    /// The server's end of a connection, before its handshake.
+    pub(crate) fn accept(
+        &self,
+        socket: TcpStream,
+        counted: Counted,
+    ) -> Result<TlsStream, NetError> {
+        let side = UnbufferedServerConnection::new(Arc::clone(&self.loaded().server));
+        let session = Session::new(Side::Server(side.map_err(failed)?))?;
+        Ok(TlsStream::new(socket, session, Some(counted)))
+    }
+
+    /// Completes a handshake with the broker at `addr` (`host:port`), whose certificate must have
+    /// that host name or IP address.
+    pub(crate) async fn connect(
+        &self,
+        socket: TcpStream,
+        addr: &str,
+    ) -> Result<TlsStream, NetError> {
+        let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let config = self.loaded().client.clone();
+        let config = config.ok_or_else(|| failed("there is no truststore"))?;
+        let connected = async {
+            let side = UnbufferedClientConnection::new(config, name.map_err(failed)?);
+            let session = Session::new(Side::Client(side.map_err(failed)?))?;
+            let stream = TlsStream::new(socket, session, None);
+            stream.handshake().await.map(|_| stream)
+        };
+        let connected = connected.await;
+        // Callers treat an unreachable node as routine, but this needs the operator.
+        if let Err(NetError::Failed(why)) = &connected
+            && let Some(suppressed) = self.connect_log.try_log(self.created.elapsed(), LOG_PAUSE)
+        {
+            tracing::warn!(
+                suppressed,
+                "TLS handshake with the broker at {addr} failed: {why}"
+            );
+        }
+        connected
+    }
+
+    fn loaded(&self) -> Arc<Loaded> {
+        Arc::clone(&lock(&self.loaded))
+    }
+}
+
+impl Files {
+    fn read(settings: &TlsSettings) -> Result<Self, TlsFileError> {
+        let optional = |setting, path: &Option<String>| {
+            let file = path.as_deref().map(|path| PemFile::read(setting, path));
+            file.transpose()
+        };
+        Ok(Self {
+            keystore: PemFile::read("ssl.keystore.location", &settings.keystore)?,
+            key: optional("ssl.key.location", &settings.key)?,
+            truststore: optional("ssl.truststore.location", &settings.truststore)?,
+        })
+    }
+
+    fn parse(&self, client_auth: ClientAuth) -> Result<Loaded, TlsFileError> {
+        let own = self.certified_key()?;
+        let validity = Certificate::from_der(&own.cert[0]).ok();
+        let validity = validity.map(|parsed| parsed.tbs_certificate.validity);
+        let own = Arc::new(SingleCertAndKey::from(own));
+        let server = ServerConfig::builder_with_provider(provider());
+        let server = server
+            .with_safe_default_protocol_versions()
+            .expect(VERSIONS);
+        let (mut server, client) = match &self.truststore {
+            None => (server.with_no_client_auth().with_cert_resolver(own), None),
+            Some(truststore) => {
+                let roots = Arc::new(roots(truststore)?);
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+                let verifier = match client_auth {
+                    ClientAuth::Required => verifier.build(),
+                    _ => verifier.allow_unauthenticated().build(),
+                };
+                let verifier = verifier.map_err(|error| truststore.error(error.to_string()))?;
+                let mut server = server
+                    .with_client_cert_verifier(verifier)
+                    .with_cert_resolver(own.clone());
+                // A resumed session would skip the verification of a certificate that has expired.
+                server.session_storage = Arc::new(NoServerSessionStorage {});
+                server.send_tls13_tickets = 0;
+                let client = ClientConfig::builder_with_provider(provider());
+                let client = client
+                    .with_safe_default_protocol_versions()
+                    .expect(VERSIONS);
+                let mut client = client
+                    .with_root_certificates(roots)
+                    .with_client_cert_resolver(own);
+                client.resumption = Resumption::disabled();
+                (server, Some(Arc::new(client)))
+            }
+        };
+        server.ignore_client_order = true;
+        Ok(Loaded {
+            server: Arc::new(server),
+            client,
+            validity,
+        })
+    }
+
+    fn certified_key(&self) -> Result<CertifiedKey, TlsFileError> {
+        let key_file = self.key.as_ref().unwrap_or(&self.keystore);
+        let (chain, key) = (self.keystore.certificates()?, key_file.private_key()?);
+        CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => self.keystore.error(
+                "its first certificate does not belong to the private key; put the broker's \
+                 certificate first, and check that the key is its own",
+            ),
+            rustls::Error::InvalidCertificate(why) => {
+                let why = explain::certificate(&why);
+                self.keystore
+                    .error(format!("its first certificate is invalid: {why}"))
+            }
+            _ => key_file.error(
+                "its private key is not supported; use RSA with 2048 to 4096 bits, ECDSA with \
+                 P-256 or P-384, or Ed25519",
+            ),
+        })
+    }
+}
+
+fn roots(truststore: &PemFile) -> Result<RootCertStore, TlsFileError> {
+    let mut roots = RootCertStore::empty();
+    for (certificate, number) in truststore.certificates()?.into_iter().zip(1..) {
+        let invalid = |error| truststore.error(format!("certificate {number} is invalid: {error}"));
+        roots.add(certificate).map_err(invalid)?;
+    }
+    Ok(roots)
+}
+
+fn failed(error: impl ToString) -> NetError {
+    NetError::Failed(error.to_string())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("the lock is not poisoned")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// A certificate that is valid from 2020 until `year`, and its key.
+    fn identity(year: i32) -> (String, String) {
+        let (key, mut params) = (
+            KeyPair::generate().expect("a key"),
+            CertificateParams::default(),
+        );
+        (params.not_before, params.not_after) =
+            (date_time_ymd(2020, 1, 1), date_time_ymd(year, 1, 1));
+        let certificate = params.self_signed(&key).expect("it is signed");
+        (certificate.pem(), key.serialize_pem())
+    }
+
+    fn keystore(dir: &TempDir, content: impl AsRef<[u8]>) -> TlsSettings {
+        let path = dir.path().join("keystore");
+        fs::write(&path, content).expect("the file is writable");
+        TlsSettings {
+            keystore: path.display().to_string(),
+            key: None,
+            truststore: None,
+            client_auth: ClientAuth::None,
+            principal_mapping: "DEFAULT".parse().expect("it is valid"),
+        }
+    }
+
+    #[test]
+    fn unusable_keystores_are_rejected_with_the_reason() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let ((certificate, key), (_, other_key)) = (identity(2030), identity(2030));
+        let encrypted = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
+        let legacy = key.replacen("KEY-----\n", "KEY-----\nProc-Type: 4,ENCRYPTED\n\n", 1);
+        let cases: [(Vec<u8>, &str); 8] = [
+            (vec![0xfe, 0xed, 0xfe, 0xed, 0], "a Java keystore"),
+            (vec![0x30, 0x82, 1], "PKCS #12 or DER"),
+            (key.clone().into(), "no BEGIN CERTIFICATE"),
+            (certificate.clone().into(), "no private key"),
+            (
+                format!("{certificate}{}", &key[..80]).into(),
+                "not valid PEM",
+            ),
+            (format!("{certificate}{encrypted}").into(), "is encrypted"),
+            (format!("{certificate}{legacy}").into(), "is encrypted"),
+            (
+                format!("{certificate}{other_key}").into(),
+                "does not belong",
+            ),
+        ];
+        for (content, expected) in cases {
+            let error = TlsContext::load(&keystore(&dir, content)).err();
+            let error = error.expect(expected).to_string();
+            assert!(error.contains(expected), "{expected}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_change_applies_once_it_is_stable_and_a_bad_file_keeps_the_old_certificate() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let joined = |(certificate, key): (String, String)| certificate + &key;
+        let context = TlsContext::load(&keystore(&dir, joined(identity(2021)))).expect("it loads");
+        let now = SystemTime::from(date_time_ymd(2025, 1, 1));
+        let is_expired = || {
+            context
+                .validity_warning(now)
+                .is_some_and(|it| it.contains("expired"))
+        };
+        let polls = || [(); 3].map(|()| context.reload(Reload::IfChanged).ok());
+
+        keystore(&dir, "damaged");
+        assert_eq!(polls(), [Some(false), None, Some(false)]);
+        assert!(context.reload(Reload::Always).is_err());
+        assert!(is_expired());
+
+        keystore(&dir, joined(identity(2030)));
+        assert_eq!(polls(), [Some(false), Some(true), Some(false)]);
+        assert_eq!(context.validity_warning(now), None);
+        let soon = context.validity_warning(date_time_ymd(2029, 12, 20).into());
+        assert!(soon.is_some_and(|it| it.contains("expires at 2030-01-01")));
+    }
+}

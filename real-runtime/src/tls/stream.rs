@@ -1,0 +1,211 @@
+//! A TLS connection on a socket, shared by its reading and its writing half.
+//!
+//! Each core has one buffer for ciphertext, through which a system call moves up to 16 records. It
+//! is used only within a poll; what is left over moves to the session. So reads and writes are
+//! cancel safe, a blocked write does not hold up reads, and an idle connection has no buffer.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use highwater_runtime::NetError;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use super::session::{BUFFER_BYTES, RECORD_BYTES, Session};
+use crate::net::{Counted, net_error};
+
+/// How long a connection discards input after a failed handshake. Closing a socket with unread
+/// input resets it, and the peer would lose the alert that says what is wrong.
+const LINGER: Duration = Duration::from_millis(250);
+
+/// The least that one read asks the socket for.
+const READ_BYTES_MIN: usize = 4 << 10;
+
+thread_local! {
+    static BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_BYTES].into());
+}
+
+/// A socket with TLS. The methods have the contracts of `Reader` and `Writer`.
+pub(crate) struct TlsStream {
+    socket: RefCell<TcpStream>,
+    session: RefCell<Session>,
+    _counted: Option<Counted>,
+}
+
+impl TlsStream {
+    pub(super) fn new(socket: TcpStream, session: Session, counted: Option<Counted>) -> Self {
+        Self {
+            socket: RefCell::new(socket),
+            session: RefCell::new(session),
+            _counted: counted,
+        }
+    }
+
+    pub(crate) async fn handshake(&self) -> Result<Option<String>, NetError> {
+        let mut has_received = false;
+        match poll_fn(|cx| self.poll_handshake(cx, &mut has_received)).await {
+            Ok(()) => self.session.borrow().peer_subject(),
+            Err(NetError::Closed) if has_received => Err(NetError::Failed(
+                "it disconnected during the handshake; check that it trusts the broker's CA and \
+                 connects by a name that the broker's certificate has"
+                    .to_owned(),
+            )),
+            Err(NetError::Closed) => Err(NetError::Closed),
+            Err(error) => {
+                // The connection is closed either way.
+                let _ = tokio::time::timeout(LINGER, self.linger()).await;
+                Err(error)
+            }
+        }
+    }
+
+    pub(crate) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        if self.session.borrow().is_readable() {
+            return Poll::Ready(Ok(()));
+        }
+        let readable = self.socket.borrow().poll_read_ready(cx);
+        readable.map_err(|error| net_error(&error))
+    }
+
+    pub(crate) fn poll_read(
+        &self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
+        let start = into.len();
+        while !self.session.borrow().is_readable() {
+            let received = ready!(self.poll_receive(cx, into));
+            // An error of the session is returned again by the next read.
+            if into.len() > start {
+                return Poll::Ready(Ok(into.len() - start));
+            }
+            // Many clients close without close_notify. Every protocol here has its own framing, so
+            // a truncated stream is detected there.
+            if received? == 0 {
+                return Poll::Ready(Ok(0));
+            }
+        }
+        Poll::Ready(self.session.borrow_mut().read(into))
+    }
+
+    /// `first` is the number of leading `parts` that are known to be empty.
+    pub(crate) fn poll_write_all(
+        &self,
+        cx: &mut Context<'_>,
+        parts: &mut Vec<Bytes>,
+        first: &mut usize,
+    ) -> Poll<Result<(), NetError>> {
+        loop {
+            ready!(self.poll_flush(cx))?;
+            while parts.get(*first).is_some_and(Bytes::is_empty) {
+                *first += 1;
+            }
+            if *first == parts.len() {
+                parts.clear();
+                return Poll::Ready(Ok(()));
+            }
+            // Ciphertext that the socket does not take must be copied and kept.
+            ready!(self.socket.borrow().poll_write_ready(cx)).map_err(|error| net_error(&error))?;
+            BUFFER.with_borrow_mut(|buffer| {
+                let mut session = self.session.borrow_mut();
+                let len = session.encrypt(&mut parts[*first..], buffer)?;
+                let sent = match self.poll_send(cx, &buffer[..len])? {
+                    Poll::Ready(sent) => sent,
+                    Poll::Pending => 0,
+                };
+                session.keep_unsent(&buffer[sent..len]);
+                Ok::<_, NetError>(())
+            })?;
+        }
+    }
+
+    pub(crate) fn poll_shutdown(&self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        // This fails if both ends have sent close_notify already, or after a fatal alert.
+        let _ = self.session.borrow_mut().close();
+        ready!(self.poll_flush(cx))?;
+        let done = Pin::new(&mut *self.socket.borrow_mut()).poll_shutdown(cx);
+        done.map_err(|error| net_error(&error))
+    }
+
+    fn poll_handshake(
+        &self,
+        cx: &mut Context<'_>,
+        has_received: &mut bool,
+    ) -> Poll<Result<(), NetError>> {
+        loop {
+            ready!(self.poll_flush(cx))?;
+            if !self.session.borrow().is_handshaking() {
+                return Poll::Ready(Ok(()));
+            }
+            if ready!(self.poll_receive(cx, &mut BytesMut::new()))? == 0 {
+                return Poll::Ready(Err(NetError::Closed));
+            }
+            *has_received = true;
+        }
+    }
+
+    async fn linger(&self) -> Result<(), NetError> {
+        poll_fn(|cx| self.poll_shutdown(cx)).await?;
+        let discard = |cx: &mut Context<'_>| BUFFER.with_borrow_mut(|it| self.poll_fill(cx, it));
+        while poll_fn(discard).await? > 0 {}
+        Ok(())
+    }
+
+    /// Reads the socket once and processes the records. Returns the number of bytes read.
+    fn poll_receive(
+        &self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
+        BUFFER.with_borrow_mut(|buffer| {
+            let mut session = self.session.borrow_mut();
+            let start = session.incomplete().len();
+            // Enough to fill `into`, and at most one record more, which the session must keep.
+            let wanted = (into.capacity() - into.len()).saturating_add(RECORD_BYTES);
+            let end = wanted.clamp(start + READ_BYTES_MIN, BUFFER_BYTES);
+            let len = ready!(self.poll_fill(cx, &mut buffer[start..end]))?;
+            buffer[..start].copy_from_slice(session.incomplete());
+            session.receive(&mut buffer[..start + len], into)?;
+            Poll::Ready(Ok(len))
+        })
+    }
+
+    fn poll_fill(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<Result<usize, NetError>> {
+        let mut buffer = ReadBuf::new(buffer);
+        let read = Pin::new(&mut *self.socket.borrow_mut()).poll_read(cx, &mut buffer);
+        ready!(read).map_err(|error| net_error(&error))?;
+        Poll::Ready(Ok(buffer.filled().len()))
+    }
+
+    fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        let mut session = self.session.borrow_mut();
+        while !session.unsent().is_empty() {
+            let sent = ready!(self.poll_send(cx, session.unsent()))?;
+            session.mark_sent(sent);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_send(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize, NetError>> {
+        let sent = Pin::new(&mut *self.socket.borrow_mut()).poll_write(cx, bytes);
+        Poll::Ready(match ready!(sent) {
+            Ok(0) => Err(NetError::Closed),
+            sent => sent.map_err(|error| net_error(&error)),
+        })
+    }
+}
+
+impl Drop for TlsStream {
+    /// Sends close_notify if the socket takes it at once: OpenSSL reports its absence as an error.
+    fn drop(&mut self) {
+        let session = self.session.get_mut();
+        let _ = session.close();
+        if !session.unsent().is_empty() {
+            let _ = self.socket.get_mut().try_write(session.unsent());
+        }
+    }
+}
