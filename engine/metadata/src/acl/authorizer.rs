@@ -6,6 +6,7 @@
 //! |---|---|
 //! | MQTT publish or delivery | a Kafka deny on the topic that holds the message |
 //! | Kafka read or write | an MQTT deny on any name that the topic may hold |
+//! | Kafka read of retained messages or wills | a Kafka deny on any mapped topic |
 //!
 //! Likewise, `allow.everyone.if.no.acl.found` opens only what the ACLs of neither protocol protect.
 
@@ -81,8 +82,9 @@ impl Decision<'_> {
         }
     }
 
-    fn is_denied_by_acl(self) -> bool {
-        matches!(self, Self::By(acl) if acl.permission == Permission::Deny)
+    /// Whether `other`, the decision on another way to the same records, overrides this allow.
+    fn yields_to(self, other: Self) -> bool {
+        !other.is_allowed() && (self == Self::Unprotected || matches!(other, Self::By(_)))
     }
 }
 
@@ -118,12 +120,24 @@ impl Authorizer {
         let decision = self.decide_kafka(who, operation, kind, name);
         let reaches_records =
             kind == ResourceType::Topic && matches!(operation, Operation::Read | Operation::Write);
-        let acls = self.state.acls();
-        let mut all_mqtt = acls.all().of_type(ResourceType::MqttTopic).peekable();
-        if !reaches_records || !decision.is_allowed() || all_mqtt.peek().is_none() {
+        if !reaches_records || !decision.is_allowed() {
             return decision;
         }
         let holds_any = [RETAINED_TOPIC, SESSIONS_TOPIC].contains(&name);
+        if holds_any {
+            // They hold copies of the messages of every mapped topic.
+            for (topic, _) in self.state.mapped_topics() {
+                let of_topic = self.decide_kafka(who, operation, kind, &topic.name);
+                if decision.yields_to(of_topic) {
+                    return of_topic;
+                }
+            }
+        }
+        let acls = self.state.acls();
+        let mut all_mqtt = acls.all().of_type(ResourceType::MqttTopic).peekable();
+        if all_mqtt.peek().is_none() {
+            return decision;
+        }
         let topic = self.state.topic(name);
         let history = topic.and_then(|it| self.state.mapping().history(it));
         if !holds_any && history.is_none() {
@@ -215,8 +229,7 @@ impl Authorizer {
         }
         let topic = topic.unwrap_or_else(|| self.state.mapping().rules().topic_of(name));
         let of_topic = self.decide_kafka(who, operation, ResourceType::Topic, topic);
-        let is_protected = decision == Decision::Unprotected && !of_topic.is_allowed();
-        match of_topic.is_denied_by_acl() || is_protected {
+        match decision.yields_to(of_topic) {
             true => of_topic,
             false => decision,
         }

@@ -164,7 +164,7 @@ fn a_deny_crosses_protocols_and_an_allow_does_not() {
         (
             &[kafka, mqtt, "deny ann read topic:orders"],
             false,
-            [false, true, true, false],
+            [false, true, false, false],
         ),
         (
             &[kafka, mqtt, "deny ann read mqtt:orders/%u"],
@@ -180,7 +180,7 @@ fn a_deny_crosses_protocols_and_an_allow_does_not() {
         (
             &["allow bob read topic:orders"],
             true,
-            [false, true, true, false],
+            [false, true, false, false],
         ),
         (
             &["allow * read mqtt:orders/%c"],
