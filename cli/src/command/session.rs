@@ -110,6 +110,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     }
     let header = [
         "client id",
+        "user",
         "state",
         "broker",
         "subscriptions",
@@ -176,6 +177,7 @@ fn backlog_text(session: &SessionDescription) -> String {
 fn to_row(session: &SessionDescription) -> Vec<String> {
     vec![
         session.client_id.clone(),
+        session.user.clone(),
         state(session).to_owned(),
         session.broker.to_string(),
         session.subscriptions.len().to_string(),
@@ -189,6 +191,7 @@ fn to_json(session: &SessionDescription) -> Value {
     let subscription = |(filter, qos): &(String, u8)| json!({"filter": filter, "qos": qos});
     json!({
         "client_id": session.client_id,
+        "user": session.user,
         "state": state(session),
         "broker": session.broker.0,
         "connections": session.epoch,
@@ -214,6 +217,7 @@ fn to_text(session: &SessionDescription) -> String {
             "state",
             format!("{}{}", state(session), since.unwrap_or_default()),
         ),
+        ("user", session.user.clone()),
         ("broker", session.broker.to_string()),
         ("connections", session.epoch.to_string()),
         ("expires", expiry_text(session)),

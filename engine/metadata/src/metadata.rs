@@ -119,6 +119,13 @@ impl<R: Runtime> Metadata<R> {
         self.shared.state_machine.state()
     }
 
+    /// Changes whenever [`Metadata::state`] does, and takes no lock. To cache a snapshot, read this
+    /// first.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.shared.state_machine.version()
+    }
+
     /// The Raft quorum that replicates the metadata.
     #[must_use]
     pub fn quorum(&self) -> &Quorum<R, MetadataStateMachine> {

@@ -54,6 +54,8 @@ pub struct MetadataStateMachine {
     /// See [`crate::Metadata::quotas_version`]. Changed only under the lock.
     pub(crate) quotas_version: AtomicU64,
     inner: Mutex<Inner>,
+    /// Counts the changes of the committed state. Written under the lock.
+    version: AtomicU64,
 }
 
 pub(crate) struct Inner {
@@ -148,6 +150,7 @@ impl MetadataStateMachine {
             changes,
             quotas_version: AtomicU64::new(0),
             inner: Mutex::new(inner),
+            version: AtomicU64::new(0),
         }
     }
 
@@ -159,6 +162,11 @@ impl MetadataStateMachine {
     /// concurrent commit would have to copy the state.
     pub(crate) fn state(&self) -> Arc<MetadataState> {
         Arc::clone(&self.lock().visible)
+    }
+
+    /// See [`crate::Metadata::version`].
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     /// The index of the latest commit published to this broker's partitions, settings and groups;
@@ -390,6 +398,7 @@ impl Machine for MetadataStateMachine {
                 .expect("committed records are consistent: every node applies the same log");
         }
         inner.applied = entry.index;
+        self.version.fetch_add(1, Ordering::Release);
         if records.iter().any(MetadataRecord::needs_publishing) {
             self.changes.push(Commit {
                 index: entry.index,
@@ -419,6 +428,7 @@ impl Machine for MetadataStateMachine {
         inner.visible = Arc::new(state);
         self.quotas_version.fetch_add(1, Ordering::Relaxed);
         inner.applied = index;
+        self.version.fetch_add(1, Ordering::Release);
         inner.complete_matching(ProposalOutcome::Unknown, |_| true);
         self.changes.push(Commit {
             index,

@@ -40,7 +40,7 @@ impl<R: Runtime> Server<R> {
         let broker = Arc::clone(startup.broker());
         let security = Security::new(&broker);
         let kafka = KafkaFrontend::new(Arc::clone(&broker), Arc::clone(&security));
-        let mqtt = MqttFrontend::new(Arc::clone(&broker));
+        let mqtt = MqttFrontend::new(Arc::clone(&broker), Arc::clone(&security));
         let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
         let report = startup.run(&frontends).await;
         mqtt.activate_rules().await;

@@ -20,7 +20,7 @@ pub use ids::{
 pub use isr_change::IsrChange;
 pub use mqtt_session::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
-    SessionResponse, SessionWill,
+    SessionResponse, SessionUser, SessionWill,
 };
 pub use offset::{Offset, Position};
 pub use replica::{ReplicaPosition, SegmentBoundary};

@@ -16,6 +16,26 @@ pub struct ConnectionId {
     pub number: u64,
 }
 
+/// The user to whom a session or a connection belongs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SessionUser {
+    /// A client that has not authenticated.
+    Anonymous,
+    /// A client that has authenticated with this user name.
+    Named(String),
+    /// The broker itself, which deletes a session or runs a shared subscription.
+    Broker,
+}
+
+impl SessionUser {
+    /// Whether this user may take a client id from `holder`. Any user may take that of an anonymous
+    /// client, so that devices keep their sessions when they begin to log in.
+    #[must_use]
+    pub fn may_take_over(&self, holder: &Self) -> bool {
+        self == holder || *self == Self::Broker || !matches!(holder, Self::Named(_))
+    }
+}
+
 /// A request about the session of one client id. Every request may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionRequest {
@@ -25,6 +45,8 @@ pub enum SessionRequest {
     Save(SaveSession),
     /// Returns the session.
     Describe,
+    /// Returns the session's user.
+    User,
 }
 
 /// The part of a CONNECT that concerns the session. Source: MQTT 5, 3.1.2.4 and 3.1.2.11.2.
@@ -32,6 +54,8 @@ pub enum SessionRequest {
 pub struct AcquireSession {
     /// The new owner.
     pub connection: ConnectionId,
+    /// The user of that connection, to whom the session belongs from then on.
+    pub user: SessionUser,
     /// The current owner, from [`SessionResponse::OwnedBy`]. The comparison prevents a delayed
     /// request from displacing a later connection.
     pub previous: Option<ConnectionId>,
@@ -104,6 +128,10 @@ pub enum SessionResponse {
     TooManySessions,
     /// The session, if it exists.
     Described(Option<Box<SessionInfo>>),
+    /// The session's user, if the session exists.
+    User(Option<SessionUser>),
+    /// The session belongs to another user, and is unchanged. Reject the CONNECT.
+    OtherUser,
     /// The coordinator cannot write. The request may still take effect. Retry after a backoff.
     Unavailable,
 }
@@ -115,6 +143,8 @@ pub struct SessionInfo {
     pub client_id: String,
     /// The current or last connection.
     pub owner: ConnectionId,
+    /// The user to whom the session belongs.
+    pub user: SessionUser,
     /// As in [`SessionResponse::Acquired`].
     pub epoch: u32,
     /// When the last connection ended, in ms since the Unix epoch; `None` while it is open.

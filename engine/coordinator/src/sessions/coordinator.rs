@@ -166,6 +166,7 @@ impl SessionCoordinator {
         SessionInfo {
             client_id: client_id.to_owned(),
             owner: session.owner,
+            user: session.user.clone(),
             epoch: session.epoch,
             disconnected_ms: session.disconnected_ms,
             expiry_s: session.expiry_s,
@@ -218,6 +219,10 @@ impl SessionCoordinator {
                     .journal
                     .respond(token, SessionResponse::Described(described));
             }
+            SessionRequest::User => {
+                let user = self.sessions.by_id.get(&client_id).map(|it| &it.user);
+                return (self.journal).respond(token, SessionResponse::User(user.cloned()));
+            }
         };
         match response {
             SessionResponse::WillPending => {
@@ -236,6 +241,7 @@ impl SessionCoordinator {
     ) -> SessionResponse {
         let AcquireSession {
             connection,
+            user,
             previous,
             clean_start,
             expiry_s,
@@ -248,6 +254,9 @@ impl SessionCoordinator {
             .is_some_and(|it| it.expiry_s > 0);
         match self.sessions.by_id.get(client_id) {
             Some(session) if session.owner == connection => return session.acquired(),
+            Some(session) if !user.may_take_over(&session.user) => {
+                return SessionResponse::OtherUser;
+            }
             Some(session) if Some(session.owner) != previous => {
                 return SessionResponse::OwnedBy(session.owner);
             }
@@ -281,6 +290,7 @@ impl SessionCoordinator {
             .unwrap_or_default();
         let session = Session {
             owner: connection,
+            user,
             epoch: epoch.saturating_add(1),
             snapshot: 0,
             expiry_s,

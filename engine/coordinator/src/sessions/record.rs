@@ -1,20 +1,22 @@
 //! The records of `__mqtt_sessions`, and their replay. Specified in `docs/format/sessions.md`.
 //!
 //! ```text
-//! key                   value, after version u16 = 0
+//! key                   value, after version u16 = 1
 //! 0 u16 | client id     node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
 //!                       | expiry_s u32 | resumed u8 | cancelled a will u8
-//!                       | disconnected_ms i64 or -1 | progress bytes
+//!                       | disconnected_ms i64 or -1 | user | progress bytes
 //! 1 u16 | client id     subscriptions bytes
 //! 2 u16 | client id     delay_s u32 | will bytes
 //! 3 u16 | partition     batch bytes | count u32 | client id*
+//!
+//! user                  0 u8: anonymous; 1 u8 | name bytes; 2 u8: the broker
 //! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionWill, TopicId};
+use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId};
 
 use super::table::Session;
 use super::wills::{Round, Wills};
@@ -22,7 +24,7 @@ use super::{SessionCoordinator, Target};
 use crate::coding::{Input, put_bytes, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
 
-const VERSION: u16 = 0;
+const VERSION: u16 = 1;
 
 /// The key of a record. The parts that change at different rates have separate keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,7 +102,26 @@ fn put_session(out: &mut BytesMut, session: &Session) {
     out.put_u8(session.is_resumed.into());
     out.put_u8(session.has_cancelled_will.into());
     out.put_i64(session.disconnected_ms.unwrap_or(-1));
+    match &session.user {
+        SessionUser::Anonymous => out.put_u8(0),
+        SessionUser::Named(name) => {
+            out.put_u8(1);
+            put_bytes(out, name.as_bytes());
+        }
+        SessionUser::Broker => out.put_u8(2),
+    }
     put_bytes(out, &session.progress);
+}
+
+fn user(input: &mut Input) -> Result<SessionUser, RecordError> {
+    match input.u8()? {
+        0 => Ok(SessionUser::Anonymous),
+        1 => String::from_utf8(input.bytes()?.into())
+            .map(SessionUser::Named)
+            .map_err(|_| RecordError::Corrupt),
+        2 => Ok(SessionUser::Broker),
+        _ => Err(RecordError::Corrupt),
+    }
 }
 
 fn session(input: &mut Input) -> Result<Session, RecordError> {
@@ -116,6 +137,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         is_resumed: input.u8()? != 0,
         has_cancelled_will: input.u8()? != 0,
         disconnected_ms: Some(input.i64()?).filter(|ms| *ms >= 0),
+        user: user(input)?,
         progress: input.bytes()?,
         subscriptions: Bytes::new(),
         timer: None,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, ConnectionId, SessionResponse};
+use highwater_types::{BrokerId, ConnectionId, SessionResponse, SessionUser};
 
 use super::INTERNAL_KEY_PREFIX;
 
@@ -24,6 +24,7 @@ pub(super) struct SessionTable {
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) owner: ConnectionId,
+    pub(super) user: SessionUser,
     pub(super) epoch: u32,
     /// The number of the owner's newest snapshot.
     pub(super) snapshot: u64,

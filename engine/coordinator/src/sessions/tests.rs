@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionRequest,
-    SessionResponse, SessionWill, TopicId,
+    SessionResponse, SessionUser, SessionWill, TopicId,
 };
 
 use super::*;
@@ -17,6 +17,8 @@ const OLD_STATE: &[u8] = b"state";
 struct Harness {
     machine: SessionCoordinator,
     client_id: &'static str,
+    /// `None` is anonymous.
+    user: Option<SessionUser>,
     now_ms: u64,
     /// The monotonic clock starts again at a restart.
     started_ms: u64,
@@ -123,6 +125,7 @@ impl Harness {
         });
         let mut acquire = AcquireSession {
             connection: connection(number),
+            user: self.user.clone().unwrap_or(SessionUser::Anonymous),
             previous: None,
             clean_start,
             expiry_s,
@@ -192,6 +195,26 @@ fn a_connection_without_expiry_and_will_writes_nothing() {
 }
 
 #[test]
+fn a_session_passes_from_an_anonymous_client_to_a_user_and_then_to_no_other() {
+    let named = |name: &str| Some(SessionUser::Named(name.into()));
+    let mut harness = Harness::default();
+    harness.connect(1, false, 9, None);
+    harness.user = named("alice");
+    assert_eq!(harness.connect(2, false, 9, Some(0)), Some(true));
+    harness.restart();
+    let log_len = harness.log.len();
+    for (other, clean_start) in [(None, false), (named("bob"), false), (named("bob"), true)] {
+        harness.user = other;
+        assert_eq!(harness.connect(3, clean_start, 0, None), None);
+    }
+    assert_eq!((harness.log.len(), harness.published.len()), (log_len, 0));
+    let user = harness.request(SessionRequest::User);
+    assert_eq!(user, Some(SessionResponse::User(named("alice"))));
+    harness.user = Some(SessionUser::Broker);
+    assert_eq!(harness.connect(4, true, 0, None), Some(false));
+}
+
+#[test]
 fn a_session_survives_restarts_until_it_expires() {
     let mut harness = Harness::default();
     harness.connect(1, false, 99, None);
@@ -227,6 +250,7 @@ fn neither_an_earlier_owner_nor_a_delayed_request_changes_a_session() {
     assert_eq!(harness.save(2, 1, 9, None), Some(SessionResponse::Saved));
     let late = AcquireSession {
         connection: connection(0),
+        user: SessionUser::Anonymous,
         previous: Some(connection(1)),
         clean_start: true,
         expiry_s: 0,

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_broker::{Broker, Frontend, PeerResponse};
-use highwater_metadata::settings::MqttSettings;
+use highwater_broker::{Broker, Frontend, PeerResponse, Security};
+use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_protocol_peer::{Call, MqttCall};
+use highwater_protocol_peer::{Call, MqttCall, Reply};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, Runtime, warn};
 use highwater_types::{Offset, TopicId};
@@ -39,7 +39,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Serves MQTT on top of a [`Broker`]. Shared by all cores, each of which has a [`crate::Hub`].
 pub struct MqttFrontend<R: Runtime> {
     pub(crate) broker: Arc<Broker<R>>,
+    pub(crate) security: Arc<Security<R>>,
     pub(crate) settings: MqttSettings,
+    /// Whether a listener can have clients that are not anonymous.
+    has_users: AtomicBool,
     pub(crate) registry: ClientRegistry,
     pub(crate) missed_claims: MissedClaims,
     pub(crate) retained: RetainedStore<R>,
@@ -66,15 +69,17 @@ pub struct MqttFrontend<R: Runtime> {
 
 impl<R: Runtime> MqttFrontend<R> {
     /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
-    pub fn new(broker: Arc<Broker<R>>) -> Arc<Self> {
+    pub fn new(broker: Arc<Broker<R>>, security: Arc<Security<R>>) -> Arc<Self> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
             registry: ClientRegistry::new(broker.metadata().broker()),
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),
-            store: SessionStore::new(&broker),
+            store: SessionStore::new(&broker, &security),
             shares: ShareDispatchers::default(),
             broker,
+            security,
+            has_users: AtomicBool::new(false),
             missed_claims: MissedClaims::default(),
             retained: RetainedStore::default(),
             stats: MqttStats::default(),
@@ -114,6 +119,19 @@ impl<R: Runtime> MqttFrontend<R> {
             self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
             runtime.sleep(Duration::from_millis(5)).await;
         }
+    }
+
+    /// Notes that a core serves `listener`.
+    pub(crate) fn add_listener(&self, listener: &Listener) {
+        let client_auth = listener.tls.as_ref().map(|tls| tls.client_auth);
+        if listener.security.has_sasl() || client_auth.is_some_and(|it| it != ClientAuth::None) {
+            self.has_users.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a client can authenticate on any MQTT listener of this broker.
+    pub(crate) fn has_users(&self) -> bool {
+        self.has_users.load(Ordering::Relaxed)
     }
 
     pub(crate) fn metadata_version(&self) -> u64 {
@@ -251,6 +269,9 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
                 MqttCall::Admin(call) => Box::pin(self.handle_admin(call)).await,
                 MqttCall::Takeover(claims) => {
                     takeover::handle(self.broker.runtime(), &self.registry, &claims).await
+                }
+                MqttCall::CheckUser { client_id, user } => {
+                    Reply::Claimed(vec![self.registry.check_user(&client_id, &user)])
                 }
                 MqttCall::Retained(query) => self.retained.handle_query(&query).await,
                 MqttCall::CopiedOffsets(topics) => self.retained.handle_copied_offsets(&topics),

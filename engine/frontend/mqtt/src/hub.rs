@@ -8,12 +8,14 @@ use std::task::Waker;
 use std::time::Duration;
 
 use highwater_broker::access::{Receipt, Router};
+use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::{Listener, Runtime};
-use highwater_types::Offset;
+use highwater_types::{Offset, SessionUser};
 
+use crate::authorization::AclCache;
 use crate::catch_up::CatchUp;
 use crate::memory::DeliveryMemory;
 use crate::offsets::StartOffsets;
@@ -48,6 +50,7 @@ pub struct Hub<R: Runtime> {
     pub(crate) frontend: Arc<MqttFrontend<R>>,
     pub(crate) router: Rc<Router<R>>,
     pub(crate) trie: RefCell<SubscriptionTrie<Rc<Subscription>>>,
+    pub(crate) acls: AclCache,
     pub(crate) tailer: Tailer,
     pub(crate) catch_up: CatchUp,
     pub(crate) memory: DeliveryMemory,
@@ -72,6 +75,7 @@ impl<R: Runtime> Hub<R> {
             frontend: Arc::clone(frontend),
             router,
             trie: RefCell::default(),
+            acls: AclCache::default(),
             tailer: Tailer::default(),
             catch_up: CatchUp::default(),
             memory: DeliveryMemory::default(),
@@ -89,8 +93,10 @@ impl<R: Runtime> Hub<R> {
     /// Serves the connections of `listener` until the broker stops.
     pub async fn serve<L: Listener>(self: Rc<Self>, listener: (Arc<settings::Listener>, L)) {
         let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
+        self.frontend.add_listener(&listener.0);
         let serve = move |reader, writer, client| {
-            connection::serve(Rc::clone(&self), reader, writer, client)
+            let accepted_at = self.runtime().mono();
+            connection::serve(Rc::clone(&self), reader, writer, (client, accepted_at))
         };
         broker.accept(runtime, listener, serve).await;
     }
@@ -107,7 +113,7 @@ impl<R: Runtime> Hub<R> {
     /// See [`SessionHandle::new`]. One caller at a time creates the topic.
     pub(crate) async fn session_handle(
         &self,
-        client_id: Arc<str>,
+        (client_id, user): (Arc<str>, SessionUser),
         expiry_s: u32,
     ) -> Option<SessionHandle> {
         let store = &self.frontend.store;
@@ -115,7 +121,7 @@ impl<R: Runtime> Hub<R> {
             Some(_) => None,
             None => Some(self.topic_creation.acquire().await),
         };
-        SessionHandle::new(store, client_id, expiry_s).await
+        SessionHandle::new(store, (client_id, user), expiry_s).await
     }
 
     /// See [`Publisher::publish`].
@@ -156,9 +162,13 @@ impl<R: Runtime> Hub<R> {
     }
 
     /// Adds a session whose connection runs in the task of `waker`.
-    pub(crate) fn add_session(self: &Rc<Self>, client_id: Arc<str>, waker: Waker) -> Rc<Session> {
+    pub(crate) fn add_session(
+        self: &Rc<Self>,
+        client: (Identity, Arc<str>),
+        waker: Waker,
+    ) -> Rc<Session> {
         let id = self.next_session_id.replace(self.next_session_id.get() + 1);
-        let session = Session::new(id, client_id, waker);
+        let session = Session::new(id, client, waker);
         self.sessions.borrow_mut().insert(id, Rc::clone(&session));
         self.frontend.sys.client_connected();
         if !self.is_checking.replace(true) {
@@ -273,6 +283,7 @@ impl<R: Runtime> Hub<R> {
                 self.release_memory();
             }
             self.count_subscriptions();
+            self.acls.release();
             let has_no_caches = self.catch_up.release_idle(self.runtime().mono());
             if has_no_caches && self.sessions.borrow().is_empty() {
                 return self.is_checking.set(false);

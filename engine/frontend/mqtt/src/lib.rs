@@ -11,7 +11,8 @@
 //! |---|---|
 //! | `frontend` | the state that all cores share, and the broker's background tasks |
 //! | `hub` | the state of one core: its sessions, subscriptions, writers and tailers |
-//! | `connection` | one task per client: CONNECT, inbound packets, outbound packets |
+//! | `connection` | one task per client: CONNECT, login, inbound packets, outbound packets |
+//! | `authorization` | the ACL checks of publishes, subscriptions and deliveries |
 //! | `session`, `queue`, `references` | a client's subscriptions and the messages that wait for it |
 //! | `publisher`, `mapping` | PUBLISH to record, and record to PUBLISH |
 //! | `tailer`, `dispatch`, `trie` | follow the log and match records against subscriptions |
@@ -26,6 +27,7 @@
 //!
 //! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
 
+mod authorization;
 mod catch_up;
 mod client_log;
 mod connection;

@@ -2,6 +2,9 @@
 //!
 //! Claims to a client id are ordered by a hybrid logical clock: a new claim is later than every
 //! claim that its broker has seen, and otherwise follows the wall clock.
+//!
+//! A user's later claim takes the client id from its own connection. It never takes it from another
+//! user: of two users that connect at the same time, the earlier one wins.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -9,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::{ClaimOutcome, ClientIdClaim};
 use highwater_runtime::task::oneshot;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, SessionUser};
 
 /// The connection that holds each client id on this broker. Clones share the state.
 #[derive(Clone)]
@@ -26,11 +29,23 @@ struct State {
 
 struct Entry {
     timestamp: u64,
-    /// Whether the CONNACK was sent.
+    user: SessionUser,
+    /// Whether all brokers have granted the claim.
     is_connected: bool,
+    /// Whether the session's coordinator has accepted the user too.
+    is_admitted: bool,
     /// Closes the connection. `None` or cancelled once it is closing.
     stop: Option<oneshot::Sender<ReasonCode>>,
     end_waiters: Weak<EndWaiters>,
+}
+
+/// Why a connection does not get its client id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClaimError {
+    /// A concurrent CONNECT has won it. The client may retry.
+    Lost,
+    /// It belongs to another user.
+    OtherUser,
 }
 
 /// Dropped with the [`Registration`], which completes the receivers.
@@ -53,6 +68,17 @@ impl Entry {
         self.stop.as_ref().is_none_or(oneshot::Sender::is_canceled)
     }
 
+    /// Whether `user` may take over this connection.
+    fn check_user(&self, user: &SessionUser) -> ClaimOutcome {
+        if self.is_closing() || user.may_take_over(&self.user) {
+            return ClaimOutcome::Granted;
+        }
+        match self.is_admitted {
+            true => ClaimOutcome::OtherUser,
+            false => ClaimOutcome::Connecting,
+        }
+    }
+
     fn close(&mut self, reason: ReasonCode) {
         if let Some(stop) = self.stop.take() {
             // The connection may be closing already.
@@ -70,6 +96,17 @@ impl Entry {
                 .push(sender);
         }
         ended
+    }
+}
+
+impl ClaimError {
+    /// The error that `outcome` stands for, if it does.
+    pub(crate) fn check(outcome: ClaimOutcome) -> Result<(), Self> {
+        match outcome {
+            ClaimOutcome::Granted | ClaimOutcome::Connected(_) => Ok(()),
+            ClaimOutcome::Connecting => Err(Self::Lost),
+            ClaimOutcome::OtherUser => Err(Self::OtherUser),
+        }
     }
 }
 
@@ -96,18 +133,33 @@ impl ClientRegistry {
         self.lock().clients.is_empty()
     }
 
+    /// Whether no other user has a local connection with `client_id`. Changes nothing.
+    pub(crate) fn check_user(&self, client_id: &str, user: &SessionUser) -> ClaimOutcome {
+        let state = self.lock();
+        let entry = state.clients.get(client_id);
+        entry.map_or(ClaimOutcome::Granted, |it| it.check_user(user))
+    }
+
     /// Gives `client_id` to a new connection at the wall-clock time `now_ms`, and closes the local
     /// connection that had it.
+    ///
+    /// # Errors
+    /// [`ClaimError`] if that connection is another user's. It stays open.
     pub(crate) fn register(
         &self,
-        client_id: Arc<str>,
+        (client_id, user): (Arc<str>, SessionUser),
         now_ms: i64,
-    ) -> (Registration, Option<Ended>) {
+    ) -> Result<(Registration, Option<Ended>), ClaimError> {
         let ((sender, stop), end_waiters) = (oneshot::channel(), Arc::default());
         let mut state = self.lock();
+        if let Some(entry) = state.clients.get(&client_id) {
+            ClaimError::check(entry.check_user(&user))?;
+        }
         let entry = Entry {
             timestamp: state.tick(u64::try_from(now_ms).unwrap_or(0).saturating_mul(1_000)),
+            user,
             is_connected: false,
+            is_admitted: false,
             stop: Some(sender),
             end_waiters: Arc::downgrade(&end_waiters),
         };
@@ -118,7 +170,7 @@ impl ClientRegistry {
             stop,
             end_waiters,
         };
-        (registration, previous.map(|mut entry| entry.take_over()))
+        Ok((registration, previous.map(|mut entry| entry.take_over())))
     }
 
     /// Decides another broker's `claim`. Send the outcome after the returned connection has ended.
@@ -128,7 +180,16 @@ impl ClientRegistry {
         let Some(entry) = state.clients.get_mut(claim.client_id.as_str()) else {
             return (ClaimOutcome::Granted, None);
         };
-        if entry.is_closing() || (entry.timestamp, self.node) < (claim.timestamp, claim.node) {
+        let is_later = (entry.timestamp, self.node) < (claim.timestamp, claim.node);
+        match entry.check_user(&claim.user) {
+            ClaimOutcome::Granted => {}
+            // The entry's own claim is refused where this one comes from.
+            _ if !entry.is_connected && !is_later => {
+                return (ClaimOutcome::Granted, Some(entry.take_over()));
+            }
+            refused => return (refused, None),
+        }
+        if entry.is_closing() || is_later {
             return (ClaimOutcome::Granted, Some(entry.take_over()));
         }
         match entry.is_connected {
@@ -146,7 +207,7 @@ impl ClientRegistry {
             .collect()
     }
 
-    /// Closes the connection of `claim`, one of this broker's, which lost to a later one.
+    /// Closes the connection of `claim`, one of this broker's, which lost to another.
     pub(crate) fn close_superseded(&self, claim: &ClientIdClaim) {
         if let Some(entry) = self.lock().clients.get_mut(claim.client_id.as_str())
             && entry.timestamp == claim.timestamp
@@ -167,6 +228,7 @@ impl ClientRegistry {
             client_id: client_id.to_owned(),
             timestamp: entry.timestamp,
             node: self.node,
+            user: entry.user.clone(),
         }
     }
 }
@@ -194,8 +256,17 @@ impl Registration {
         entry.is_some_and(|entry| self.owns(entry) && !entry.is_closing())
     }
 
-    /// Records that the CONNACK will be sent. Returns `false` if the connection has lost its client
-    /// id.
+    /// Records that the CONNACK will be sent.
+    pub(crate) fn set_admitted(&self) {
+        let mut state = self.registry.lock();
+        let entry = state.clients.get_mut(&self.client_id);
+        if let Some(entry) = entry.filter(|entry| self.owns(entry)) {
+            entry.is_admitted = true;
+        }
+    }
+
+    /// Records that all brokers have granted the claim. Returns `false` if the connection has lost
+    /// its client id.
     pub(crate) fn set_connected(&self) -> bool {
         let mut state = self.registry.lock();
         let entry = state.clients.get_mut(&self.client_id);
@@ -225,11 +296,36 @@ mod tests {
         [1, 2].map(|node| ClientRegistry::new(BrokerId(node)))
     }
 
+    fn named(name: &str) -> SessionUser {
+        SessionUser::Named(name.into())
+    }
+
+    fn register(registry: &ClientRegistry, user: &str, at: i64) -> (Registration, Option<Ended>) {
+        let registered = registry.register(("c".into(), named(user)), at);
+        registered.expect("no other user has the client id")
+    }
+
+    #[test]
+    fn another_user_gets_the_client_id_only_once_its_connection_closes() {
+        let [here, there] = registries();
+        let (mut alice, _) = register(&here, "alice", 1);
+        assert!(alice.set_connected());
+        let bob = register(&there, "bob", 2).0.claim(None).expect("it is new");
+        assert_eq!(here.handle_claim(&bob).0, ClaimOutcome::Connecting);
+        alice.set_admitted();
+        assert_eq!(here.handle_claim(&bob).0, ClaimOutcome::OtherUser);
+        let refused = here.register(("c".into(), SessionUser::Anonymous), 3).err();
+        assert_eq!(refused, Some(ClaimError::OtherUser));
+        assert!(alice.is_held());
+        alice.stop.close();
+        assert_eq!(here.handle_claim(&bob).0, ClaimOutcome::Granted);
+    }
+
     #[test]
     fn a_new_connection_closes_the_old_one_and_waits_for_its_end() {
         let [registry, _] = registries();
-        let (mut old, _) = registry.register("c".into(), 5);
-        let (new, ended) = registry.register("c".into(), 1);
+        let (mut old, _) = register(&registry, "u", 5);
+        let (new, ended) = register(&registry, "u", 1);
         let mut ended = ended.expect("there was a connection");
         assert_eq!(
             old.stop.try_recv(),
@@ -243,9 +339,10 @@ mod tests {
 
     #[test]
     fn exactly_one_of_two_concurrent_claims_wins_whatever_the_clocks_say() {
-        for times in [[1, 2], [2, 1], [7, 7]] {
+        let times = [[1, 2], [2, 1], [7, 7]].into_iter();
+        for (times, users) in times.flat_map(|it| [(it, ["u", "u"]), (it, ["u", "v"])]) {
             let registries = registries();
-            let both = [0, 1].map(|at| registries[at].register("c".into(), times[at]).0);
+            let both = [0, 1].map(|at| register(&registries[at], users[at], times[at]).0);
             let claims = both.each_ref().map(|it| it.claim(None).expect("it is new"));
             let outcomes = [0, 1].map(|at| registries[1 - at].handle_claim(&claims[at]).0);
             let won = outcomes.map(|outcome| outcome == ClaimOutcome::Granted);
@@ -257,10 +354,7 @@ mod tests {
     #[test]
     fn a_renewed_claim_beats_an_established_connection_of_a_faster_clock() {
         let [fast, slow] = registries();
-        let (old, new) = (
-            fast.register("c".into(), 9).0,
-            slow.register("c".into(), 1).0,
-        );
+        let (old, new) = (register(&fast, "u", 9).0, register(&slow, "u", 1).0);
         assert!(old.set_connected());
         let first = new.claim(None).expect("it is new");
         assert_eq!(fast.handle_claim(&first).0, ClaimOutcome::Connected(9_000));

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 
+use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{ReasonCode, SubscriptionOptions};
 
 use crate::catch_up::ReadMode;
@@ -27,9 +28,13 @@ pub(crate) struct Session {
     /// Unique on this core.
     pub(crate) id: u64,
     pub(crate) client_id: Arc<str>,
+    pub(crate) identity: Identity,
+    pub(crate) has_logged_denial: Cell<bool>,
     pub(crate) subscriptions: RefCell<BTreeMap<Box<str>, Rc<Subscription>>>,
     /// The shared subscriptions.
     pub(crate) memberships: RefCell<Vec<Rc<Membership>>>,
+    /// Set when the ACLs no longer allow one of them.
+    pub(crate) has_revoked_member: Cell<bool>,
     pub(crate) queue: RefCell<DeliveryQueue>,
     pub(crate) read_mode: Cell<ReadMode>,
     /// How many offsets were deleted before the session read them.
@@ -57,12 +62,19 @@ pub(crate) struct Subscription {
 
 impl Session {
     /// Creates a session whose connection runs in the task of `waker`.
-    pub(crate) fn new(id: u64, client_id: Arc<str>, waker: Waker) -> Rc<Self> {
+    pub(crate) fn new(
+        id: u64,
+        (identity, client_id): (Identity, Arc<str>),
+        waker: Waker,
+    ) -> Rc<Self> {
         Rc::new(Self {
             id,
             client_id,
+            identity,
+            has_logged_denial: Cell::new(false),
             subscriptions: RefCell::default(),
             memberships: RefCell::default(),
+            has_revoked_member: Cell::new(false),
             queue: RefCell::default(),
             read_mode: Cell::default(),
             deleted_offsets: Cell::new(0),
@@ -70,6 +82,11 @@ impl Session {
             blocked_checks: Cell::new(None),
             waker,
         })
+    }
+
+    /// The client as ACLs see it: its identity and its client id.
+    pub(crate) fn client(&self) -> (&Identity, &str) {
+        (&self.identity, &self.client_id)
     }
 
     /// The shared subscription with the member id `member`.

@@ -2,6 +2,9 @@
 //!
 //! A connection registers locally, then sends its claim to every other broker, and gets its CONNACK
 //! when they have responded. A broker that does not respond gets the claim when it is back.
+//!
+//! Claims and the session's coordinator both refuse another user. But a registered connection delays
+//! the client id's rightful user, so [`check_user`] first asks without registering.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -12,12 +15,16 @@ use highwater_broker::access::Router;
 use highwater_protocol_peer::{Call, ClaimOutcome, ClientIdClaim, MqttCall, Reply};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, SessionUser};
 
-use crate::registry::{ClientRegistry, Registration};
+use crate::registry::{ClaimError, ClientRegistry, Registration};
+use crate::{MqttFrontend, store};
 
 /// How long an unfenced broker may take to commit the old connection's publishes and will.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long [`check_user`] waits for responses.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a connection that waits for a broker checks whether that broker was fenced.
 const FENCED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -49,14 +56,18 @@ impl MissedClaims {
                 .remove(&broker)
                 .expect("only this task removes entries");
             for claims in registry.claims_since(oldest).chunks(CLAIMS_PER_CALL) {
-                let Some(outcomes) = send(router, broker, claims).await else {
+                let call = MqttCall::Takeover(claims.to_vec());
+                let Some(outcomes) = send(router, broker, call).await else {
                     self.record(broker, oldest);
                     break;
                 };
                 router.broker().runtime().mark("mqtt.claims-resent");
                 for (claim, outcome) in claims.iter().zip(outcomes) {
                     // A connection that is still connecting there sends its own claim.
-                    if matches!(outcome, ClaimOutcome::Connected(_)) {
+                    if matches!(
+                        outcome,
+                        ClaimOutcome::Connected(_) | ClaimOutcome::OtherUser
+                    ) {
                         registry.close_superseded(claim);
                     }
                 }
@@ -65,39 +76,68 @@ impl MissedClaims {
     }
 }
 
+/// Asks all brokers and the session's coordinator whether another user has `client_id`. Changes
+/// nothing. One that does not respond is skipped.
+///
+/// # Errors
+/// [`ClaimError`].
+pub(crate) async fn check_user<R: Runtime>(
+    (frontend, router): (&MqttFrontend<R>, &Router<R>),
+    client_id: &str,
+    user: &SessionUser,
+) -> Result<(), ClaimError> {
+    let call = || MqttCall::CheckUser {
+        client_id: client_id.to_owned(),
+        user: user.clone(),
+    };
+    let others = other_brokers(router).into_iter();
+    let calls: Vec<_> = others.map(|id| send(router, id, call())).collect();
+    let runtime = router.broker().runtime();
+    let deadline = runtime.mono() + CHECK_TIMEOUT;
+    let holder = store::user_of((&frontend.store, router), client_id);
+    let holder = timeout(runtime, CHECK_TIMEOUT, holder).await.flatten();
+    if holder.is_some_and(|holder| !user.may_take_over(&holder)) {
+        return Err(ClaimError::OtherUser);
+    }
+    for call in calls {
+        let outcomes = timeout(runtime, deadline.saturating_sub(runtime.mono()), call).await;
+        let mut outcomes = outcomes.flatten().into_iter().flatten();
+        outcomes.try_for_each(ClaimError::check)?;
+    }
+    Ok(())
+}
+
 /// Closes the connections with the client id of `registration` on all other brokers, and waits for
-/// their wills. Returns `false` if a concurrent CONNECT has won the client id.
+/// their wills.
+///
+/// # Errors
+/// [`ClaimError`].
 pub(crate) async fn claim<R: Runtime>(
     router: &Router<R>,
     missed: &MissedClaims,
     registration: &Registration,
-) -> bool {
-    let metadata = router.broker().metadata();
+) -> Result<(), ClaimError> {
     let mut later = None;
     while let Some(claim) = registration.claim(later.take()) {
-        let (state, claims) = (metadata.state(), [claim]);
-        let others = state
-            .brokers()
-            .map(|it| it.id)
-            .filter(|id| *id != metadata.broker());
-        let calls: Vec<_> = others.map(|id| (id, send(router, id, &claims))).collect();
+        let call = || MqttCall::Takeover(vec![claim.clone()]);
+        let others = other_brokers(router).into_iter();
+        let calls: Vec<_> = others.map(|id| (id, send(router, id, call()))).collect();
         for (broker, outcomes) in calls {
             match outcomes.await.as_deref() {
-                Some([ClaimOutcome::Granted]) => {}
-                Some([ClaimOutcome::Connecting]) => return false,
                 // That connection is older than this one, and only has a later timestamp.
                 Some([ClaimOutcome::Connected(timestamp)]) => later = later.max(Some(*timestamp)),
+                Some([outcome]) => ClaimError::check(*outcome)?,
                 _ => {
                     router.broker().runtime().mark("mqtt.claim-missed");
-                    missed.record(broker, claims[0].timestamp);
+                    missed.record(broker, claim.timestamp);
                 }
             }
         }
         if later.is_none() {
-            return true;
+            return Ok(());
         }
     }
-    false
+    Err(ClaimError::Lost)
 }
 
 /// Handles `MqttCall::Takeover`.
@@ -119,19 +159,26 @@ pub(crate) async fn handle<R: Runtime>(
     Reply::Claimed(outcomes)
 }
 
+fn other_brokers<R: Runtime>(router: &Router<R>) -> Vec<BrokerId> {
+    let metadata = router.broker().metadata();
+    let state = metadata.state();
+    let all = state.brokers().map(|it| it.id);
+    all.filter(|id| *id != metadata.broker()).collect()
+}
+
 fn is_live<R: Runtime>(router: &Router<R>, broker: BrokerId) -> bool {
     let state = router.broker().metadata().state();
     state.broker(broker).is_some_and(|it| !it.fenced)
 }
 
-/// Sends `claims` to `broker` at once. The future returns `None` if the broker is fenced or does
+/// Sends `call` to `broker` at once. The future returns `None` if the broker is fenced or does
 /// not respond.
 fn send<'a, R: Runtime>(
     router: &'a Router<R>,
     broker: BrokerId,
-    claims: &[ClientIdClaim],
+    call: MqttCall,
 ) -> impl Future<Output = Option<Vec<ClaimOutcome>>> + use<'a, R> {
-    let call = Call::Mqtt(MqttCall::Takeover(claims.to_vec()));
+    let call = Call::Mqtt(call);
     let response = is_live(router, broker).then(|| router.call(broker, call, RESPONSE_TIMEOUT));
     async move {
         let (mut response, runtime) = (pin!(response?), router.broker().runtime());

@@ -19,6 +19,7 @@ pub(super) static SECURITY_KEYS: &[Key] = &[
     key("authorizer.enable", bool(), Some("false"), "Whether ACLs are enforced, for Kafka and MQTT clients. If false, every client may do everything. Use the same value on all brokers.").at_start(),
     key("connection.failed.authentication.delay.ms", int(0), Some("100"), "How long the broker waits before it responds to a failed login.").at_start(),
     key("connections.max.reauth.ms", long(0), Some("0"), "If positive, a Kafka client must log in again on its connection after this long (KIP-368). A token's expiry always applies.").at_start(),
+    key("mqtt.websocket.allowed.origins", Kind::List, None, "The web pages that may use a WebSocket listener without SASL, as `https://HOST` or `http://HOST:PORT`; `*` allows all. Pages on a loopback address, and those on the broker's own host if it is reached by TLS or by IP address, are always allowed.").at_start(),
     key("sasl.initial.users", Kind::Users, None, "The users of a new cluster, with salted and hashed passwords; `highwater secure init` writes it. The first change of any user copies them into the metadata, and the setting is ignored from then on. Use the same value on all brokers.").at_start(),
     key("sasl.oauthbearer.clock.skew.seconds", int(0), Some("30"), "How far the token issuer's clock may differ from the broker's.").at_start(),
     key("sasl.oauthbearer.expected.audience", Kind::List, None, "A token's claim `aud` must name one of these. If unset, tokens with that claim are rejected.").at_start(),
@@ -53,6 +54,8 @@ pub struct SecuritySettings {
     pub jwks_refresh_ms: u64,
     /// The other `sasl.oauthbearer` settings.
     pub token_rules: TokenRules,
+    /// `mqtt.websocket.allowed.origins`.
+    pub websocket_origins: Vec<String>,
 }
 
 impl Layers<'_> {
@@ -77,6 +80,7 @@ impl Layers<'_> {
             login_bytes_max: count("sasl.server.max.receive.size") as usize,
             jwks_url: optional("sasl.oauthbearer.jwks.endpoint.url"),
             jwks_refresh_ms: count("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
+            websocket_origins: list("mqtt.websocket.allowed.origins", ','),
             token_rules: TokenRules {
                 audiences: list("sasl.oauthbearer.expected.audience", ','),
                 issuer: optional("sasl.oauthbearer.expected.issuer"),

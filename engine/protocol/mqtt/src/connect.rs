@@ -24,7 +24,7 @@ const USERNAME: u8 = 0x80;
 const BRIDGE: u8 = 0x80;
 
 /// A request to open a session. Source: section 3.1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Connect<'a> {
     /// The version of this packet and of all later ones on the connection.
     pub version: Version,
@@ -44,6 +44,23 @@ pub struct Connect<'a> {
     pub username: Option<&'a str>,
     /// The password. Before MQTT 5 it requires a user name.
     pub password: Option<&'a [u8]>,
+}
+
+/// Omits the password.
+impl std::fmt::Debug for Connect<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connect")
+            .field("version", &self.version)
+            .field("is_bridge", &self.is_bridge)
+            .field("clean_start", &self.clean_start)
+            .field("keep_alive_s", &self.keep_alive_s)
+            .field("properties", &self.properties)
+            .field("client_id", &self.client_id)
+            .field("will", &self.will)
+            .field("username", &self.username)
+            .field("password", &self.password.map(|_| "[hidden]"))
+            .finish()
+    }
 }
 
 /// The will message of a connection. Source: section 3.1.2.5.

@@ -59,6 +59,8 @@ pub struct AccessQuery {
 pub struct SessionDescription {
     /// The client id.
     pub client_id: String,
+    /// The user to whom the session belongs, without `User:`; `ANONYMOUS` without a login.
+    pub user: String,
     /// The broker of the current or last connection.
     pub broker: BrokerId,
     /// When the last connection ended, in ms since the Unix epoch; `None` while it is open.

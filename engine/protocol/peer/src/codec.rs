@@ -9,7 +9,7 @@ use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
     ProducerId, ProducerIdAndEpoch, SaveSession, SealedReport, SegmentNo, SessionInfo,
-    SessionRequest, SessionResponse, SessionWill, TopicId, TransactionSequence,
+    SessionRequest, SessionResponse, SessionUser, SessionWill, TopicId, TransactionSequence,
 };
 
 use super::admin::{AccessQuery, AdminCall, MappingStatus, SessionDescription};
@@ -185,6 +185,7 @@ tagged!(MqttCall {
     4 Session { client_id, request },
     5 ListSessions { partition, after },
     6 Share(call),
+    7 CheckUser { client_id, user },
     10 Admin(call),
 });
 
@@ -192,6 +193,13 @@ tagged!(SessionRequest {
     1 Acquire(acquire),
     2 Save(save),
     3 Describe,
+    4 User,
+});
+
+tagged!(SessionUser {
+    1 Anonymous,
+    2 Named(name),
+    3 Broker,
 });
 
 tagged!(SessionResponse {
@@ -203,6 +211,8 @@ tagged!(SessionResponse {
     6 TooManySessions,
     7 Described(session),
     8 Unavailable,
+    9 User(user),
+    10 OtherUser,
 });
 
 fields!(ConnectionId {
@@ -213,6 +223,7 @@ fields!(ConnectionId {
 
 fields!(AcquireSession {
     connection: ConnectionId,
+    user: SessionUser,
     previous: Option<ConnectionId>,
     clean_start: bool,
     expiry_s: u32,
@@ -242,6 +253,7 @@ tagged!(ConnectionEnd {
 fields!(SessionInfo {
     client_id: String,
     owner: ConnectionId,
+    user: SessionUser,
     epoch: u32,
     disconnected_ms: Option<i64>,
     expiry_s: u32,
@@ -262,6 +274,7 @@ fields!(MemberReport {
     received_below: u64,
     sent_below: u64,
     unacknowledged: Vec<u64>,
+    denied: Vec<u64>,
 });
 
 tagged!(ShareAction {
@@ -269,10 +282,13 @@ tagged!(ShareAction {
     2 Poll(wait_ms),
     3 Disconnect(expiry_s),
     4 Leave,
+    5 Return,
 });
 
 fields!(ShareMember {
     client_id: String,
+    user: String,
+    host: std::net::IpAddr,
     qos: u8,
     window: u16,
     expiry_s: Option<u32>,
@@ -297,6 +313,7 @@ tagged!(ClaimOutcome {
     1 Granted,
     2 Connecting,
     3 Connected(timestamp),
+    4 OtherUser,
 });
 
 fields!(NewTopic {
@@ -310,6 +327,7 @@ fields!(ClientIdClaim {
     client_id: String,
     timestamp: u64,
     node: BrokerId,
+    user: SessionUser,
 });
 
 fields!(RetainedQuery {
@@ -492,6 +510,7 @@ fields!(AccessQuery {
 
 fields!(SessionDescription {
     client_id: String,
+    user: String,
     broker: BrokerId,
     disconnected_ms: Option<i64>,
     expiry_s: u32,

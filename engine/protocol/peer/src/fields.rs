@@ -242,6 +242,22 @@ impl Field for String {
     }
 }
 
+/// 16 bytes; an IPv4 address is mapped to IPv6.
+impl Field for std::net::IpAddr {
+    const LEN_MIN: usize = 16;
+
+    fn put(&self, out: &mut Output) {
+        out.own.put_slice(&match self {
+            Self::V4(address) => address.to_ipv6_mapped().octets(),
+            Self::V6(address) => address.octets(),
+        });
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        Ok(Self::from(input.array::<16>()?).to_canonical())
+    }
+}
+
 impl Field for Bytes {
     const LEN_MIN: usize = 4;
 

@@ -1,6 +1,6 @@
 //! The calls between the MQTT front ends of a cluster.
 
-use highwater_types::{BrokerId, Offset, SessionRequest, TopicId};
+use highwater_types::{BrokerId, Offset, SessionRequest, SessionUser, TopicId};
 
 use crate::ShareCall;
 
@@ -12,6 +12,14 @@ pub enum MqttCall {
     /// Closes the receiver's older connections with these client ids. The response is sent when
     /// their publishes and wills are committed.
     Takeover(Vec<ClientIdClaim>),
+    /// Asks whether the receiver has a connection of another user with this client id. Changes
+    /// nothing. The response is [`crate::Reply::Claimed`], with one outcome.
+    CheckUser {
+        /// The client id.
+        client_id: String,
+        /// The user who wants it.
+        user: SessionUser,
+    },
     /// Requests one page of retained messages from the leader of `__mqtt_retained`.
     Retained(RetainedQuery),
     /// Asks the leader of `__mqtt_retained` how far it has copied the partitions of these topics.
@@ -43,6 +51,8 @@ pub struct ClientIdClaim {
     pub timestamp: u64,
     /// The connection's node.
     pub node: BrokerId,
+    /// The connection's user.
+    pub user: SessionUser,
 }
 
 /// The response to one [`ClientIdClaim`].
@@ -50,10 +60,13 @@ pub struct ClientIdClaim {
 pub enum ClaimOutcome {
     /// The receiver has no connection with this client id any more.
     Granted,
-    /// The receiver has a connection with a later claim that still waits for its CONNACK.
+    /// The receiver has a connection that still waits for its CONNACK, with a later claim or of
+    /// another user.
     Connecting,
     /// The receiver has an established connection, whose later claim has this timestamp.
     Connected(u64),
+    /// The receiver has an established connection of another user, which stays open.
+    OtherUser,
 }
 
 /// A request for the retained messages that a new subscription gets.

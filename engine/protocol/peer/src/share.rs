@@ -1,5 +1,7 @@
 //! The calls between the members of an MQTT shared subscription and its dispatcher.
 
+use std::net::IpAddr;
+
 use highwater_types::{Offset, TopicId};
 
 /// A member's request. Every request may be repeated or arrive late.
@@ -26,6 +28,9 @@ pub struct MemberReport {
     pub sent_below: u64,
     /// The serials that were sent and are not acknowledged, in ascending order.
     pub unacknowledged: Vec<u64>,
+    /// The serials of the records that the ACLs deny to the member, which go to other members. If
+    /// one is not below `sent_below`, the member has dropped all its assignments from there on.
+    pub denied: Vec<u64>,
 }
 
 /// The kind of a [`ShareCall`].
@@ -44,6 +49,8 @@ pub enum ShareAction {
     Disconnect(u32),
     /// The member's subscription or session has ended.
     Leave,
+    /// Only reports. The response is sent when the return of the denied records is durable.
+    Return,
 }
 
 /// The properties of a member.
@@ -51,6 +58,10 @@ pub enum ShareAction {
 pub struct ShareMember {
     /// The client id.
     pub client_id: String,
+    /// The user name, as in ACLs.
+    pub user: String,
+    /// The client's address.
+    pub host: IpAddr,
     /// The granted QoS: 0, 1 or 2.
     pub qos: u8,
     /// How many unacknowledged assignments the member takes.

@@ -6,34 +6,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use highwater_metadata::acl::Identity;
+use highwater_metadata::settings::Listener;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Reader, Runtime, Writer};
-use highwater_types::{ConnectionEnd, SessionWill};
+use highwater_types::SessionUser;
 
+use super::claim::{SESSION_TIMEOUT, acquire, release, take_over};
 use super::input::{Input, InputError};
+use super::login::{self, LoggedIn};
 use super::resume::Resumed;
 use super::{ClientOptions, FLUSH_TIMEOUT, TOPIC_ALIAS_MAXIMUM, inbound};
+use crate::Hub;
+use crate::authorization::session_user;
 use crate::mapping::encode_properties;
 use crate::registry::Registration;
-use crate::store::format::encode_will;
-use crate::store::{AcquireError, SessionHandle, Snapshot};
-use crate::{Hub, takeover};
+use crate::store::SessionHandle;
 
-/// How long a client may take to send its CONNECT.
+/// How long a client may take to send its CONNECT to a listener without SASL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a CONNECT waits for the client's previous connection, whose publishes are retried for
-/// 30 seconds.
-const PREVIOUS_TIMEOUT: Duration = Duration::from_secs(40);
-
-/// How long a CONNECT waits for its session.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long the broker tries to give back a session that a rejected CONNECT may have acquired.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
@@ -48,6 +42,7 @@ const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
 
 /// A connection that holds its client id.
 pub(super) struct Accepted {
+    pub(super) identity: Identity,
     pub(super) registration: Registration,
     pub(super) options: ClientOptions,
     /// Present if the coordinator has a session or a will for the connection.
@@ -56,30 +51,44 @@ pub(super) struct Accepted {
     pub(super) connack: Bytes,
 }
 
-/// Handles the first packet of a connection. Returns `None` if the connection must be closed.
+/// Handles the first packet of a connection, which was accepted at `accepted_at`, and its login.
+/// Returns `None` if the connection must be closed.
 pub(super) async fn accept<R: Runtime>(
     hub: &Rc<Hub<R>>,
     input: &mut Input<impl Reader>,
     writer: &mut impl Writer,
-    client: &highwater_broker::Accepted,
+    (client, accepted_at): (&highwater_broker::Accepted, Duration),
 ) -> Option<Box<Accepted>> {
-    let peer = client.peer;
-    let len = timeout(
-        hub.runtime(),
-        CONNECT_TIMEOUT,
-        read_connect(hub, input, peer),
-    )
-    .await??;
-    let packet = &input.buffered()[..len];
+    let runtime = hub.runtime();
+    let deadline = accepted_at + connect_timeout(hub, &client.listener);
+    let left = || deadline.saturating_sub(runtime.mono());
+    let len = timeout(runtime, left(), read_connect(hub, input, client)).await??;
+    let (packet, peer) = (&input.buffered()[..len], client.peer);
     let (version, reason) = match Packet::decode(packet, Version::V5, Sender::Client) {
-        Ok(Packet::Connect(connect)) => match admit(hub, &connect, peer).await {
-            Ok(accepted) => {
-                hub.counters.received.add(packet);
-                input.consume(len);
-                return Some(Box::new(accepted));
+        Ok(Packet::Connect(Connect { version, .. })) => {
+            let login = login::log_in(hub, (input, len), writer, client);
+            let admitted = match timeout(runtime, left(), login).await {
+                Some(Ok(login)) => {
+                    let (packet, end) = (&input.buffered()[..len], len + login.auth_len);
+                    let admitted = admit(hub, &decode_connect(packet), (login, peer)).await;
+                    admitted.map(|accepted| (accepted, end))
+                }
+                Some(Err(reason)) => Err(reason?),
+                None => {
+                    let why = "MQTT: it took longer than connection.authentication.timeout.ms";
+                    (hub.frontend.security).log_failure(peer, format_args!("{why}"));
+                    return None;
+                }
+            };
+            match admitted {
+                Ok((accepted, end)) => {
+                    hub.counters.received.add(&input.buffered()[..len]);
+                    input.consume(end);
+                    return Some(Box::new(accepted));
+                }
+                Err(reason) => (version, reason),
             }
-            Err(reason) => (connect.version, reason),
-        },
+        }
         Ok(_) => unreachable!("the first byte was checked"),
         Err(error) => {
             hub.frontend.client_log.closed(
@@ -97,21 +106,54 @@ pub(super) async fn accept<R: Runtime>(
             }
         }
     };
+    input.clear();
     let mut parts = vec![connack(version, (reason, false), &[])];
     // The connection is closed either way.
-    timeout(hub.runtime(), FLUSH_TIMEOUT, writer.write_all(&mut parts)).await;
+    timeout(runtime, FLUSH_TIMEOUT, writer.write_all(&mut parts)).await;
     None
+}
+
+/// How long a client of `listener` may take for its WebSocket upgrade, its CONNECT and its login.
+pub(crate) fn connect_timeout<R: Runtime>(hub: &Hub<R>, listener: &Listener) -> Duration {
+    match listener.security.has_sasl() {
+        true => Duration::from_millis(hub.frontend.broker.settings().authentication_timeout_ms),
+        false => CONNECT_TIMEOUT,
+    }
+}
+
+/// Decodes a CONNECT that is known to be valid.
+pub(super) fn decode_connect(packet: &[u8]) -> Connect<'_> {
+    match Packet::decode(packet, Version::V5, Sender::Client) {
+        Ok(Packet::Connect(connect)) => connect,
+        _ => unreachable!("the packet was decoded before"),
+    }
 }
 
 /// Reads until the input starts with a whole CONNECT, and returns its length.
 async fn read_connect<R: Runtime>(
     hub: &Hub<R>,
     input: &mut Input<impl Reader>,
-    peer: SocketAddr,
+    client: &highwater_broker::Accepted,
 ) -> Option<usize> {
-    let frontend = &hub.frontend;
+    let (frontend, peer) = (&hub.frontend, client.peer);
+    let (has_sasl, packet_bytes_max) = (
+        client.listener.security.has_sasl(),
+        frontend.settings.packet_bytes_max,
+    );
+    let (len_max, too_large) = match frontend.security.settings().login_bytes_max {
+        len if has_sasl && len < packet_bytes_max => {
+            (len, "its CONNECT exceeds sasl.server.max.receive.size")
+        }
+        _ => (
+            packet_bytes_max,
+            "its CONNECT exceeds mqtt.max.packet.bytes",
+        ),
+    };
     loop {
-        input.fill(&frontend.broker).await.ok()?;
+        match has_sasl {
+            true => input.fill_before_login(len_max).await.ok()?,
+            false => input.fill(&frontend.broker).await.ok()?,
+        }
         if input.buffered().starts_with(TLS_HANDSHAKE) {
             let why =
                 "it started a TLS handshake on a plaintext listener; disable TLS in the client";
@@ -119,12 +161,10 @@ async fn read_connect<R: Runtime>(
             return None;
         }
         let is_connect = input.buffered()[0] >> 4 == CONNECT_TYPE;
-        let why = match input.next_packet_len(frontend.settings.packet_bytes_max) {
+        let why = match input.next_packet_len(len_max) {
             Ok(Some(len)) if is_connect => return Some(len),
             Ok(None) if is_connect => continue,
-            Err(InputError::TooLarge(_)) if is_connect => {
-                "its CONNECT exceeds mqtt.max.packet.bytes"
-            }
+            Err(InputError::TooLarge(_)) if is_connect => too_large,
             _ => "its first packet is not a valid CONNECT; this port serves MQTT over TCP only",
         };
         frontend
@@ -138,9 +178,15 @@ async fn read_connect<R: Runtime>(
 async fn admit<R: Runtime>(
     hub: &Rc<Hub<R>>,
     connect: &Connect<'_>,
-    peer: SocketAddr,
+    (
+        LoggedIn {
+            identity, exchange, ..
+        },
+        peer,
+    ): (LoggedIn, SocketAddr),
 ) -> Result<Accepted, ReasonCode> {
-    let (frontend, runtime, options) = (&hub.frontend, hub.runtime(), options_of(connect));
+    let (frontend, runtime, mut options) = (&hub.frontend, hub.runtime(), options_of(connect));
+    options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
     let is_assigned = connect.client_id.is_empty();
     let client_id: Arc<str> = match is_assigned {
@@ -151,7 +197,12 @@ async fn admit<R: Runtime>(
         .into(),
         false => connect.client_id.into(),
     };
+    if (connect.will).is_some_and(|will| !hub.may_publish((&identity, &client_id), will.topic)) {
+        return Err(ReasonCode::NOT_AUTHORIZED);
+    }
     let properties = [
+        (options.mechanism).map(|it| Property::AuthenticationMethod(it.name())),
+        (exchange.as_ref()).map(|(_, last)| Property::AuthenticationData(last)),
         is_assigned.then_some(Property::AssignedClientIdentifier(&client_id)),
         Some(Property::ReceiveMaximum(frontend.settings.receive_maximum)),
         Some(Property::TopicAliasMaximum(TOPIC_ALIAS_MAXIMUM)),
@@ -173,7 +224,12 @@ async fn admit<R: Runtime>(
     if frontend.is_unavailable() || !hub.ensure_topics().await {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
-    let registration = take_over(hub, client_id, is_assigned).await?;
+    // Planted bug: any user may take a client id.
+    let user = match runtime.planted_bug("bug.mqtt-session-owner-ignored") {
+        true => SessionUser::Broker,
+        false => session_user(&identity),
+    };
+    let registration = take_over(hub, (client_id, &user), is_assigned, peer).await?;
     let stores = options.expiry_s > 0 || connect.will.is_some();
     let (mut handle, mut resumed) = (None, None);
     if stores || !is_assigned {
@@ -181,10 +237,10 @@ async fn admit<R: Runtime>(
         let new = timeout(
             runtime,
             SESSION_TIMEOUT,
-            hub.session_handle(client_id, options.expiry_s),
+            hub.session_handle((client_id, user), options.expiry_s),
         );
         let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
-        resumed = match acquire(hub, connect, &mut new, &registration).await {
+        resumed = match acquire(hub, (connect, &identity), &mut new, &registration).await {
             Ok(resumed) => resumed,
             Err((reason, why)) => {
                 frontend
@@ -198,103 +254,15 @@ async fn admit<R: Runtime>(
         };
         handle = (stores || resumed.is_some()).then(|| Box::new(new));
     }
+    registration.set_admitted();
     Ok(Accepted {
+        identity,
         connack: connack(resumed.is_some()),
         registration,
         options,
         handle,
         resumed,
     })
-}
-
-/// Closes the other connections with `client_id`, and waits until they have saved their sessions.
-async fn take_over<R: Runtime>(
-    hub: &Hub<R>,
-    client_id: Arc<str>,
-    is_assigned: bool,
-) -> Result<Registration, ReasonCode> {
-    let (frontend, runtime) = (&hub.frontend, hub.runtime());
-    let (registration, previous) = frontend.registry.register(client_id, runtime.wall_ms());
-    if let Some(ended) = previous {
-        runtime.mark("mqtt.takeover");
-        // Its publishes come before those of this connection. If this connection is taken over
-        // meanwhile, its successor waits for it in turn.
-        let _ = timeout(runtime, PREVIOUS_TIMEOUT, ended)
-            .await
-            .ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
-    }
-    // Planted bug: the other brokers are not told.
-    let is_local = is_assigned || runtime.planted_bug("bug.takeover-local-only");
-    let is_claimed =
-        is_local || takeover::claim(&hub.router, &frontend.missed_claims, &registration).await;
-    if frontend.is_unavailable() {
-        return Err(ReasonCode::SERVER_UNAVAILABLE);
-    }
-    if !is_claimed || !registration.set_connected() {
-        runtime.mark("mqtt.claim-lost");
-        return Err(ReasonCode::SERVER_BUSY);
-    }
-    Ok(registration)
-}
-
-/// Makes the connection the owner of its session, and stores its will. Returns the session if it is
-/// resumed.
-async fn acquire<R: Runtime>(
-    hub: &Hub<R>,
-    connect: &Connect<'_>,
-    handle: &mut SessionHandle,
-    registration: &Registration,
-) -> Result<Option<Resumed>, (ReasonCode, &'static str)> {
-    let will = connect.will.map(|will| {
-        let delay = will
-            .properties
-            .into_iter()
-            .find_map(|property| match property {
-                Property::WillDelayInterval(seconds) => Some(seconds),
-                _ => None,
-            });
-        // Planted bug: the will delay is not stored.
-        let delay = delay.filter(|_| !hub.runtime().planted_bug("bug.will-delay-ignored"));
-        SessionWill {
-            delay_s: delay.unwrap_or(0),
-            message: encode_will(&will),
-        }
-    });
-    let acquired = handle.acquire(&hub.router, (connect.clean_start, will), || {
-        registration.is_held()
-    });
-    match timeout(hub.runtime(), SESSION_TIMEOUT, acquired).await {
-        Some(Ok(None)) => Ok(None),
-        Some(Ok(Some(state))) => Resumed::load(hub, state).await.map(Some),
-        Some(Err(AcquireError::TooManySessions)) => Err((
-            ReasonCode::QUOTA_EXCEEDED,
-            "its session would exceed mqtt.max.sessions",
-        )),
-        Some(Err(AcquireError::Abandoned)) => Err((
-            ReasonCode::SERVER_BUSY,
-            "it was taken over or closed before its CONNACK",
-        )),
-        None => Err((
-            ReasonCode::SERVER_UNAVAILABLE,
-            "its partition of __mqtt_sessions is unavailable, or its previous will cannot be published",
-        )),
-    }
-}
-
-/// Gives back the session of a rejected CONNECT. The client's next connection waits for that, or it
-/// would cause the will of this one to be published.
-async fn release<R: Runtime>(
-    hub: Rc<Hub<R>>,
-    handle: SessionHandle,
-    mut registration: Registration,
-) {
-    registration.stop.close();
-    timeout(
-        hub.runtime(),
-        RELEASE_TIMEOUT,
-        handle.release(&hub.router, Snapshot::default(), ConnectionEnd::Rejected),
-    )
-    .await;
 }
 
 /// Rejects what the broker cannot serve.
@@ -312,18 +280,6 @@ fn check<R: Runtime>(
         frontend.client_log.closed(peer, client_id, reason, why);
         return Err(reason);
     }
-    if connect
-        .properties
-        .into_iter()
-        .any(|it| matches!(it, Property::AuthenticationMethod(_)))
-    {
-        frontend.client_log.unsupported(
-            peer,
-            client_id,
-            "this broker has no authentication methods",
-        );
-        return Err(ReasonCode::BAD_AUTHENTICATION_METHOD);
-    }
     let check_will = |will: Will<'_>| match will.properties.as_bytes().len() {
         0..=WILL_PROPERTIES_BYTES_MAX => inbound::check_topic(will.topic, hub),
         _ => Err((ReasonCode::QUOTA_EXCEEDED, "its properties exceed 256 KiB")),
@@ -337,10 +293,11 @@ fn check<R: Runtime>(
     Ok(())
 }
 
-fn options_of(connect: &Connect<'_>) -> ClientOptions {
+pub(super) fn options_of(connect: &Connect<'_>) -> ClientOptions {
     let mut options = ClientOptions {
         version: connect.version,
         is_bridge: connect.is_bridge,
+        mechanism: None,
         keep_alive_s: connect.keep_alive_s,
         receive_maximum: u16::MAX,
         topic_alias_maximum: 0,

@@ -76,7 +76,7 @@ pub(super) fn accept<R: Runtime>(
     {
         return Err(Blocked::Backpressure(full.completer.receipt()));
     }
-    let checksum = crc::append(crc::crc32c(publish.topic.as_bytes()), publish.payload);
+    let checksum = checksum(publish);
     let exists = |partition| {
         hub.frontend
             .broker
@@ -119,6 +119,28 @@ pub(super) fn accept<R: Runtime>(
         .receipts
         .insert(packet_id, round.completer.receipt());
     Ok(Some(round.completer.receipt()))
+}
+
+/// Handles a publish that the ACLs deny. Returns `false` if an earlier connection has stored it, so
+/// that it still needs its PUBREC and PUBREL, and [`accept`] appends nothing.
+pub(super) fn deny<R: Runtime>(
+    connection: &Connection<R>,
+    stored: &StoredSession,
+    publish: &Publish<'_>,
+) -> bool {
+    let ledger = &mut *stored.ledger.borrow_mut();
+    if ledger.find(publish.packet_id, checksum(publish)) == Some(State::Stored) {
+        return false;
+    }
+    // No PUBREL follows an error, and the client may use the packet id again.
+    if ledger.release(publish.packet_id) {
+        connection.save_before_write();
+    }
+    true
+}
+
+fn checksum(publish: &Publish<'_>) -> u32 {
+    crc::append(crc::crc32c(publish.topic.as_bytes()), publish.payload)
 }
 
 /// Runs the rounds, one at a time, until one fails.

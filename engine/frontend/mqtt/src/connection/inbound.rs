@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highwater_broker::Login;
 use highwater_metadata::settings::MqttSettings;
 use highwater_protocol_mqtt::{
     Ack, Packet, PacketType, Property, Publish, QoS, Reason, ReasonCode, Sender, Version,
@@ -12,7 +13,7 @@ use highwater_runtime::{Reader, Runtime};
 use super::input::{Input, InputError};
 use super::packet_ids::Acknowledged;
 use super::responses::Response;
-use super::{Connection, End, TOPIC_ALIAS_MAXIMUM, exactly_once, subscribe, until};
+use super::{Connection, End, TOPIC_ALIAS_MAXIMUM, exactly_once, login, subscribe, until};
 use crate::publisher::Blocked;
 use crate::{Hub, mapping};
 
@@ -28,6 +29,8 @@ struct Inbound {
     aliases: BTreeMap<u16, Box<str>>,
     /// Whether the last publish went through [`exactly_once`], and not through the hub's writers.
     was_exactly_once: bool,
+    /// The re-authentication in progress.
+    login: Option<Box<Login>>,
 }
 
 /// What handling a packet needs next.
@@ -39,6 +42,8 @@ enum Step {
     Subscribe,
     /// Handle it as an UNSUBSCRIBE.
     Unsubscribe,
+    /// Handle it as an AUTH.
+    Authenticate,
 }
 
 /// Handles packets until the connection must end.
@@ -83,6 +88,12 @@ pub(super) async fn run<R: Runtime>(
             }
             Ok(Step::Unsubscribe) => {
                 if let Err(end) = Box::pin(subscribe::unsubscribe(connection, packet)).await {
+                    return end;
+                }
+            }
+            Ok(Step::Authenticate) => {
+                let step = login::reauthenticate(connection, &mut state.login, packet);
+                if let Err(end) = Box::pin(step).await {
                     return end;
                 }
             }
@@ -157,7 +168,8 @@ impl Inbound {
             Packet::Unsubscribe(_) => return Ok(Step::Unsubscribe),
             Packet::PingReq => Some(Response::PingResp),
             Packet::Disconnect(reason) => return Err(disconnect(connection, &reason)),
-            // A second CONNECT, or AUTH without an authentication method.
+            Packet::Auth(_) => return Ok(Step::Authenticate),
+            // A second CONNECT.
             _ => {
                 let why = format_args!("unexpected {}", packet.packet_type());
                 return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why));
@@ -214,6 +226,19 @@ impl Inbound {
             .stored
             .as_deref()
             .filter(|_| publish.qos == QoS::ExactlyOnce);
+        let resolved = Publish { topic, ..*publish };
+        if !hub.may_publish(connection.session.client(), topic)
+            && stored.is_none_or(|stored| exactly_once::deny(connection, stored, &resolved))
+        {
+            if has_ack && !is_v5 {
+                let why = "the ACLs deny its PUBLISH, which only MQTT 5 can report";
+                return Err(connection.reject(ReasonCode::NOT_AUTHORIZED, why));
+            }
+            if has_ack {
+                responses.push(None, response(ReasonCode::NOT_AUTHORIZED));
+            }
+            return Ok(Step::Done);
+        }
         // The two paths do not keep the order between them.
         // Planted bug: a message does not wait for the earlier ones of the other path.
         if stored.is_some() != self.was_exactly_once
@@ -223,7 +248,6 @@ impl Inbound {
             return Ok(Step::Blocked(Blocked::Backpressure(earlier)));
         }
         self.was_exactly_once = stored.is_some();
-        let resolved = Publish { topic, ..*publish };
         let accepted = match stored {
             Some(stored) => exactly_once::accept(connection, stored, &resolved),
             None => hub

@@ -10,6 +10,9 @@ use highwater_runtime::{Reader, Runtime};
 /// The buffer space for one read, unless a larger packet is arriving.
 const READ_BYTES: usize = 16 << 10;
 
+/// The smallest buffer of a client that has not logged in.
+const LOGIN_READ_BYTES: usize = 1 << 10;
+
 /// The receiving half of a connection, with the bytes that were not handled yet.
 pub(super) struct Input<I> {
     reader: I,
@@ -25,7 +28,7 @@ pub(super) enum InputError {
     Closed,
     /// The rest of a packet did not arrive in time.
     TooSlow,
-    /// A packet declares this many bytes, more than `mqtt.max.packet.bytes`.
+    /// A packet declares this many bytes, more than the limit.
     TooLarge(usize),
     Malformed(DecodeError),
 }
@@ -76,6 +79,32 @@ impl<I: Reader> Input<I> {
         }
     }
 
+    /// Reads until a whole packet follows the first `at` bytes, and returns its length. The buffer
+    /// never exceeds `bytes_max`. The caller limits the time.
+    pub(super) async fn read_before_login(
+        &mut self,
+        at: usize,
+        bytes_max: usize,
+    ) -> Result<usize, InputError> {
+        loop {
+            let header = FixedHeader::parse(&self.bytes[at..]).map_err(InputError::Malformed)?;
+            match header.map(|it| it.packet_len()) {
+                Some(len) if at + len <= self.bytes.len() => return Ok(len),
+                Some(len) if at + len > bytes_max => return Err(InputError::TooLarge(len)),
+                _ => self.fill_before_login(bytes_max).await?,
+            }
+        }
+    }
+
+    /// Reads once, into a buffer of at most `bytes_max`.
+    pub(super) async fn fill_before_login(&mut self, bytes_max: usize) -> Result<(), InputError> {
+        if self.bytes.len() >= bytes_max {
+            return Err(InputError::TooLarge(self.bytes.len()));
+        }
+        let is_read = read_within(&mut self.reader, &mut self.bytes, bytes_max).await;
+        is_read.then_some(()).ok_or(InputError::Closed)
+    }
+
     /// Reads more of an incomplete packet, within the broker's limits on memory and time.
     async fn read_rest<R: Runtime>(&mut self, broker: &Broker<R>) -> Result<(), InputError> {
         let (runtime, arrived) = (broker.runtime(), self.bytes.len());
@@ -117,14 +146,38 @@ impl<I: Reader> Input<I> {
         }
     }
 
+    /// Frees the buffer, with the packets in it.
+    pub(super) fn clear(&mut self) {
+        (self.bytes, self.partial) = (BytesMut::new(), None);
+    }
+
     /// Discards input until the client closes the connection.
     pub(super) async fn discard_until_closed(&mut self) {
-        self.partial = None;
         loop {
-            self.bytes = BytesMut::new();
-            if self.read(READ_BYTES).await.is_err() {
+            self.clear();
+            // The client may not have logged in.
+            if self.read(LOGIN_READ_BYTES).await.is_err() {
                 return;
             }
         }
     }
+}
+
+/// Reads once into `bytes`, which are fewer than `bytes_max`, and grows them to that capacity at
+/// most. Returns `false` if the connection is closed.
+pub(crate) async fn read_within(
+    reader: &mut impl Reader,
+    bytes: &mut BytesMut,
+    bytes_max: usize,
+) -> bool {
+    if reader.readable().await.is_err() {
+        return false;
+    }
+    if bytes.len() == bytes.capacity() {
+        // `reserve` may allocate more than it is asked for.
+        let capacity = (2 * bytes.len()).max(LOGIN_READ_BYTES).min(bytes_max);
+        let old = std::mem::replace(bytes, BytesMut::with_capacity(capacity));
+        bytes.extend_from_slice(&old);
+    }
+    matches!(reader.read(bytes).await, Ok(1..))
 }

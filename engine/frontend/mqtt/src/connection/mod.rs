@@ -8,10 +8,13 @@
 //! The loops do not block each other, so the connection keeps reading while a write is blocked.
 //! They are polled in this order; a loop that unblocks an earlier one wakes the task again.
 
+mod claim;
 mod connect;
+mod denied;
 mod exactly_once;
 mod inbound;
 mod input;
+mod login;
 mod outbound;
 mod packet_ids;
 mod refill;
@@ -32,13 +35,16 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{Reader, Runtime, Writer, debug};
+use highwater_sasl::Mechanism;
 use highwater_types::ConnectionEnd;
 
 use crate::Hub;
 use crate::registry::Registration;
 use crate::session::Session;
 use crate::store::SessionHandle;
+pub(crate) use connect::connect_timeout;
 use input::Input;
+pub(crate) use input::read_within;
 use packet_ids::InFlight;
 use responses::Responses;
 use stored::StoredSession;
@@ -65,6 +71,8 @@ const LINGER: Duration = Duration::from_secs(1);
 struct ClientOptions {
     version: Version,
     is_bridge: bool,
+    /// The method of enhanced authentication.
+    mechanism: Option<Mechanism>,
     /// 0 disables the keep alive.
     keep_alive_s: u16,
     receive_maximum: u16,
@@ -123,16 +131,22 @@ struct Connection<R: Runtime> {
     is_failed: Cell<bool>,
 }
 
-/// Serves one connection until either side closes it.
+/// Serves one connection, which was accepted at `accepted_at`, until either side closes it.
 pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
     hub: Rc<Hub<R>>,
     reader: I,
     mut writer: O,
-    client: highwater_broker::Accepted,
+    (client, accepted_at): (highwater_broker::Accepted, Duration),
 ) {
     let mut input = Input::new(reader);
     // The rare paths are boxed, so that they do not add to the size of every idle connection.
-    if let Some(accepted) = Box::pin(connect::accept(&hub, &mut input, &mut writer, &client)).await
+    if let Some(accepted) = Box::pin(connect::accept(
+        &hub,
+        &mut input,
+        &mut writer,
+        (&client, accepted_at),
+    ))
+    .await
     {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let (connection, registration) = Connection::new(&hub, *accepted, client.peer, waker);
@@ -155,6 +169,7 @@ impl<R: Runtime> Connection<R> {
         waker: Waker,
     ) -> (Self, Registration) {
         let connect::Accepted {
+            identity,
             registration,
             options,
             handle,
@@ -169,7 +184,7 @@ impl<R: Runtime> Connection<R> {
             .receive_maximum
             .min(hub.frontend.settings.in_flight_max);
         let connection = Self {
-            session: hub.add_session(registration.client_id.clone(), waker),
+            session: hub.add_session((identity, registration.client_id.clone()), waker),
             hub: Rc::clone(hub),
             peer,
             options,

@@ -11,7 +11,7 @@ use highwater_protocol_mqtt::{
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Runtime, Writer};
 
-use super::{Connection, End, refill};
+use super::{Connection, End, denied, refill};
 use crate::mapping::remaining_seconds;
 use crate::queue::{Delivery, QueuedSet};
 use crate::references::{Reference, Ticket};
@@ -151,7 +151,7 @@ fn encode_messages<R: Runtime>(
 ) {
     let session = &connection.session;
     let (mut queue, mut properties) = (session.queue.borrow_mut(), BytesMut::new());
-    while let Some((queued, mut references)) = queue.front() {
+    'sets: while let Some((queued, mut references)) = queue.front() {
         let is_sendable = |next: &Delivery, reference: Option<&Reference>| {
             let in_flight = connection.in_flight.borrow();
             match reference.is_some_and(Reference::is_resend) {
@@ -174,6 +174,12 @@ fn encode_messages<R: Runtime>(
                 || output.payload.is_some()
             {
                 return;
+            }
+            if !session.identity.is_exempt
+                && !denied::is_allowed(connection, queued, next, reference)
+            {
+                denied::skip(connection, &mut queue);
+                continue 'sets;
             }
             if let Some(room) = room.take() {
                 output

@@ -6,7 +6,7 @@ use highwater_protocol_mqtt::{ReasonCode, topic};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::yield_now;
 
-use super::{Connection, End, until};
+use super::{Connection, End, subscribe, until};
 use crate::mapping::Message;
 use crate::message_set::MessageSetBuilder;
 use crate::queue::{Deliveries, Delivery, QueuedSet};
@@ -20,10 +20,11 @@ use crate::{catch_up, retained};
 const RETAINED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reads whenever the client can take more messages and the session's queue has none to send.
+/// Also ends the shared subscriptions that the ACLs no longer allow.
 pub(super) async fn run<R: Runtime>(connection: &Connection<R>) -> End {
     loop {
         connection.awaits_refill.set(true);
-        until(|| needs_refill(connection)).await;
+        until(|| needs_refill(connection) || connection.session.has_revoked_member.get()).await;
         connection.awaits_refill.set(false);
         if let Err(end) = Box::pin(refill_once(connection)).await {
             return end;
@@ -40,6 +41,9 @@ pub(super) fn needs_refill<R: Runtime>(connection: &Connection<R>) -> bool {
 
 async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> {
     let Connection { hub, session, .. } = connection;
+    if session.has_revoked_member.take() {
+        subscribe::leave_revoked(connection).await?;
+    }
     let subscriptions = &session.subscriptions;
     session
         .queue

@@ -13,7 +13,7 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
 use super::responses::Response;
-use super::{Connection, End};
+use super::{Connection, End, until};
 use crate::Hub;
 use crate::offsets::StartOffsets;
 use crate::queue::RetainedScan;
@@ -103,6 +103,8 @@ impl<R: Runtime> Connection<R> {
         let handle = self.handle.as_ref().filter(|_| self.stored.is_some());
         let properties = ShareMember {
             client_id: self.session.client_id.to_string(),
+            user: self.session.identity.user().to_owned(),
+            host: self.session.identity.host,
             qos: options.0.qos.level(),
             window: self.in_flight.borrow().limit,
             expiry_s: handle.map(|it| it.expiry_s.get()),
@@ -126,12 +128,13 @@ impl<R: Runtime> Connection<R> {
     }
 
     fn remove_membership(&self, membership: &Membership) {
-        self.session
-            .memberships
-            .borrow_mut()
-            .retain(|it| it.id != membership.id);
-        self.quota.borrow_mut().remove(&membership.filter);
-        self.subscriptions_changed();
+        let memberships = &mut *self.session.memberships.borrow_mut();
+        // An UNSUBSCRIBE and a revocation may end it at the same time.
+        if let Some(at) = memberships.iter().position(|it| it.id == membership.id) {
+            memberships.remove(at);
+            self.quota.borrow_mut().remove(&membership.filter);
+            self.subscriptions_changed();
+        }
     }
 
     fn dispatcher_unavailable(&self) -> End {
@@ -152,10 +155,10 @@ pub(super) async fn subscribe<R: Runtime>(
         unreachable!("the packet was decoded before")
     };
     check_filters(connection, request.filters.map(|(filter, _)| filter))?;
-    let shared = request
+    let mut shared = request
         .filters
         .filter(|(filter, _)| topic::is_shared(filter) && topic::is_valid_filter(filter));
-    if shared.clone().any(|(_, options)| options.no_local) {
+    if shared.any(|(_, options)| options.no_local) {
         return Err(connection.reject(
             ReasonCode::PROTOCOL_ERROR,
             "a shared subscription has the No Local option",
@@ -164,7 +167,15 @@ pub(super) async fn subscribe<R: Runtime>(
     // The subscription starts after the client's own earlier publishes.
     let published = connection.responses.borrow().all_published();
     published.await;
-    let filters: Vec<&str> = request.filters.map(|(filter, _)| filter).collect();
+    let check = |(filter, _): (&str, _)| match topic::is_valid_filter(filter) {
+        true if hub.may_subscribe(&connection.session, filter) => None,
+        true => Some(ReasonCode::NOT_AUTHORIZED),
+        false => Some(ReasonCode::TOPIC_FILTER_INVALID),
+    };
+    let errors: Vec<Option<ReasonCode>> = request.filters.map(check).collect();
+    let checked = || request.filters.zip(&errors);
+    let accepted = || checked().filter_map(|(it, error)| error.is_none().then_some(it));
+    let filters: Vec<&str> = accepted().map(|(filter, _)| filter).collect();
     let Some(starts) = hub.fetch_start_offsets(&filters).await else {
         let why = "a partition that its filters can match is unavailable, so SUBSCRIBE fails";
         return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
@@ -177,22 +188,21 @@ pub(super) async fn subscribe<R: Runtime>(
             _ => None,
         });
     let mut shared_reasons = Vec::new();
-    for (filter, options) in shared {
+    for (filter, options) in accepted().filter(|(filter, _)| topic::is_shared(filter)) {
         shared_reasons.push(join(connection, filter, (options, id), &starts).await?);
     }
     let (starts, mut shared_reasons) = (
         hub.start_tailing(starts, &filters),
         shared_reasons.into_iter(),
     );
-    let add = |(filter, options): (&str, _)| match (
-        topic::is_valid_filter(filter),
-        topic::is_shared(filter),
-    ) {
-        (false, _) => ReasonCode::TOPIC_FILTER_INVALID.0,
-        (true, true) => shared_reasons.next().expect("one for each shared filter").0,
-        (true, false) => add(connection, (filter, options, id), &starts).0,
+    let add = |((filter, options), error): ((&str, _), &Option<ReasonCode>)| match error {
+        Some(error) => error.0,
+        None if topic::is_shared(filter) => {
+            shared_reasons.next().expect("one for each shared filter").0
+        }
+        None => add(connection, (filter, options, id), &starts).0,
     };
-    let reasons: Vec<u8> = request.filters.map(add).collect();
+    let reasons: Vec<u8> = checked().map(add).collect();
     connection.subscriptions_changed();
     let response = encode(connection, Packet::SubAck, request.packet_id, &reasons)?;
     connection.responses.borrow_mut().push(None, response);
@@ -207,6 +217,7 @@ async fn join<R: Runtime>(
     ends: &StartOffsets,
 ) -> Result<ReasonCode, End> {
     let Connection { hub, session, .. } = connection;
+    until(|| !(connection.find_membership(filter)).is_some_and(|it| it.is_revoked.get())).await;
     let (runtime, old) = (hub.runtime(), connection.find_membership(filter));
     let fits = session.memberships.borrow().len() < MEMBERSHIPS_MAX
         && filter.len() <= SHARED_FILTER_BYTES_MAX;
@@ -331,6 +342,18 @@ pub(super) async fn unsubscribe<R: Runtime>(
         .skip_unsubscribed(&session.subscriptions.borrow());
     let response = encode(connection, Packet::UnsubAck, request.packet_id, &reasons)?;
     connection.responses.borrow_mut().push(None, response);
+    Ok(())
+}
+
+/// Ends the shared subscriptions that the ACLs no longer allow. MQTT cannot tell the client.
+pub(super) async fn leave_revoked<R: Runtime>(connection: &Connection<R>) -> Result<(), End> {
+    let memberships = connection.session.memberships.borrow().clone();
+    for membership in memberships.iter().filter(|it| it.is_revoked.get()) {
+        leave(connection, membership).await?;
+        connection.save_later();
+        // A SUBSCRIBE to the same filter may be waiting.
+        connection.session.wake();
+    }
     Ok(())
 }
 

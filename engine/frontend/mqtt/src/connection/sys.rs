@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, QoS, topic};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
+use highwater_types::TopicId;
 
 use super::responses::Response;
 use super::{Connection, until};
@@ -90,8 +91,8 @@ async fn serve<R: Runtime>(connection: &Connection<R>, mut is_due: bool) {
     }
 }
 
-/// Appends one PUBLISH for all subscriptions that match `name`. Returns `None` if there is none, or
-/// if the packet is too large for the client.
+/// Appends one PUBLISH for all subscriptions that match `name`. Returns `None` if there is none, if
+/// the ACLs deny the name, or if the packet is too large for the client.
 fn encode<R: Runtime>(
     connection: &Connection<R>,
     (name, payload, is_retained): (&str, &str, bool),
@@ -104,6 +105,9 @@ fn encode<R: Runtime>(
     let matching = subscriptions.range::<str, _>(FILTERS);
     let matching = matching.filter_map(|(filter, it)| topic::matches(filter, name).then_some(it));
     matching.clone().next()?;
+    let Connection { hub, session, .. } = connection;
+    hub.may_receive(session, name, TopicId::NONE)
+        .then_some(())?;
     let ids = matching.clone().filter_map(|it| it.id);
     let properties = encode_properties(ids.map(Property::SubscriptionIdentifier));
     let publish = Publish {

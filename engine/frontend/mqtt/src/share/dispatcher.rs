@@ -4,6 +4,7 @@
 //! crash never gives the record to a second member unless the first one is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,8 +15,9 @@ use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{MemberReport, ShareAction, ShareCall, ShareReply};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Runtime, error};
-use highwater_types::{ConnectionEnd, Offset};
+use highwater_types::{ConnectionEnd, Offset, SessionUser};
 
+use super::access::MemberAccess;
 use super::group::{ShareGroup, StoredMember};
 use super::{is_coordinator, key_of, lock, topic_filter};
 use crate::MqttFrontend;
@@ -128,6 +130,7 @@ impl Dispatcher {
             ShareAction::Disconnect(expiry_s) => self
                 .update(|group| group.disconnect(runtime.mono(), report, *expiry_s))
                 .map(Ok)?,
+            ShareAction::Return => self.update(|group| group.report(runtime.mono(), report))?,
             ShareAction::Leave => self
                 .update(|group| group.leave(runtime.mono(), report))
                 .map(Ok)?,
@@ -218,8 +221,8 @@ impl Dispatcher {
     ) {
         let runtime = frontend.broker.runtime();
         // The group must not expire before its first save has set the real interval.
-        let mut handle =
-            SessionHandle::new(&frontend.store, key_of(&self.filter).into(), u32::MAX).await;
+        let key = (key_of(&self.filter).into(), SessionUser::Broker);
+        let mut handle = SessionHandle::new(&frontend.store, key, u32::MAX).await;
         if let Some(handle) = &mut handle
             && let Ok(resumed) = handle
                 .acquire(router, (false, None), || {
@@ -284,7 +287,11 @@ impl Dispatcher {
                         Arc::clone(self).read(Arc::clone(frontend), Rc::clone(router), partition),
                     );
                 }
-                self.update(|group| group.tick(runtime.mono()))?;
+                let mut access = MemberAccess::new(frontend, &self.filter);
+                self.update(|group| {
+                    group.tick(runtime.mono());
+                    group.remove_offline(|member| !access.allows(member, None));
+                })?;
             }
             let changed = self.until(|group, saved| {
                 if group.has_connected_members() {
@@ -350,10 +357,11 @@ impl Dispatcher {
         while let Some(from) = self.until(cursor).await
             && broker.catalog().with_id(partition.0).is_some()
         {
+            let mut names = String::new();
             let (mut matching, end) =
                 match source::follow(&router, partition, from, READ_BYTES, READ_WAIT).await {
                     Ok(records) => (
-                        self.matching(RecordMapper::new(broker, partition), &records),
+                        self.matching((&frontend, partition), &records, &mut names),
                         records.end(),
                     ),
                     Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
@@ -375,11 +383,14 @@ impl Dispatcher {
                     return Some(());
                 }
                 let has_room = group.assign_returned();
-                while matching
-                    .pop_if(|(offset, qos)| has_room && group.offer((partition, *offset), *qos))
-                    .is_some()
-                {}
-                next = matching.last().map_or(end, |(offset, _)| *offset);
+                let mut access = MemberAccess::new(&frontend, &self.filter);
+                let mut offer = |(offset, qos, name): &mut (Offset, u8, Range<usize>)| {
+                    let message = Some((&names[name.clone()], partition.0));
+                    let may_read = |member: (u64, &_)| access.allows(member, message);
+                    has_room && group.offer((partition, *offset), *qos, may_read)
+                };
+                while matching.pop_if(&mut offer).is_some() {}
+                next = matching.last().map_or(end, |(offset, ..)| *offset);
                 group.cursors.set(partition, next);
                 matching.is_empty().then_some(())
             });
@@ -388,13 +399,25 @@ impl Dispatcher {
         }
     }
 
-    /// The offset and the QoS of each of `records` that matches the group's filter.
-    fn matching(&self, mut mapper: RecordMapper, records: &Records) -> Vec<(Offset, u8)> {
+    /// The offset, the QoS and the topic name of each of `records` that matches the group's filter.
+    /// The name is a range of `names`, and is empty if no ACLs need it.
+    fn matching<R: Runtime>(
+        &self,
+        (frontend, partition): (&MqttFrontend<R>, PartitionKey),
+        records: &Records,
+        names: &mut String,
+    ) -> Vec<(Offset, u8, Range<usize>)> {
+        let mut mapper = RecordMapper::new(&frontend.broker, partition);
+        let has_authorizer = frontend.security.settings().has_authorizer;
         let filter = topic_filter(&self.filter);
         let messages = mapper.messages(records.frames());
         let matching = messages.filter(|(_, message)| topic::matches(filter, message.topic));
         matching
-            .map(|(offset, message)| (offset, message.fields.qos))
+            .map(|(offset, message)| {
+                let start = names.len();
+                names.extend(has_authorizer.then_some(message.topic));
+                (offset, message.fields.qos, start..names.len())
+            })
             .collect()
     }
 }

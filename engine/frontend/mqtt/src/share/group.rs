@@ -6,13 +6,13 @@
 //! ```
 //! A QoS 2 record that may have been sent is never returned, so no two members get it.
 
+mod assign;
 mod format;
 mod member;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::time::Duration;
 
 use highwater_partition::PartitionKey;
@@ -20,7 +20,7 @@ use highwater_protocol_peer::{Assignment, MemberReport, ShareMember, ShareReply}
 use highwater_types::Offset;
 
 use crate::offsets::StartOffsets;
-use member::{Assigned, Member};
+use member::{Assigned, Member, Offer};
 
 /// Every round of assignments writes all members, which limits their number.
 const MEMBERS_MAX: usize = 1_024;
@@ -46,8 +46,8 @@ pub(super) struct ShareGroup {
     pub(super) cursors: StartOffsets,
     /// Earlier records are not delivered at QoS 0, because no member was connected.
     qos0_starts: StartOffsets,
-    /// The records to assign again, each with its own QoS.
-    returned: BTreeMap<(PartitionKey, Offset), u8>,
+    /// The records to assign again, and those that wait for a member that may read them.
+    returned: BTreeMap<(PartitionKey, Offset), Offer>,
     members: BTreeMap<u64, Member>,
     last_served: u64,
     ticked_at: Option<Duration>,
@@ -127,7 +127,8 @@ impl ShareGroup {
         self.report(now, report)
     }
 
-    /// Records that the member is alive, and removes the assignments that it has completed.
+    /// Records that the member is alive, and removes the assignments that it has completed or may
+    /// not read.
     pub(super) fn report(
         &mut self,
         now: Duration,
@@ -141,11 +142,24 @@ impl ShareGroup {
             return Err(ShareReply::Fenced);
         }
         (member.seen_at, member.is_responsive) = (now, true);
+        // A repeated report finds none of these, and so leaves later assignments alone.
+        let mut returns_unsent = false;
+        for serial in &report.denied {
+            if let Some(mut denied) = member.assigned.remove(serial) {
+                denied.offer.denied_to.push(report.member);
+                self.returned.insert(denied.record, denied.offer);
+                self.version += 1;
+                returns_unsent |= *serial >= report.sent_below;
+            }
+        }
         let before = member.assigned.len();
         member.assigned.retain(|serial, _| {
             *serial >= report.sent_below || report.unacknowledged.binary_search(serial).is_ok()
         });
         self.is_dirty |= member.assigned.len() < before;
+        if returns_unsent {
+            self.take_back(report.member, report.sent_below);
+        }
         Ok(())
     }
 
@@ -181,7 +195,7 @@ impl ShareGroup {
             .unwrap_or_default();
         self.version += u64::from(!unsent.is_empty());
         self.returned
-            .extend(unsent.into_values().map(|it| (it.record, it.qos)));
+            .extend(unsent.into_values().map(|it| (it.record, it.offer)));
     }
 
     /// Like [`ShareGroup::take_back`], for a `serial` from the last snapshot of a connection that
@@ -204,8 +218,17 @@ impl ShareGroup {
             .into_iter()
             .filter(|(serial, it)| it.granted == 1 || *serial >= member.handed_below);
         self.returned
-            .extend(again.map(|(_, it)| (it.record, it.qos)));
+            .extend(again.map(|(_, it)| (it.record, it.offer)));
         self.version += 1;
+    }
+
+    /// Removes the offline members that are `revoked`. A connected one leaves by itself.
+    pub(super) fn remove_offline(&mut self, mut revoked: impl FnMut((u64, &ShareMember)) -> bool) {
+        let offline = self.members.iter().filter(|(_, it)| !it.is_connected);
+        let ids = offline.filter_map(|(id, it)| revoked((*id, &it.properties)).then_some(*id));
+        for id in ids.collect::<Vec<_>>() {
+            self.remove(id);
+        }
     }
 
     /// Handles the members that have stopped polling.
@@ -289,49 +312,6 @@ impl ShareGroup {
             self.take_back_unsaved(id, stored.sent_below);
             self.version += 1;
         }
-    }
-
-    /// Assigns the returned records as far as possible. Returns whether a member has room left.
-    pub(super) fn assign_returned(&mut self) -> bool {
-        while let Some((&record, &qos)) = self.returned.first_key_value() {
-            if !self.offer(record, qos) {
-                return false;
-            }
-            self.returned.pop_first();
-        }
-        self.members.values().any(Member::has_room)
-    }
-
-    /// Assigns a matching record of this `qos` to the next member that has room. Returns `false` if
-    /// none has.
-    pub(super) fn offer(
-        &mut self,
-        record @ (partition, offset): (PartitionKey, Offset),
-        qos: u8,
-    ) -> bool {
-        let later = self
-            .members
-            .range((Bound::Excluded(self.last_served), Bound::Unbounded));
-        let mut in_turn = later.chain(self.members.range(..=self.last_served));
-        let Some((&id, _)) = in_turn.find(|(_, it)| it.has_room()) else {
-            return false;
-        };
-        let member = self.members.get_mut(&id).expect("it was found");
-        let granted = qos.min(member.properties.qos);
-        if granted > 0 || offset >= self.qos0_starts.of(partition) {
-            (self.last_served, self.version) = (id, self.version + 1);
-            member.assigned.insert(
-                member.next_serial,
-                Assigned {
-                    record,
-                    qos,
-                    granted,
-                    version: self.version,
-                },
-            );
-            member.next_serial += 1;
-        }
-        true
     }
 
     /// Whether the member `id` has assignments up to `saved_version` that it was never handed.

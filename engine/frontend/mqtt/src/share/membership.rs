@@ -41,12 +41,16 @@ pub(crate) struct Membership {
     pub(crate) options: Cell<(SubscriptionOptions, Option<u32>)>,
     /// The assignments below this serial were sent or dropped.
     pub(crate) sent_below: Cell<u64>,
+    /// Set when the ACLs no longer allow the subscription. The connection then ends it.
+    pub(crate) is_revoked: Cell<bool>,
     epoch: u32,
     properties: ShareMember,
     received_below: Cell<u64>,
     /// How many assignments wait in the session's queue.
     queued_count: Cell<usize>,
     unacknowledged: RefCell<BTreeSet<u64>>,
+    /// See [`MemberReport::denied`]. No assignments are taken until these are returned.
+    denied: RefCell<BTreeSet<u64>>,
     is_stopped: Cell<bool>,
     /// Wakes the task of [`Membership::run`].
     waker: Cell<Option<Waker>>,
@@ -75,11 +79,13 @@ impl Membership {
             filter: filter.into(),
             options: Cell::new(options),
             sent_below: Cell::new(sent_below),
+            is_revoked: Cell::new(false),
             epoch,
             properties,
             received_below: Cell::new(sent_below),
             queued_count: Cell::new(0),
             unacknowledged: RefCell::default(),
+            denied: RefCell::default(),
             is_stopped: Cell::new(false),
             waker: Cell::new(None),
         })
@@ -101,6 +107,22 @@ impl Membership {
     pub(crate) fn acknowledged(&self, serial: u64) {
         self.unacknowledged.borrow_mut().remove(&serial);
         self.wake();
+    }
+
+    /// Returns all queued assignments to the dispatcher, because the ACLs deny those in `denied`.
+    /// The caller removes them from the queue.
+    pub(crate) fn return_queued(&self, denied: impl Iterator<Item = u64>) {
+        self.denied.borrow_mut().extend(denied);
+        self.queued_count.set(0);
+        self.wake();
+    }
+
+    /// Returns the assignment `serial`, which the ACLs do not allow to be sent again.
+    pub(crate) fn return_unacknowledged(&self, serial: u64) {
+        if self.unacknowledged.borrow().contains(&serial) {
+            self.denied.borrow_mut().insert(serial);
+            self.wake();
+        }
     }
 
     /// Stops polling. The caller sends none of the queued assignments any more.
@@ -174,16 +196,21 @@ impl Membership {
         let (this, own_hub, session) = (Rc::clone(self), Rc::clone(hub), Rc::clone(session));
         hub.runtime().spawn("mqtt share member", async move {
             let stopped = this.until(|| this.is_stopped.get());
-            if let Either::Second(()) =
-                select_biased(stopped, this.run(&own_hub, &session, ends)).await
-            {
-                own_hub.runtime().mark("mqtt.share-member-fenced");
-                session.close(ReasonCode::SERVER_BUSY);
+            match select_biased(stopped, this.run(&own_hub, &session, ends)).await {
+                Either::First(()) => {}
+                Either::Second(()) if this.is_revoked.get() => {
+                    session.has_revoked_member.set(true);
+                    session.wake();
+                }
+                Either::Second(()) => {
+                    own_hub.runtime().mark("mqtt.share-member-fenced");
+                    session.close(ReasonCode::SERVER_BUSY);
+                }
             }
         });
     }
 
-    /// Queues the member's assignments until it is fenced.
+    /// Queues the member's assignments until it is fenced or revoked.
     async fn run<R: Runtime>(
         &self,
         hub: &Hub<R>,
@@ -191,18 +218,39 @@ impl Membership {
         join_at: Option<Rc<StartOffsets>>,
     ) {
         let runtime = hub.runtime();
+        let is_allowed = || {
+            self.is_revoked
+                .set(!hub.may_subscribe(session, &self.filter));
+            !self.is_revoked.get()
+        };
         while let Some(ends) = &join_at {
+            if !is_allowed() {
+                return;
+            }
             match self.join(hub, ends).await {
                 Ok(()) => break,
                 Err(JoinError::QuotaExceeded) => runtime.sleep(REJOIN_BACKOFF).await,
                 Err(JoinError::Fenced) => return,
             }
         }
-        loop {
+        while is_allowed() {
+            let denied = self.denied.borrow().clone();
+            if !denied.is_empty() {
+                match self.call_until_reply(hub, ShareAction::Return).await {
+                    ShareReply::Assigned(_) => {
+                        self.denied.borrow_mut().retain(|it| !denied.contains(it))
+                    }
+                    ShareReply::QuotaExceeded => runtime.sleep(REJOIN_BACKOFF).await,
+                    ShareReply::Fenced => return,
+                }
+                continue;
+            }
             // The dispatcher must learn of acknowledgements before the member's window is full.
             let reported = self.outstanding_count();
             let is_urgent = 2 * reported >= self.properties.window.into();
-            let has_progress = self.until(|| is_urgent && self.outstanding_count() < reported);
+            let has_progress = self.until(|| {
+                is_urgent && self.outstanding_count() < reported || !self.denied.borrow().is_empty()
+            });
             match select_biased(
                 self.call(hub, ShareAction::Poll(POLL_WAIT_MS)),
                 has_progress,
@@ -234,6 +282,9 @@ impl Membership {
     }
 
     fn queue(&self, session: &Session, assignments: &[Assignment]) {
+        if !self.denied.borrow().is_empty() {
+            return;
+        }
         for &Assignment {
             serial,
             partition,
@@ -293,6 +344,7 @@ impl Membership {
             received_below: self.received_below.get(),
             sent_below: self.sent_below.get(),
             unacknowledged: self.unacknowledged.borrow().iter().copied().collect(),
+            denied: self.denied.borrow().iter().copied().collect(),
         };
         let call = ShareCall {
             filter: self.filter.to_string(),

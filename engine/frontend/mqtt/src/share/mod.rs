@@ -7,6 +7,7 @@
 //! The dispatcher runs on the broker that coordinates the group's key, and stores the group as a
 //! session with that key. So it is fenced, replicated and expires like a client's session.
 
+mod access;
 mod dispatcher;
 mod group;
 mod membership;
@@ -127,6 +128,11 @@ impl ShareDispatchers {
 /// The key under which the group of the shared `filter` is stored.
 fn key_of(filter: &str) -> String {
     format!("{INTERNAL_KEY_PREFIX}{filter}")
+}
+
+/// The group of the valid shared `filter`.
+pub(crate) fn group_name(filter: &str) -> &str {
+    filter.split('/').nth(1).unwrap_or_default()
 }
 
 /// The part of the valid shared `filter` that topic names are matched against.

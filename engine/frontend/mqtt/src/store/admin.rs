@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{self, ReadFailure, Router};
+use highwater_metadata::acl::Identity;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_partition::PartitionKey;
@@ -12,7 +13,7 @@ use highwater_protocol_mqtt::QoS;
 use highwater_protocol_peer::{AdminCall, Call, MqttCall, Reply, SessionDescription};
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_runtime::{Runtime, info};
-use highwater_types::{Offset, SessionInfo};
+use highwater_types::{Offset, SessionInfo, SessionUser};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use super::{SessionHandle, describe};
@@ -145,17 +146,17 @@ impl<R: Runtime> MqttFrontend<R> {
         }
         let (runtime, client_id) = (self.broker.runtime(), Arc::<str>::from(client_id));
         let delete = async {
-            let (registration, previous) = self
-                .registry
-                .register(Arc::clone(&client_id), runtime.wall_ms());
+            let client = || (Arc::clone(&client_id), SessionUser::Broker);
+            let (registration, previous) =
+                self.registry.register(client(), runtime.wall_ms()).ok()?;
             if let Some(ended) = previous {
                 // The sender is never used: dropping it is the signal.
                 let _ = ended.await;
             }
             takeover::claim(router, &self.missed_claims, &registration)
                 .await
-                .then_some(())?;
-            let mut handle = SessionHandle::new(&self.store, Arc::clone(&client_id), 0).await?;
+                .ok()?;
+            let mut handle = SessionHandle::new(&self.store, client(), 0).await?;
             handle
                 .acquire(router, (true, None), || registration.is_held())
                 .await
@@ -282,6 +283,10 @@ impl Counted {
         let granted = |it: &StoredSubscription| (it.filter.to_string(), it.options.qos.level());
         let description = SessionDescription {
             client_id: session.client_id,
+            user: match session.user {
+                SessionUser::Named(name) => name,
+                SessionUser::Anonymous | SessionUser::Broker => Identity::ANONYMOUS.to_owned(),
+            },
             broker: session.owner.node,
             disconnected_ms: session.disconnected_ms,
             expiry_s: session.expiry_s,

@@ -1,11 +1,13 @@
 //! The encoded parts of a stored session: its subscriptions, its progress and its will. Specified
 //! in `docs/format/sessions.md`; the version is that of the record that holds them.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
+use highwater_metadata::acl::Identity;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
 use highwater_types::{Offset, TopicId};
@@ -50,6 +52,13 @@ pub(crate) struct Progress {
     /// For each member id, the serial below which its assignments were sent.
     pub(crate) members: Vec<(u64, u64)>,
     pub(crate) ledger: Ledger,
+}
+
+/// A will, with the client that set it: the ACLs apply again when it is published.
+pub(super) struct StoredWill {
+    pub(super) message: OwnedPublish,
+    pub(super) user: String,
+    pub(super) host: IpAddr,
 }
 
 /// Encodes `subscriptions`, without the start offsets that the session's `positions` have reached.
@@ -197,30 +206,48 @@ fn in_flight(input: &mut Input) -> Result<(Reference, bool), RecordError> {
     Ok((message, flags & 1 << 3 != 0))
 }
 
-pub(crate) fn encode_will(will: &highwater_protocol_mqtt::Will<'_>) -> Bytes {
+pub(crate) fn encode_will(will: &highwater_protocol_mqtt::Will<'_>, who: &Identity) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u8(will.qos.level() | u8::from(will.retain) << 2);
     for part in [
         will.topic.as_bytes(),
         will.properties.as_bytes(),
         will.payload,
+        who.user().as_bytes(),
     ] {
         put_bytes(&mut out, part);
     }
+    put_host(&mut out, who.host);
     out.freeze()
 }
 
-pub(super) fn decode_will(bytes: &Bytes) -> Result<OwnedPublish, RecordError> {
+pub(super) fn decode_will(bytes: &Bytes) -> Result<StoredWill, RecordError> {
     let mut input = Input(bytes.clone());
     let flags = input.u8()?;
-    let will = OwnedPublish {
+    let message = OwnedPublish {
         qos: qos(flags & 3)?,
         retain: flags & 1 << 2 != 0,
         topic: text(&mut input)?.into(),
         properties: input.bytes()?[..].into(),
         payload: input.bytes()?[..].into(),
     };
+    let will = StoredWill {
+        message,
+        user: text(&mut input)?,
+        host: host(&mut input)?,
+    };
     input.end().map(|()| will)
+}
+
+pub(crate) fn put_host(out: &mut BytesMut, host: IpAddr) {
+    out.put_slice(&match host {
+        IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
+        IpAddr::V6(address) => address.octets(),
+    });
+}
+
+pub(crate) fn host(input: &mut Input) -> Result<IpAddr, RecordError> {
+    Ok(IpAddr::from(input.id()?).to_canonical())
 }
 
 /// Writes the offsets of `starts` that are above `floor`, or all of them. The filters of one

@@ -11,7 +11,7 @@ use highwater_protocol_peer::{Call, MqttCall, Reply};
 use highwater_runtime::Runtime;
 use highwater_types::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
-    SessionResponse, SessionWill,
+    SessionResponse, SessionUser, SessionWill,
 };
 
 use super::SessionStore;
@@ -26,6 +26,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// The owner's side of a session. Its methods retry until the broker stops, and are cancel safe.
 pub(crate) struct SessionHandle {
     client_id: Arc<str>,
+    user: SessionUser,
     partition: PartitionKey,
     connection: ConnectionId,
     /// The number of connections that the session has had, once it is acquired.
@@ -47,6 +48,8 @@ pub(crate) struct Snapshot {
 pub(crate) enum AcquireError {
     /// `mqtt.max.sessions` is reached.
     TooManySessions,
+    /// The session belongs to another user.
+    OtherUser,
     /// The caller has given up. It may own the session all the same, so it must end its connection.
     Abandoned,
 }
@@ -60,12 +63,13 @@ impl SessionHandle {
     /// Returns `None` if `__mqtt_sessions` does not exist and cannot be created now.
     pub(crate) async fn new<R: Runtime>(
         store: &SessionStore<R>,
-        client_id: Arc<str>,
+        (client_id, user): (Arc<str>, SessionUser),
         expiry_s: u32,
     ) -> Option<Self> {
         Some(Self {
             partition: store.coordinators.create_partition(&client_id).await.ok()?,
             client_id,
+            user,
             connection: store.new_connection_id(),
             epoch: 0,
             expiry_s: Cell::new(expiry_s),
@@ -84,6 +88,7 @@ impl SessionHandle {
         let (connection, expiry_s) = (self.connection, self.expiry_s.get());
         let mut acquire = AcquireSession {
             connection,
+            user: self.user.clone(),
             previous: None,
             clean_start,
             expiry_s,
@@ -102,6 +107,7 @@ impl SessionHandle {
                     router.broker().runtime().mark("mqtt.connect-awaits-will")
                 }
                 SessionResponse::TooManySessions => return Err(AcquireError::TooManySessions),
+                SessionResponse::OtherUser => return Err(AcquireError::OtherUser),
                 SessionResponse::Fenced => break,
                 _ => back_off(router, &mut backoff).await,
             }
@@ -168,6 +174,19 @@ pub(crate) async fn describe<R: Runtime>(
     };
     match send(router, (partition, client_id), SessionRequest::Describe).await {
         SessionResponse::Described(session) => Some(session.map(|it| *it)),
+        _ => None,
+    }
+}
+
+/// Asks once for the user of a session. Returns `None` if there is no session, or if its coordinator
+/// is unavailable.
+pub(crate) async fn user_of<R: Runtime>(
+    (store, router): (&SessionStore<R>, &Router<R>),
+    client_id: &str,
+) -> Option<SessionUser> {
+    let partition = store.coordinators.partition(client_id)?;
+    match send(router, (partition, client_id), SessionRequest::User).await {
+        SessionResponse::User(user) => user,
         _ => None,
     }
 }

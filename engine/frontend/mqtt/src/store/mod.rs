@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use highwater_broker::Broker;
 use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
+use highwater_broker::{Broker, Security};
 use highwater_coordinator::machine::Signal;
 use highwater_coordinator::sessions::{Call, Event, INTERNAL_KEY_PREFIX, SessionCoordinator};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
@@ -27,7 +27,7 @@ use highwater_runtime::task::yield_now;
 use highwater_runtime::{Runtime, info};
 use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest};
 
-pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe};
+pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
 use wills::WillPublisher;
 
 use highwater_broker::access::unavailable;
@@ -47,16 +47,18 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The session coordinators of a broker.
 pub(crate) struct SessionStore<R: Runtime> {
     broker: Arc<Broker<R>>,
-    pub(crate) coordinators: Coordinators<R, Sessions>,
+    pub(crate) coordinators: Coordinators<R, Sessions<R>>,
     sessions_max: usize,
     connections: AtomicU64,
 }
 
 /// The coordinator service for sessions.
-#[derive(Default)]
-pub(crate) struct Sessions(WillPublisher);
+pub(crate) struct Sessions<S: Runtime> {
+    wills: WillPublisher,
+    security: Arc<Security<S>>,
+}
 
-impl Service for Sessions {
+impl<S: Runtime> Service for Sessions<S> {
     type Machine = SessionCoordinator;
     type Error = CoordinatorError;
 
@@ -84,12 +86,12 @@ impl Service for Sessions {
     ) -> Option<Event> {
         match call {
             Call::PrepareWills { wills, busy } => self
-                .0
-                .prepare(broker, wills, busy)
+                .wills
+                .prepare((broker, &self.security), wills, busy)
                 .await
                 .map(Event::WillsPrepared),
             Call::PublishWills(target, batch) => self
-                .0
+                .wills
                 .publish(broker, *target, batch)
                 .await
                 .map(|()| Event::WillsPublished(*target)),
@@ -98,9 +100,13 @@ impl Service for Sessions {
 }
 
 impl<R: Runtime> SessionStore<R> {
-    pub(crate) fn new(broker: &Arc<Broker<R>>) -> Self {
+    pub(crate) fn new(broker: &Arc<Broker<R>>, security: &Arc<Security<R>>) -> Self {
+        let service = Sessions {
+            wills: WillPublisher::default(),
+            security: Arc::clone(security),
+        };
         Self {
-            coordinators: Coordinators::new(Arc::clone(broker), Sessions::default()),
+            coordinators: Coordinators::new(Arc::clone(broker), service),
             sessions_max: broker.settings().mqtt.sessions_max,
             broker: Arc::clone(broker),
             connections: AtomicU64::new(0),

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
+use highwater_broker::{Broker, Security};
 use highwater_coordinator::sessions::PreparedWills;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{PeerRejection, Reply};
@@ -13,14 +13,14 @@ use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, S
 use highwater_runtime::{LogLimiter, Runtime, debug, error, warn};
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 
-use super::format::decode_will;
+use super::format::{StoredWill, decode_will};
 use super::ledger::SEQUENCE_MAX;
 use crate::mapping::OwnedPublish;
 use crate::publisher::RecordEncoder;
 use crate::routes::Routes;
-use crate::topics;
+use crate::{authorization, topics};
 
-/// The target of corrupt wills. Like the wills for a deleted topic, they are dropped.
+/// The target of corrupt and denied wills. Like the wills for a deleted topic, they are dropped.
 const NO_PARTITION: PartitionKey = (TopicId::NONE, 0);
 
 /// Numbers and appends the rounds of wills of this broker's coordinators.
@@ -47,13 +47,13 @@ impl WillPublisher {
     /// Handles `Call::PrepareWills`. After `None`, retry.
     pub(super) async fn prepare<R: Runtime>(
         &self,
-        broker: &Arc<Broker<R>>,
+        (broker, security): (&Arc<Broker<R>>, &Security<impl Runtime>),
         wills: &[(Arc<str>, Bytes)],
         busy: &[PartitionKey],
     ) -> Option<Vec<PreparedWills>> {
         let (runtime, settings) = (broker.runtime(), broker.settings().mqtt);
         let (mut prepared, mut headers) = (Vec::new(), HeadersBuilder::default());
-        for (target, wills) in self.route(broker, wills).await {
+        for (target, wills) in self.route((broker, security), wills).await {
             let client_ids = wills
                 .iter()
                 .map(|(client_id, _)| Arc::clone(client_id))
@@ -95,14 +95,23 @@ impl WillPublisher {
     /// Groups `wills` by their partitions, after one attempt to create each topic that is missing.
     async fn route<'a, R: Runtime>(
         &self,
-        broker: &Arc<Broker<R>>,
+        (broker, security): (&Arc<Broker<R>>, &Security<impl Runtime>),
         wills: &'a [(Arc<str>, Bytes)],
     ) -> BTreeMap<Option<PartitionKey>, Vec<(&'a Arc<str>, OwnedPublish)>> {
         let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
         let (mut groups, mut missing) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (client_id, will) in wills {
+            let is_allowed = |will: &StoredWill| {
+                let who = security.identity(&will.user, will.host);
+                // Planted bug: a will is checked only at its CONNECT.
+                who.is_exempt || runtime.planted_bug("bug.mqtt-will-unchecked") || {
+                    let acls = (security, &security.authorizer());
+                    authorization::may_publish(acls, (&who, client_id), &will.message.topic)
+                }
+            };
             let (target, will) = match decode_will(will) {
-                Ok(will) => {
+                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), OwnedPublish::default()),
+                Ok(StoredWill { message: will, .. }) => {
                     if let Err(topic) = routes.route(&will.topic)
                         && missing.insert(Arc::clone(&topic))
                     {

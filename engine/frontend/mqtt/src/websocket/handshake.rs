@@ -4,6 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sha1::{Digest, Sha1};
 
+use super::origin::OriginPolicy;
+
 /// Limit on the request line and the headers. Browsers add cookies.
 pub(super) const REQUEST_BYTES_MAX: usize = 16 << 10;
 
@@ -16,7 +18,7 @@ const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
 /// Why a connection is not upgraded. The client must correct its request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rejection {
     TimedOut,
     TooLarge,
@@ -28,14 +30,19 @@ pub(super) enum Rejection {
     Version,
     Key,
     Subprotocol,
+    /// The start of the `Origin` header.
+    Origin(String),
 }
 
 impl Rejection {
     /// The reason, for the body of the response and for the log.
-    pub(super) fn text(self) -> &'static str {
+    pub(super) fn text(&self) -> &'static str {
         match self {
-            Self::TimedOut => "no complete WebSocket upgrade request arrived within 10 s",
-            Self::TooLarge => "the WebSocket upgrade request exceeds 16 KiB or 100 headers",
+            Self::TimedOut => "no complete WebSocket upgrade request arrived in time",
+            Self::TooLarge => {
+                "the WebSocket upgrade request exceeds 100 headers, 16 KiB or, on a SASL listener, \
+                 sasl.server.max.receive.size"
+            }
             Self::Tls => "this WebSocket listener has no TLS; use ws:// instead of wss://",
             Self::PlainMqtt => {
                 "this port serves MQTT over WebSocket; for MQTT over TCP use the port of --mqtt"
@@ -51,14 +58,18 @@ impl Rejection {
             Self::Version => "Sec-WebSocket-Version must be 13",
             Self::Key => "Sec-WebSocket-Key must be 16 bytes in base64",
             Self::Subprotocol => "Sec-WebSocket-Protocol must include mqtt or mqttv3.1",
+            Self::Origin(_) => {
+                "the origin of the web page is not in mqtt.websocket.allowed.origins"
+            }
         }
     }
 
     /// The HTTP response.
-    pub(super) fn response(self) -> String {
+    pub(super) fn response(&self) -> String {
         let (status, headers) = match self {
             Self::TimedOut => ("408 Request Timeout", ""),
             Self::TooLarge => ("431 Request Header Fields Too Large", ""),
+            Self::Origin(_) => ("403 Forbidden", ""),
             Self::Method => ("405 Method Not Allowed", "Allow: GET\r\n"),
             Self::NoUpgrade | Self::Version => (
                 "426 Upgrade Required",
@@ -78,11 +89,15 @@ impl Rejection {
 }
 
 /// Returns the response to the request at the start of `input`, and the length of that request;
-/// `None` if it is incomplete. Any path is accepted, and no extension.
+/// `None` if it is incomplete and shorter than `len_max`. Any path is accepted, and no extension.
 ///
 /// # Errors
 /// [`Rejection`]; send its response and close the connection.
-pub(super) fn accept(input: &[u8]) -> Result<Option<(String, usize)>, Rejection> {
+pub(super) fn accept(
+    input: &[u8],
+    len_max: usize,
+    origins: OriginPolicy<'_>,
+) -> Result<Option<(String, usize)>, Rejection> {
     match input.first() {
         Some(0x16) => return Err(Rejection::Tls),
         Some(0x10) => return Err(Rejection::PlainMqtt),
@@ -90,9 +105,9 @@ pub(super) fn accept(input: &[u8]) -> Result<Option<(String, usize)>, Rejection>
     }
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
-    let len = match request.parse(&input[..input.len().min(REQUEST_BYTES_MAX)]) {
+    let len = match request.parse(&input[..input.len().min(len_max)]) {
         Ok(httparse::Status::Complete(len)) => len,
-        Ok(httparse::Status::Partial) if input.len() < REQUEST_BYTES_MAX => return Ok(None),
+        Ok(httparse::Status::Partial) if input.len() < len_max => return Ok(None),
         Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
             return Err(Rejection::TooLarge);
         }
@@ -109,6 +124,13 @@ pub(super) fn accept(input: &[u8]) -> Result<Option<(String, usize)>, Rejection>
     ];
     if let Some((_, rejection)) = checks.into_iter().find(|(holds, _)| !holds) {
         return Err(rejection);
+    }
+    let (host, is_browser) = (values("Host").next(), values("User-Agent").next().is_some());
+    let is_allowed = |origin: &&str| origins.allows(origin, host.unwrap_or_default(), is_browser);
+    if let Some(origin) = values("Origin").find(|it| !is_allowed(it)) {
+        return Err(Rejection::Origin(
+            origin[..origin.floor_char_boundary(256)].to_owned(),
+        ));
     }
     let key = values("Sec-WebSocket-Key").next();
     let key = key.filter(|key| STANDARD.decode(key).is_ok_and(|nonce| nonce.len() == 16));
@@ -145,6 +167,15 @@ mod tests {
         Sec-WebSocket-Protocol: chat\r\nSec-WebSocket-Protocol: mqttv3.1, mqtt\r\n\
         Sec-WebSocket-Extensions: permessage-deflate\r\nSec-WebSocket-Version: 13\r\n\r\n";
 
+    fn accept(input: &[u8]) -> Result<Option<(String, usize)>, Rejection> {
+        let origins = OriginPolicy {
+            has_sasl: false,
+            has_tls: false,
+            allowed: &[],
+        };
+        super::accept(input, REQUEST_BYTES_MAX, origins)
+    }
+
     #[test]
     fn a_request_is_accepted_once_it_is_complete() {
         for cut in 0..REQUEST.len() {
@@ -172,6 +203,7 @@ mod tests {
             ("ZQ==", "", Rejection::Key),
             ("-Key", "-Other", Rejection::Key),
             ("mqttv3.1, mqtt", "stomp", Rejection::Subprotocol),
+            ("Host: h", "Origin: null", Rejection::Origin("null".into())),
             ("any", &long, Rejection::TooLarge),
             ("Host: h\r\n", &many, Rejection::TooLarge),
         ] {

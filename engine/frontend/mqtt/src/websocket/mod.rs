@@ -10,9 +10,9 @@
 
 mod frame;
 mod handshake;
+mod origin;
 mod stream;
 
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,20 +20,19 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_broker::Accepted;
 use highwater_metadata::settings;
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{Listener, Reader, Runtime, Writer};
 
 use crate::{Hub, connection};
 use handshake::Rejection;
-
-/// How long a client may take to send its upgrade request.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+use origin::OriginPolicy;
 
 /// How long a rejected connection discards input, so that a reset does not destroy the response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The buffer space for one read of the upgrade request.
-const READ_BYTES: usize = 2 << 10;
+/// The buffer space for discarded input.
+const READ_BYTES: usize = 1 << 10;
 
 impl<R: Runtime> Hub<R> {
     /// Serves the WebSocket connections of `listener` until the broker stops.
@@ -42,6 +41,7 @@ impl<R: Runtime> Hub<R> {
         listener: (Arc<settings::Listener>, L),
     ) {
         let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
+        self.frontend.add_listener(&listener.0);
         let serve = move |reader, writer, client| serve(Rc::clone(&self), reader, writer, client);
         broker.accept(runtime, listener, serve).await;
     }
@@ -54,11 +54,12 @@ async fn serve<R: Runtime, I: Reader, O: Writer>(
     mut writer: O,
     client: Accepted,
 ) {
-    let peer = client.peer;
-    let Some(early) = Box::pin(upgrade(&hub, &mut reader, &mut writer, peer)).await else {
+    let (peer, accepted_at) = (client.peer, hub.runtime().mono());
+    let Some(early) = Box::pin(upgrade(&hub, &mut reader, &mut writer, &client)).await else {
         return;
     };
     let (reader, writer, output) = stream::split(reader, writer, early);
+    let client = (client, accepted_at);
     let connection = Box::pin(connection::serve(Rc::clone(&hub), reader, writer, client));
     select_biased(connection, output.send_pongs()).await;
     if let Some(error) = output.frame_error() {
@@ -72,21 +73,40 @@ async fn upgrade<R: Runtime>(
     hub: &Hub<R>,
     reader: &mut impl Reader,
     writer: &mut impl Writer,
-    peer: SocketAddr,
+    Accepted { peer, listener, .. }: &Accepted,
 ) -> Option<Bytes> {
-    let runtime = hub.runtime();
-    let request = timeout(runtime, HANDSHAKE_TIMEOUT, read_request(reader)).await;
+    let (runtime, settings) = (hub.runtime(), hub.frontend.security.settings());
+    let origins = OriginPolicy {
+        has_sasl: listener.security.has_sasl(),
+        has_tls: listener.security.has_tls(),
+        allowed: &settings.websocket_origins,
+    };
+    let len_max = match origins.has_sasl {
+        true => handshake::REQUEST_BYTES_MAX.min(settings.login_bytes_max),
+        false => handshake::REQUEST_BYTES_MAX,
+    };
+    let limit = connection::connect_timeout(hub, listener);
+    let request = timeout(runtime, limit, read_request(reader, len_max, origins)).await;
     let rejection = match request.unwrap_or(Some(Err(Rejection::TimedOut)))? {
         Ok((response, early)) => {
             let mut parts = vec![response.into()];
-            let written = timeout(runtime, HANDSHAKE_TIMEOUT, writer.write_all(&mut parts)).await;
+            let written = timeout(runtime, limit, writer.write_all(&mut parts)).await;
             return written?.ok().map(|()| early);
         }
         Err(rejection) => rejection,
     };
-    hub.frontend
-        .client_log
-        .unsupported(peer, "", rejection.text());
+    let (log, text) = (&hub.frontend.client_log, rejection.text());
+    match &rejection {
+        Rejection::Origin(origin) => {
+            log.closed(
+                *peer,
+                "",
+                ReasonCode::BANNED,
+                format_args!("{text}: {origin:?}"),
+            );
+        }
+        _ => log.unsupported(*peer, "", text),
+    }
     let respond = async {
         let mut parts = vec![rejection.response().into()];
         writer.write_all(&mut parts).await?;
@@ -100,19 +120,22 @@ async fn upgrade<R: Runtime>(
 
 /// Returns the response to the upgrade request and the bytes that followed the request, or `None`
 /// if the client has closed the connection.
-async fn read_request(reader: &mut impl Reader) -> Option<Result<(String, Bytes), Rejection>> {
+async fn read_request(
+    reader: &mut impl Reader,
+    len_max: usize,
+    origins: OriginPolicy<'_>,
+) -> Option<Result<(String, Bytes), Rejection>> {
     let mut input = BytesMut::new();
     loop {
-        reader.readable().await.ok()?;
         let seen = input.len();
-        input.reserve(READ_BYTES);
-        reader.read(&mut input).await.ok().filter(|len| *len > 0)?;
+        let is_read = connection::read_within(reader, &mut input, len_max).await;
+        is_read.then_some(())?;
         // A request that arrives byte by byte is parsed once per line.
-        let is_too_large = input.len() >= handshake::REQUEST_BYTES_MAX;
+        let is_too_large = input.len() >= len_max;
         if seen > 0 && !is_too_large && !input[seen..].contains(&b'\n') {
             continue;
         }
-        if let Some(result) = handshake::accept(&input).transpose() {
+        if let Some(result) = handshake::accept(&input, len_max, origins).transpose() {
             let rest = |len| Bytes::copy_from_slice(&input[len..]);
             return Some(result.map(|(response, len)| (response, rest(len))));
         }

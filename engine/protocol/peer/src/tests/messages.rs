@@ -293,6 +293,7 @@ fn front_end_samples() -> [(&'static str, Frame); 24] {
         client_id: "c".to_owned(),
         timestamp: 9,
         node: BrokerId(2),
+        user: highwater_types::SessionUser::Broker,
     };
     let query = RetainedQuery {
         filter: "a/#".to_owned(),
@@ -305,6 +306,7 @@ fn front_end_samples() -> [(&'static str, Frame); 24] {
         ClaimOutcome::Granted,
         ClaimOutcome::Connecting,
         ClaimOutcome::Connected(9),
+        ClaimOutcome::OtherUser,
     ];
     let page = Reply::Retained {
         frames: bytes(),
@@ -342,6 +344,7 @@ fn front_end_samples() -> [(&'static str, Frame); 24] {
     let id = || "c".to_owned();
     let description = SessionDescription {
         client_id: id(),
+        user: "u".to_owned(),
         broker: BrokerId(2),
         disconnected_ms: Some(3),
         expiry_s: 4,

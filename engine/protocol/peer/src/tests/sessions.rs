@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, ConnectionEnd, ConnectionId, Offset, ProducerEpoch, ProducerId,
-    ProducerIdAndEpoch, SaveSession, SessionInfo, SessionRequest, SessionResponse, SessionWill,
-    TopicId,
+    ProducerIdAndEpoch, SaveSession, SessionInfo, SessionRequest, SessionResponse, SessionUser,
+    SessionWill, TopicId,
 };
 
 use crate::{
@@ -38,6 +38,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     };
     let acquire = AcquireSession {
         connection: CONNECTION,
+        user: SessionUser::Named("u".into()),
         previous: Some(CONNECTION),
         clean_start: true,
         expiry_s: 9,
@@ -58,6 +59,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     let info = SessionInfo {
         client_id: "c".into(),
         owner: CONNECTION,
+        user: SessionUser::Anonymous,
         epoch: 2,
         disconnected_ms: Some(7),
         expiry_s: 9,
@@ -91,6 +93,13 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
                 resumed,
             })),
         ),
+        (
+            "check_user",
+            call(Call::Mqtt(MqttCall::CheckUser {
+                client_id: "c".into(),
+                user: SessionUser::Anonymous,
+            })),
+        ),
         ("list_sessions", call(Call::Mqtt(list))),
         ("sessions", reply(Reply::Sessions(vec![info]))),
     ];
@@ -107,10 +116,13 @@ fn share_samples() -> [(&'static str, Frame); 2] {
             received_below: 5,
             sent_below: 4,
             unacknowledged: vec![3],
+            denied: vec![4],
         },
         action: ShareAction::Join {
             member: ShareMember {
                 client_id: "c".into(),
+                user: "u".into(),
+                host: [10, 0, 0, 7].into(),
                 qos: 1,
                 window: 8,
                 expiry_s: Some(9),

@@ -9,26 +9,32 @@ use highwater_partition::PartitionKey;
 use highwater_protocol_peer::ShareMember;
 use highwater_types::Offset;
 
-use super::{Assigned, Member, ShareGroup};
-use crate::store::format::{list, offsets, partition, put_list, put_offsets, put_partition, text};
+use super::{Assigned, Member, Offer, ShareGroup};
+use crate::store::format::{
+    host, list, offsets, partition, put_host, put_list, put_offsets, put_partition, text,
+};
 
 impl ShareGroup {
     pub(in crate::share) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         put_offsets(&mut out, self.cursors.iter());
         put_offsets(&mut out, self.qos0_starts.iter());
-        put_list(&mut out, &self.returned, |out, (record, qos)| {
-            put_record(out, *record, *qos)
+        put_list(&mut out, &self.returned, |out, (record, offer)| {
+            put_record(out, *record, offer.qos)
         });
         put_list(&mut out, &self.members, |out, (id, member)| {
             let ShareMember {
                 client_id,
+                user,
+                host,
                 qos,
                 window,
                 expiry_s,
             } = &member.properties;
             out.put_u64(*id);
             put_bytes(out, client_id.as_bytes());
+            put_bytes(out, user.as_bytes());
+            put_host(out, *host);
             out.put_u8(*qos);
             out.put_u16(*window);
             out.put_i64(expiry_s.map_or(-1, i64::from));
@@ -37,7 +43,7 @@ impl ShareGroup {
             out.put_u8(member.is_connected.into());
             put_list(out, &member.assigned, |out, (serial, assigned)| {
                 out.put_u64(*serial);
-                put_record(out, assigned.record, assigned.qos);
+                put_record(out, assigned.record, assigned.offer.qos);
                 out.put_u8(assigned.granted);
             });
         });
@@ -67,6 +73,8 @@ fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError
     let id = input.u64()?;
     let properties = ShareMember {
         client_id: text(input)?,
+        user: text(input)?,
+        host: host(input)?,
         qos: input.u8()?,
         window: input.u16()?,
         expiry_s: input.i64()?.try_into().ok(),
@@ -74,12 +82,12 @@ fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError
     let mut member = Member::new(properties, input.u64()?, now);
     (member.epoch, member.is_connected) = (input.u32()?, input.u8()? != 0);
     for _ in 0..input.u32()? {
-        let (serial, (record, qos), granted) = (input.u64()?, record(input)?, input.u8()?);
+        let (serial, (record, offer), granted) = (input.u64()?, record(input)?, input.u8()?);
         member.assigned.insert(
             serial,
             Assigned {
                 record,
-                qos,
+                offer,
                 granted,
                 version: 0,
             },
@@ -94,6 +102,9 @@ fn put_record(out: &mut BytesMut, (partition, offset): (PartitionKey, Offset), q
     out.put_u8(qos);
 }
 
-fn record(input: &mut Input) -> Result<((PartitionKey, Offset), u8), RecordError> {
-    Ok(((partition(input)?, Offset(input.u64()?)), input.u8()?))
+fn record(input: &mut Input) -> Result<((PartitionKey, Offset), Offer), RecordError> {
+    Ok((
+        (partition(input)?, Offset(input.u64()?)),
+        Offer::new(input.u8()?),
+    ))
 }

@@ -22,11 +22,28 @@ pub(super) struct Member {
     pub(super) checked_at: Option<Duration>,
 }
 
-#[derive(Clone, Copy, Debug)]
+/// What the group knows of a record.
+#[derive(Debug)]
+pub(super) struct Offer {
+    /// The record's own QoS.
+    pub(super) qos: u8,
+    /// The ids of the members that may not read it. They are not saved: a member returns the record
+    /// again.
+    pub(super) denied_to: Vec<u64>,
+}
+
+impl Offer {
+    pub(super) fn new(qos: u8) -> Self {
+        let denied_to = Vec::new();
+        Self { qos, denied_to }
+    }
+}
+
+#[derive(Debug)]
 pub(super) struct Assigned {
     pub(super) record: (PartitionKey, Offset),
-    /// The record's own QoS, and that of this delivery.
-    pub(super) qos: u8,
+    pub(super) offer: Offer,
+    /// The QoS of this delivery.
     pub(super) granted: u8,
     pub(super) version: u64,
 }
@@ -45,6 +62,11 @@ impl Member {
             seen_at: now,
             checked_at: None,
         }
+    }
+
+    /// Whether the member is owed a record of this `qos`, now or when it is back.
+    pub(super) fn awaits(&self, qos: u8) -> bool {
+        self.is_connected || qos.min(self.properties.qos) > 0
     }
 
     pub(super) fn has_room(&self) -> bool {

@@ -14,6 +14,7 @@ fn report(member: u64, epoch: u32, sent_below: u64, unacknowledged: &[u64]) -> M
         received_below: sent_below,
         sent_below,
         unacknowledged: unacknowledged.to_vec(),
+        denied: Vec::new(),
     }
 }
 
@@ -24,6 +25,8 @@ fn join(
 ) -> Result<(), ShareReply> {
     let properties = ShareMember {
         client_id: "c".into(),
+        user: "u".into(),
+        host: [10, 0, 0, 7].into(),
         qos: 2,
         window: 4,
         expiry_s,
@@ -42,8 +45,8 @@ fn handed(group: &mut ShareGroup, member: u64) -> Vec<u64> {
 fn loaded_group(expiry_s: Option<u32>) -> ShareGroup {
     let mut group = ShareGroup::default();
     join(&mut group, &report(1, 1, 0, &[]), expiry_s).expect("it is new");
-    (0..4).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1 + at as u8 % 2)));
-    assert!(!group.offer((PARTITION, Offset(4)), 1));
+    (0..4).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1 + at as u8 % 2, |_| true)));
+    assert!(!group.offer((PARTITION, Offset(4)), 1, |_| true));
     assert_eq!(group.hand_out(&report(1, 1, 0, &[]), 1), []);
     let mut group = ShareGroup::decode(&group.encode(), START).expect("it was encoded");
     join(&mut group, &report(2, 1, 0, &[]), Some(9)).expect("it is new");
@@ -56,7 +59,7 @@ fn members_get_records_in_turn() {
     for member in [1, 2] {
         join(&mut group, &report(member, 1, 0, &[]), None).expect("it is new");
     }
-    (0..5).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1)));
+    (0..5).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1, |_| true)));
     assert_eq!(
         [1, 2].map(|member| handed(&mut group, member)),
         [vec![0, 2, 4], vec![1, 3]]
@@ -135,10 +138,41 @@ fn a_resumed_session_fences_the_reports_of_its_earlier_connection() {
 fn a_member_that_resumes_after_a_crash_returns_no_qos_0_record_that_it_was_handed() {
     let mut group = ShareGroup::default();
     join(&mut group, &report(1, 1, 0, &[]), Some(9)).expect("it is new");
-    (0..2).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), at as u8)));
+    (0..2).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), at as u8, |_| true)));
     assert_eq!(handed(&mut group, 1), [0, 1]);
-    assert!(group.offer((PARTITION, Offset(2)), 0));
+    assert!(group.offer((PARTITION, Offset(2)), 0, |_| true));
     join(&mut group, &report(1, 2, 0, &[]), Some(9)).expect("its epoch is newer");
     let returned: Vec<u64> = group.returned.keys().map(|(_, offset)| offset.0).collect();
     assert_eq!(returned, [1, 2]);
+}
+
+#[test]
+fn a_record_waits_for_a_member_that_may_read_it_while_the_others_continue() {
+    let mut group = loaded_group(Some(9));
+    let mut offer = |at, reader| group.offer((PARTITION, Offset(at)), 1, |(id, _)| id == reader);
+    assert!(offer(4, 1) && offer(5, 2) && offer(6, 0));
+    let waiting = (7..5_000).take_while(|at| offer(*at, 1)).count();
+    assert_eq!(waiting, assign::WAITING_MAX - 1);
+    assert_eq!(handed(&mut group, 2), [5]);
+    group
+        .report(START, &report(1, 1, 2, &[]))
+        .expect("it is a member");
+    assert_eq!(handed(&mut group, 1), [2, 3, 4, 7]);
+}
+
+#[test]
+fn a_denied_record_goes_to_another_member_and_is_dropped_once_all_have_returned_it() {
+    let mut group = loaded_group(Some(9));
+    let denied = |member, sent_below| MemberReport {
+        denied: vec![sent_below],
+        ..report(member, 1, sent_below, &[])
+    };
+    group.report(START, &denied(1, 2)).expect("it is a member");
+    let assigned = [1, 2].map(|member| handed(&mut group, member)).concat();
+    assert_eq!(assigned, [3, 2]);
+    group.report(START, &denied(1, 2)).expect("it is a member");
+    assert!(group.returned.is_empty(), "a repeated report has no effect");
+    group.report(START, &denied(2, 0)).expect("it is a member");
+    assert_eq!([1, 2].map(|it| handed(&mut group, it)).concat(), [3]);
+    assert!(group.returned.is_empty());
 }

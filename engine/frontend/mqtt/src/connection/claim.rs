@@ -1,0 +1,143 @@
+//! Gives a new connection its client id and its session. Source: MQTT 5, 3.1.4.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_metadata::acl::Identity;
+use highwater_protocol_mqtt::{Connect, Property, ReasonCode};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::timeout;
+use highwater_types::{ConnectionEnd, SessionUser, SessionWill};
+
+use super::resume::Resumed;
+use crate::registry::{ClaimError, Registration};
+use crate::store::format::encode_will;
+use crate::store::{AcquireError, SessionHandle, Snapshot};
+use crate::{Hub, takeover};
+
+/// How long a CONNECT waits for the client's previous connection, whose publishes are retried for
+/// 30 seconds.
+const PREVIOUS_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// How long a CONNECT waits for its session.
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the broker tries to give back a session that a rejected CONNECT may have acquired.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
+
+const OTHER_USER: &str = "its client id belongs to another user; use another client id, or remove \
+    the session with `highwater session delete`";
+
+/// Closes the other connections with `client_id`, and waits until they have saved their sessions.
+pub(super) async fn take_over<R: Runtime>(
+    hub: &Hub<R>,
+    (client_id, user): (Arc<str>, &SessionUser),
+    is_assigned: bool,
+    peer: SocketAddr,
+) -> Result<Registration, ReasonCode> {
+    let (frontend, runtime) = (&hub.frontend, hub.runtime());
+    let reason = |error| match error {
+        ClaimError::Lost => {
+            runtime.mark("mqtt.claim-lost");
+            ReasonCode::SERVER_BUSY
+        }
+        ClaimError::OtherUser => {
+            let reason = ReasonCode::NOT_AUTHORIZED;
+            (frontend.client_log).closed(peer, &client_id, reason, OTHER_USER);
+            reason
+        }
+    };
+    // A broker whose clients are all anonymous saves this round trip.
+    if !is_assigned && frontend.has_users() {
+        let checked = takeover::check_user((frontend, &hub.router), &client_id, user);
+        checked.await.map_err(reason)?;
+    }
+    let client = (Arc::clone(&client_id), user.clone());
+    let registered = frontend.registry.register(client, runtime.wall_ms());
+    let (registration, previous) = registered.map_err(reason)?;
+    if let Some(ended) = previous {
+        runtime.mark("mqtt.takeover");
+        // Its publishes come before those of this connection. If this connection is taken over
+        // meanwhile, its successor waits for it in turn.
+        let _ = timeout(runtime, PREVIOUS_TIMEOUT, ended)
+            .await
+            .ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
+    }
+    // Planted bug: the other brokers are not told.
+    let is_local = is_assigned || runtime.planted_bug("bug.takeover-local-only");
+    let claimed = match is_local {
+        true => Ok(()),
+        false => takeover::claim(&hub.router, &frontend.missed_claims, &registration).await,
+    };
+    if frontend.is_unavailable() {
+        return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
+    claimed.map_err(reason)?;
+    match registration.set_connected() {
+        true => Ok(registration),
+        false => Err(reason(ClaimError::Lost)),
+    }
+}
+
+/// Makes the connection the owner of its session, and stores its will. Returns the session if it is
+/// resumed.
+pub(super) async fn acquire<R: Runtime>(
+    hub: &Hub<R>,
+    (connect, identity): (&Connect<'_>, &Identity),
+    handle: &mut SessionHandle,
+    registration: &Registration,
+) -> Result<Option<Resumed>, (ReasonCode, &'static str)> {
+    let will = connect.will.map(|will| {
+        let delay = will
+            .properties
+            .into_iter()
+            .find_map(|property| match property {
+                Property::WillDelayInterval(seconds) => Some(seconds),
+                _ => None,
+            });
+        // Planted bug: the will delay is not stored.
+        let delay = delay.filter(|_| !hub.runtime().planted_bug("bug.will-delay-ignored"));
+        SessionWill {
+            delay_s: delay.unwrap_or(0),
+            message: encode_will(&will, identity),
+        }
+    });
+    let acquired = handle.acquire(&hub.router, (connect.clean_start, will), || {
+        registration.is_held()
+    });
+    match timeout(hub.runtime(), SESSION_TIMEOUT, acquired).await {
+        Some(Ok(None)) => Ok(None),
+        Some(Ok(Some(state))) => Resumed::load(hub, state).await.map(Some),
+        Some(Err(AcquireError::TooManySessions)) => Err((
+            ReasonCode::QUOTA_EXCEEDED,
+            "its session would exceed mqtt.max.sessions",
+        )),
+        Some(Err(AcquireError::OtherUser)) => Err((ReasonCode::NOT_AUTHORIZED, OTHER_USER)),
+        Some(Err(AcquireError::Abandoned)) => Err((
+            ReasonCode::SERVER_BUSY,
+            "it was taken over or closed before its CONNACK",
+        )),
+        None => Err((
+            ReasonCode::SERVER_UNAVAILABLE,
+            "its partition of __mqtt_sessions is unavailable, or its previous will cannot be published",
+        )),
+    }
+}
+
+/// Gives back the session of a rejected CONNECT. The client's next connection waits for that, or it
+/// would cause the will of this one to be published.
+pub(super) async fn release<R: Runtime>(
+    hub: Rc<Hub<R>>,
+    handle: SessionHandle,
+    mut registration: Registration,
+) {
+    registration.stop.close();
+    timeout(
+        hub.runtime(),
+        RELEASE_TIMEOUT,
+        handle.release(&hub.router, Snapshot::default(), ConnectionEnd::Rejected),
+    )
+    .await;
+}

@@ -1,0 +1,66 @@
+//! Checks each queued message against the ACLs, and removes those that are denied.
+
+use highwater_protocol_mqtt::QoS;
+use highwater_runtime::Runtime;
+
+use super::Connection;
+use crate::queue::{Delivery, DeliveryQueue, QueuedSet};
+use crate::references::Reference;
+
+/// Whether the client may get `delivery`, which is one of `queued`.
+pub(super) fn is_allowed<R: Runtime>(
+    connection: &Connection<R>,
+    queued: &QueuedSet,
+    delivery: &Delivery,
+    reference: Option<&Reference>,
+) -> bool {
+    let Connection { hub, session, .. } = connection;
+    let name = queued.set.publish(queued.set.entry(delivery.index)).topic;
+    let (source, _) = reference.map_or(queued.partition, |it| it.partition);
+    let membership = reference.and_then(|it| session.membership(it.ticket?.member));
+    hub.may_receive(session, name, source)
+        && membership.is_none_or(|it| hub.may_subscribe(session, &it.filter))
+}
+
+/// Removes the first message of `queue`, which is denied. It counts as sent, unless another member
+/// of its shared subscription can get it.
+pub(super) fn skip<R: Runtime>(connection: &Connection<R>, queue: &mut DeliveryQueue) {
+    let (queued, mut references) = queue.front().expect("the caller has checked");
+    let reference = references.as_ref().and_then(|it| it.front()).copied();
+    let membership = reference.and_then(|it| connection.session.membership(it.ticket?.member));
+    if let (Some(reference), Some(membership)) = (reference, &membership)
+        && !reference.is_resend()
+    {
+        // A member sends its assignments in order, so it returns the later ones too.
+        let loaded =
+            (queued.deliveries.list.iter()).zip(references.iter().flat_map(|it| it.iter()));
+        let denied =
+            loaded.filter(|(delivery, it)| !is_allowed(connection, queued, delivery, Some(it)));
+        let tickets = denied.filter_map(|(_, it)| it.ticket);
+        let tickets = tickets
+            .chain(reference.ticket)
+            .filter(|it| it.member == membership.id);
+        membership.return_queued(tickets.map(|it| it.serial));
+        return queue.references().remove_member(membership.id);
+    }
+    let delivery = queued
+        .deliveries
+        .list
+        .pop_front()
+        .expect("the caller has checked");
+    (queued.deliveries.subscription_ids).drain(..delivery.id_count as usize);
+    references.as_mut().and_then(|it| it.pop_front());
+    if queued.deliveries.list.is_empty() {
+        queue.pop_front();
+    }
+    let Some(reference) = reference else {
+        return connection.save_later();
+    };
+    // The client may have a QoS 2 message already, so no other member gets that.
+    if let (Some(membership), Some(ticket)) = (membership, reference.ticket)
+        && reference.qos == QoS::AtLeastOnce
+    {
+        membership.return_unacknowledged(ticket.serial);
+    }
+    connection.skip(&reference);
+}

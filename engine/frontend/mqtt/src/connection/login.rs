@@ -1,0 +1,228 @@
+//! Finds out who a client is. Source: MQTT 5, 3.1.3.5 and 4.12.
+//!
+//! ```text
+//!  password:  CONNECT(user name, password) --> CONNACK
+//!  SCRAM:     CONNECT(client-first) --> AUTH(server-first) --> AUTH(client-final) --> CONNACK(server-final)
+//!  again:     AUTH(client-first) --> AUTH(server-first) --> AUTH(client-final) --> AUTH(server-final)
+//! ```
+
+use std::net::SocketAddr;
+
+use bytes::{Bytes, BytesMut};
+use highwater_broker::{Accepted, Login, Step};
+use highwater_metadata::acl::Identity;
+use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
+use highwater_runtime::{Reader, Runtime, Writer};
+use highwater_sasl::Mechanism;
+
+use super::connect::decode_connect;
+use super::input::{Input, InputError};
+use super::responses::Response;
+use super::{Connection, End};
+use crate::Hub;
+use crate::mapping::encode_properties;
+
+/// A client whose identity is known.
+pub(super) struct LoggedIn {
+    pub(super) identity: Identity,
+    /// The method of enhanced authentication, and the server's last message.
+    pub(super) exchange: Option<(Mechanism, Vec<u8>)>,
+    /// The length of the AUTH packets that follow the CONNECT in the input.
+    pub(super) auth_len: usize,
+}
+
+/// Authenticates the client whose valid CONNECT is the first `len` bytes of `input`. The caller
+/// limits the time.
+///
+/// # Errors
+/// The reason code for the CONNACK; `None` if the connection is lost.
+pub(super) async fn log_in<R: Runtime>(
+    hub: &Hub<R>,
+    (input, len): (&mut Input<impl Reader>, usize),
+    writer: &mut impl Writer,
+    client: &Accepted,
+) -> Result<LoggedIn, Option<ReasonCode>> {
+    let Accepted { peer, listener, .. } = client;
+    let (security, connect) = (
+        &hub.frontend.security,
+        decode_connect(&input.buffered()[..len]),
+    );
+    let (method, _) = authentication(connect.properties);
+    let is_enabled = |name: &str| listener.mechanisms.iter().any(|it| it == name);
+    let without_exchange = |identity| LoggedIn {
+        identity,
+        exchange: None,
+        auth_len: 0,
+    };
+    if !listener.security.has_sasl() {
+        if method.is_some() {
+            let why = "it names an authentication method, but this listener has no SASL";
+            (hub.frontend.client_log).unsupported(*peer, connect.client_id, why);
+            return Err(Some(ReasonCode::BAD_AUTHENTICATION_METHOD));
+        }
+        let user = client.certificate_user.as_deref();
+        let identity = security.identity(user.unwrap_or(Identity::ANONYMOUS), peer.ip());
+        return Ok(without_exchange(identity));
+    }
+    let mechanism = method.map(|name| Mechanism::from_name(name).filter(|_| is_enabled(name)));
+    let (reason, why) = match (mechanism, connect.username) {
+        (Some(Some(mechanism @ Mechanism::Scram(_))), _) => {
+            return exchange(hub, (input, len), writer, (mechanism, *peer)).await;
+        }
+        (Some(_), _) => (
+            ReasonCode::BAD_AUTHENTICATION_METHOD,
+            "the authentication method is not a SCRAM mechanism in sasl.enabled.mechanisms",
+        ),
+        (None, None) => (ReasonCode::NOT_AUTHORIZED, "the CONNECT has no user name"),
+        (None, Some(_)) if !is_enabled(Mechanism::Plain.name()) => (
+            ReasonCode::BAD_AUTHENTICATION_METHOD,
+            "a user name and password need PLAIN in sasl.enabled.mechanisms",
+        ),
+        (None, Some(user)) => {
+            let password = connect.password.unwrap_or_default();
+            return match security.check_password(*peer, user, password).await {
+                Ok(client) => Ok(without_exchange(client.identity)),
+                Err(_) => Err(Some(ReasonCode::BAD_USER_NAME_OR_PASSWORD)),
+            };
+        }
+    };
+    fail(hub, *peer, why).await;
+    Err(Some(reason))
+}
+
+/// Runs the enhanced authentication that the CONNECT starts.
+async fn exchange<R: Runtime>(
+    hub: &Hub<R>,
+    (input, len): (&mut Input<impl Reader>, usize),
+    writer: &mut impl Writer,
+    (mechanism, peer): (Mechanism, SocketAddr),
+) -> Result<LoggedIn, Option<ReasonCode>> {
+    let (security, mut end) = (&hub.frontend.security, len);
+    let connect = decode_connect(&input.buffered()[..len]);
+    let packet_bytes_max = super::connect::options_of(&connect).packet_bytes_max;
+    let (_, first) = authentication(connect.properties);
+    let mut step = security.step(Login::new(mechanism, peer), first).await;
+    let (reason, why) = loop {
+        let (login, challenge) = match step {
+            Ok(Step::Challenge(login, challenge)) => (login, challenge),
+            Ok(Step::Done(client, last)) => {
+                return Ok(LoggedIn {
+                    identity: client.identity,
+                    exchange: Some((mechanism, last)),
+                    auth_len: end - len,
+                });
+            }
+            Err(_) => return Err(Some(ReasonCode::BAD_USER_NAME_OR_PASSWORD)),
+        };
+        let auth = encode_auth(ReasonCode::CONTINUE_AUTHENTICATION, mechanism, challenge);
+        let Some(auth) = auth.filter(|it| it.len() <= packet_bytes_max) else {
+            break (ReasonCode::PACKET_TOO_LARGE, CHALLENGE_TOO_LARGE);
+        };
+        writer.write_all(&mut vec![auth]).await.map_err(|_| None)?;
+        let bytes_max = security.settings().login_bytes_max;
+        let packet = match input.read_before_login(end, bytes_max).await {
+            Ok(len) => &input.buffered()[end..end + len],
+            Err(InputError::TooLarge(_)) => {
+                let why = "its CONNECT and AUTH exceed sasl.server.max.receive.size";
+                break (ReasonCode::PACKET_TOO_LARGE, why);
+            }
+            Err(InputError::Malformed(error)) => break (error.reason_code(), NOT_CONTINUED),
+            Err(InputError::Closed | InputError::TooSlow) => return Err(None),
+        };
+        end += packet.len();
+        step = match decode_auth(packet, mechanism) {
+            Some((ReasonCode::CONTINUE_AUTHENTICATION, data)) => security.step(login, data).await,
+            _ => break (ReasonCode::PROTOCOL_ERROR, NOT_CONTINUED),
+        };
+    };
+    fail(hub, peer, why).await;
+    Err(Some(reason))
+}
+
+const CHALLENGE_TOO_LARGE: &str = "the AUTH exceeds the client's maximum packet size";
+const NOT_CONTINUED: &str = "its packet is not the next AUTH of the method in its CONNECT";
+
+/// Handles the valid AUTH `packet` of an established connection, whose re-authentication in
+/// progress is `login`. Other packets may come between its steps. Source: MQTT 5, 4.12.1.
+pub(super) async fn reauthenticate<R: Runtime>(
+    connection: &Connection<R>,
+    login: &mut Option<Box<Login>>,
+    packet: &[u8],
+) -> Result<(), End> {
+    let Connection { hub, peer, .. } = connection;
+    let security = &hub.frontend.security;
+    let Some(mechanism) = connection.options.mechanism else {
+        let why = "it sent AUTH, but its CONNECT had no authentication method";
+        return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why));
+    };
+    if packet.len() > security.settings().login_bytes_max {
+        let why = "its AUTH exceeds sasl.server.max.receive.size";
+        return Err(connection.reject(ReasonCode::PACKET_TOO_LARGE, why));
+    }
+    let (current, data) = match (decode_auth(packet, mechanism), login.take()) {
+        (Some((ReasonCode::RE_AUTHENTICATE, data)), None) => (Login::new(mechanism, *peer), data),
+        (Some((ReasonCode::CONTINUE_AUTHENTICATION, data)), Some(login)) => (*login, data),
+        _ => return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, NOT_CONTINUED)),
+    };
+    let (reason, data) = match security.step(current, data).await {
+        Ok(Step::Challenge(next, challenge)) => {
+            *login = Some(Box::new(next));
+            (ReasonCode::CONTINUE_AUTHENTICATION, challenge)
+        }
+        Ok(Step::Done(client, last)) if client.identity == connection.session.identity => {
+            (ReasonCode::SUCCESS, last)
+        }
+        Ok(Step::Done(..)) => {
+            fail(hub, *peer, "a re-authentication must not change the user").await;
+            return Err(End::Closed(ReasonCode::NOT_AUTHORIZED));
+        }
+        Err(_) => return Err(End::Closed(ReasonCode::NOT_AUTHORIZED)),
+    };
+    let auth = encode_auth(reason, mechanism, data)
+        .filter(|it| it.len() <= connection.options.packet_bytes_max)
+        .ok_or_else(|| connection.reject(ReasonCode::PACKET_TOO_LARGE, CHALLENGE_TOO_LARGE))?;
+    let response = Response::Encoded(Box::new(auth));
+    connection.responses.borrow_mut().push(None, response);
+    Ok(())
+}
+
+/// Logs and delays a failure that is not about the credentials.
+async fn fail<R: Runtime>(hub: &Hub<R>, peer: SocketAddr, why: &str) {
+    let security = &hub.frontend.security;
+    security.log_failure(peer, format_args!("MQTT: {why}"));
+    security.delay_failure().await;
+}
+
+/// The authentication method and data among `properties`.
+fn authentication(properties: Properties<'_>) -> (Option<&str>, &[u8]) {
+    let (mut method, mut data) = (None, &[][..]);
+    for property in properties {
+        match property {
+            Property::AuthenticationMethod(name) => method = Some(name),
+            Property::AuthenticationData(bytes) => data = bytes,
+            _ => {}
+        }
+    }
+    (method, data)
+}
+
+/// The reason code and the data of `packet`, if it is an AUTH of `mechanism`.
+fn decode_auth(packet: &[u8], mechanism: Mechanism) -> Option<(ReasonCode, &[u8])> {
+    let Ok(Packet::Auth(auth)) = Packet::decode(packet, Version::V5, Sender::Client) else {
+        return None;
+    };
+    let (method, data) = authentication(auth.properties);
+    (method == Some(mechanism.name())).then_some((auth.reason, data))
+}
+
+/// Returns `None` if `data`, which repeats the client's nonce, does not fit into a property.
+fn encode_auth(reason: ReasonCode, mechanism: Mechanism, data: Vec<u8>) -> Option<Bytes> {
+    u16::try_from(data.len()).ok()?;
+    let properties = encode_properties([
+        Property::AuthenticationMethod(mechanism.name()),
+        Property::AuthenticationData(&data),
+    ]);
+    let (properties, mut out) = (Properties::from_encoded(&properties), BytesMut::new());
+    Packet::Auth(Reason { reason, properties }).encode(Version::V5, &mut out);
+    Some(out.freeze())
+}

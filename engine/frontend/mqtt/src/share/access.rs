@@ -1,0 +1,58 @@
+//! Tells a dispatcher which members may read a record.
+//!
+//! The member's broker checks again when it sends the record, and returns it if the ACLs have
+//! changed meanwhile.
+
+use std::collections::BTreeMap;
+
+use highwater_metadata::acl::Identity;
+use highwater_protocol_peer::ShareMember;
+use highwater_runtime::Runtime;
+use highwater_types::TopicId;
+
+use crate::MqttFrontend;
+use crate::authorization::AclSnapshot;
+
+/// The rights of one group's members under the current ACLs. Do not hold it across an await.
+pub(super) struct MemberAccess<'a, R: Runtime> {
+    frontend: &'a MqttFrontend<R>,
+    filter: &'a str,
+    /// `None` if authorization is off.
+    acls: Option<AclSnapshot>,
+    /// By member id; `None` for a member that may not have the subscription.
+    identities: BTreeMap<u64, Option<Identity>>,
+}
+
+impl<'a, R: Runtime> MemberAccess<'a, R> {
+    pub(super) fn new(frontend: &'a MqttFrontend<R>, filter: &'a str) -> Self {
+        let has_authorizer = frontend.security.settings().has_authorizer;
+        Self {
+            frontend,
+            filter,
+            acls: has_authorizer.then(|| AclSnapshot::new(frontend)),
+            identities: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the member `id` may have the subscription, and get the message with this topic name
+    /// from this Kafka topic, if one is given.
+    pub(super) fn allows(
+        &mut self,
+        (id, member): (u64, &ShareMember),
+        message: Option<(&str, TopicId)>,
+    ) -> bool {
+        let Some(acls) = &self.acls else {
+            return true;
+        };
+        let identity = self.identities.entry(id).or_insert_with(|| {
+            let who = self.frontend.security.identity(&member.user, member.host);
+            let (_, decision) = acls.subscribe((&who, &member.client_id), self.filter);
+            decision.is_allowed().then_some(who)
+        });
+        identity.as_ref().is_some_and(|who| {
+            message.is_none_or(|(name, source)| {
+                (acls.deliver((who, &member.client_id), name, source)).is_allowed()
+            })
+        })
+    }
+}
