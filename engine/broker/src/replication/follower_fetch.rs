@@ -33,6 +33,13 @@ pub(crate) struct FollowerSession {
     positions: Mutex<Positions>,
 }
 
+impl FollowerSession {
+    fn awaits_follower_allowance(&self) -> bool {
+        let positions = self.positions.lock().expect("the lock is not poisoned");
+        positions.deferred.awaits_follower()
+    }
+}
+
 /// The follower positions reported over one connection.
 #[derive(Default)]
 struct Positions {
@@ -193,21 +200,28 @@ impl<R: Runtime> Broker<R> {
         let supply = self.follower_session(from);
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
         let deadline = self.runtime.mono() + wait;
+        let (mut follower, mut is_stale) = (fetch.throttled_bytes_max as usize, false);
         loop {
             let (rate, now) = (self.settings().quotas.leader_rate, self.runtime.mono());
             let allowance = self.cluster.leader_throttle.allowance(rate, now);
             let budget = Budget {
                 leader: allowance.bytes,
-                follower: fetch.throttled_bytes_max as usize,
+                follower,
             };
             let update = self.read_for_session(&supply, fetch.bytes_max as usize, budget);
             let left = deadline.saturating_sub(self.runtime.mono());
-            if !update.is_empty() || left.is_zero() || self.is_stopping() {
+            let needs_allowance = is_stale && supply.awaits_follower_allowance();
+            if !update.is_empty() || left.is_zero() || needs_allowance || self.is_stopping() {
                 self.resend_expired(&supply);
                 return Reply::Fetched(update);
             }
             let left = left.min(allowance.retry_in);
             timeout(&self.runtime, left, supply.ready.notified()).await;
+            // A reassignment starts right after its throttle is set, which a waiting fetch does not
+            // reflect. So a throttled partition ends an unlimited fetch instead of joining it.
+            if fetch.throttled_bytes_max == u32::MAX {
+                (follower, is_stale) = (0, true);
+            }
         }
     }
 

@@ -156,6 +156,11 @@ impl Deferred {
         };
     }
 
+    /// Whether a partition waits for the follower's allowance.
+    pub(super) fn awaits_follower(&self) -> bool {
+        !self.for_follower.is_empty()
+    }
+
     /// Moves the partitions for which `budget` may have room to `ready`.
     pub(super) fn release(&mut self, budget: Budget, ready: &ReadySet) {
         for (bytes, keys) in [

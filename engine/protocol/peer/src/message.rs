@@ -351,7 +351,7 @@ pub struct ReplicaFetch {
     /// Approximate limit on the record bytes in the response; a single batch may exceed it.
     pub bytes_max: u32,
     /// The same limit for the partitions that the follower's replication throttle applies to. With
-    /// 0 they are left out.
+    /// 0 they are left out; `u32::MAX` means that no rate is set.
     pub throttled_bytes_max: u32,
     /// How long the leader may wait for new data, in milliseconds.
     pub wait_ms: u32,
