@@ -5,6 +5,7 @@ mod elect;
 mod reassign;
 mod remove;
 mod status;
+mod throttle;
 mod transfer;
 mod view;
 mod which;

@@ -5,6 +5,7 @@
 
 pub mod acl;
 mod bootstrap;
+mod byte_rate;
 pub mod cluster;
 pub mod config;
 mod confirm;
@@ -23,6 +24,7 @@ pub mod output;
 pub mod place;
 pub mod produce;
 pub mod publish;
+pub mod quota;
 pub mod secure;
 pub mod session;
 pub mod start;
@@ -101,6 +103,9 @@ enum Command {
     /// List, describe and abort transactions.
     #[command(subcommand)]
     Txn(txn::TxnCommand),
+    /// List, set and delete the quotas of users, client ids and addresses.
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Show cluster status, transfer leadership and reassign replicas.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -187,6 +192,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Session(command) => session::run(command),
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
+        Command::Quota(command) => quota::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Secure(command) => secure::run(command),
         Command::User(command) => user::run(command),

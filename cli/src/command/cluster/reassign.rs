@@ -7,18 +7,20 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
+use super::super::byte_rate::ByteRate;
 use super::super::confirm::confirmed;
 use super::super::failure::{Failure, exit};
 use super::super::output;
 use super::view::original_replica_count;
 use super::which::{self, PartitionSelector};
-use super::{ChangeOptions, PartitionChange, check_all};
+use super::{ChangeOptions, PartitionChange, check_all, throttle};
 use crate::client::Client;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater cluster reassign orders --to 1,2,4 --dry-run
   highwater cluster reassign orders --to 1,2,4 --wait
+  highwater cluster reassign orders --to 1,2,4 --wait --throttle 50MiB
   highwater cluster reassign orders:0 --to 4,1,2
   highwater cluster reassign orders --cancel
 
@@ -26,7 +28,10 @@ The first broker listed becomes the preferred leader. It takes over at the next 
 or immediately with `highwater cluster elect`. For a whole topic the list is rotated per partition
 to spread leadership. The old replicas are kept until the new ones have caught up. Exit code 5 if
 --wait times out; the reassignment continues. --cancel restores the old replicas but, as in Kafka,
-not their order.";
+not their order.
+
+--throttle is removed when the reassignment has completed. If the command ends earlier, run it
+again, with the same or another rate.";
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -53,13 +58,22 @@ pub struct ReassignArgs {
     #[arg(long, value_name = "SECONDS", num_args = 0..=1)]
     #[arg(default_missing_value = "3600")]
     wait: Option<u64>,
+    /// Copy at most this many bytes per second to and from each broker, such as 50MiB.
+    #[arg(
+        long,
+        value_name = "RATE",
+        requires = "wait",
+        conflicts_with = "cancel"
+    )]
+    throttle: Option<ByteRate>,
 }
 
 pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
     let moving = &args.moving;
     let mut client = moving.bootstrap.connect()?;
     let (_, topic) = client.topic(&args.which.topic, false)?;
-    if moving.dry_run {
+    // A mistyped broker id must not leave a throttle behind.
+    if moving.dry_run || args.throttle.is_some() {
         args.check_brokers(&mut client)?;
     }
     let under_way = client.reassignments()?;
@@ -98,10 +112,16 @@ pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
         )));
     }
     if !moving.dry_run && !moves.is_empty() {
+        if let Some(rate) = args.throttle {
+            throttle::set(&mut client, &topic, &moved, rate)?;
+        }
         check_all(client.reassign(&moves)?)?;
         args.warn_of_fenced(&mut client)?;
         if let Some(seconds) = args.wait {
             await_reassignment(&mut client, moves.keys().cloned().collect(), seconds)?;
+        }
+        if args.throttle.is_some() {
+            throttle::remove(&mut client, &topic.name)?;
         }
     }
     // An operator may stop a broker based on this output, so it must show whether the reassignment
