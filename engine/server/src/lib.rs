@@ -9,7 +9,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use highwater_broker::{Broker, BrokerConfig, Frontend, Security, StartError, StartReport};
+use highwater_broker::{
+    Broker, BrokerConfig, ClientQuotas, Frontend, Security, StartError, StartReport,
+};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
 use highwater_metadata::settings::{self, Protocol};
@@ -39,8 +41,13 @@ impl<R: Runtime> Server<R> {
         let startup = Broker::open(runtime, config).await?;
         let broker = Arc::clone(startup.broker());
         let security = Security::new(&broker);
-        let kafka = KafkaFrontend::new(Arc::clone(&broker), Arc::clone(&security));
-        let mqtt = MqttFrontend::new(Arc::clone(&broker), Arc::clone(&security));
+        let quotas = ClientQuotas::new(&broker);
+        let kafka = KafkaFrontend::new(
+            Arc::clone(&broker),
+            Arc::clone(&security),
+            Arc::clone(&quotas),
+        );
+        let mqtt = MqttFrontend::new(Arc::clone(&broker), Arc::clone(&security), quotas);
         let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
         let report = startup.run(&frontends).await;
         mqtt.activate_rules().await;

@@ -7,6 +7,7 @@ use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
 
 use crate::handlers::versions::is_valid_software_name;
+use crate::throttles::Throttles;
 
 /// Maximum length in bytes of a logged client id, software name or software version.
 const NAME_BYTES_MAX: usize = 128;
@@ -20,6 +21,8 @@ pub(crate) struct Caller {
     pub(crate) identity: Identity,
     /// Unknown for a forwarded request.
     pub(crate) software: ClientSoftware,
+    /// Unused for a forwarded request.
+    pub(crate) throttles: Throttles,
 }
 
 /// The sender of a request, for log events.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{Accepted, Broker, Next, PartialRequest};
+use highwater_broker::{Accepted, Broker, Next, PartialRequest, Throttle};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
@@ -31,6 +31,7 @@ use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware};
 use crate::dispatch::{Reply, dispatch};
 use crate::sasl::{Exchange, Session, has_key};
+use crate::throttles::Throttles;
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
 const PENDING_RESPONSES_MAX: usize = 64;
@@ -81,6 +82,7 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
         listener: Arc::clone(&listener.name),
         identity,
         software: ClientSoftware::default(),
+        throttles: Throttles::default(),
     };
     let connection = Connection {
         frontend,
@@ -167,6 +169,9 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     /// Sends the responses that are ready, then waits for the next response or request frame.
     async fn step(&mut self) -> Result<(), Closed> {
         self.send_ready().await?;
+        if !self.mute_time().is_zero() {
+            Box::pin(self.stay_muted()).await?;
+        }
         let room = self.responses.len() < PENDING_RESPONSES_MAX;
         let waiting = match self.responses.front_mut() {
             Some(QueuedResponse::Waiting(pending)) => Some(pending),
@@ -208,6 +213,40 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
                 self.handle_frame(frame).await
             }
         }
+    }
+
+    fn mute_time(&self) -> Duration {
+        self.caller.throttles.mute_time(&self.frontend.quotas)
+    }
+
+    /// Sends responses but handles no request until the throttle time has passed. That time counts
+    /// as idle.
+    async fn stay_muted(&mut self) -> Result<(), Closed> {
+        let broker = Arc::clone(&self.frontend.broker);
+        let (runtime, idle_ms) = (broker.runtime(), broker.settings().connections_max_idle_ms);
+        let deadline = runtime.mono() + Duration::from_millis(idle_ms);
+        while runtime.mono() < deadline {
+            let pause = self.mute_time().min(Throttle::RECHECK_INTERVAL);
+            if pause.is_zero() {
+                return Ok(());
+            }
+            if let Some(QueuedResponse::Waiting(pending)) = self.responses.front_mut() {
+                if let Some(reply) = timeout(runtime, pause, pending).await {
+                    self.complete_front(reply)?;
+                    self.send_ready().await?;
+                }
+            } else if self.input.bytes.is_empty() {
+                // Only to notice a disconnect. Requests that precede one are still handled: with
+                // acks=0 the producer takes them as delivered.
+                let read = self.input.read(&mut self.reader, 1);
+                if let Some(Ok(0) | Err(_)) = timeout(runtime, pause, read).await {
+                    return Err(Closed);
+                }
+            } else {
+                runtime.sleep(pause).await;
+            }
+        }
+        Err(Closed)
     }
 
     /// Waits for every outstanding response and sends it.

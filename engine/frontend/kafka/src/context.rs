@@ -4,11 +4,13 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use highwater_broker::QuotaClient;
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::Runtime;
 
 use crate::authorization::Access;
 use crate::client::{Client, ClientSoftware};
+use crate::throttles::Throttles;
 use crate::unsupported::{Feature, UnsupportedLog};
 
 /// The connection and the header of one request.
@@ -23,6 +25,8 @@ pub(crate) struct Context<'a> {
     pub(crate) header: &'a RequestHeader,
     /// The client library; unknown for a request that another node forwarded.
     pub(crate) software: &'a ClientSoftware,
+    /// The quota state of the client's connection.
+    pub(crate) throttles: &'a Throttles,
     /// The front end's log of missing features.
     pub(crate) unsupported: &'a UnsupportedLog,
 }
@@ -36,6 +40,14 @@ impl Context<'_> {
     /// The client id; empty when the client sends none.
     pub(crate) fn client_id(&self) -> &str {
         self.header.client_id.as_deref().unwrap_or_default()
+    }
+
+    /// The names by which quotas apply to the request.
+    pub(crate) fn quota_client(&self) -> QuotaClient<'_> {
+        QuotaClient {
+            user: self.access.identity.user(),
+            client_id: self.client_id(),
+        }
     }
 
     /// The client's host as Kafka shows it in group descriptions.

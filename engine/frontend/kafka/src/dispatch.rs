@@ -16,6 +16,7 @@ use crate::authorization::denial;
 use crate::client::Caller;
 use crate::context::Context;
 use crate::error_code::ResponseError;
+use crate::throttles::with_throttle_time;
 use crate::{KafkaFrontend, admin, handlers, sasl};
 
 /// The action that the connection takes after a request has been handled.
@@ -64,12 +65,23 @@ pub(crate) async fn dispatch<R: Runtime>(
     ) {
         return reply;
     }
+    let produce_len = matches!(request, Request::Produce(_)).then_some(frame.len());
     if frontend.forwards(&request)
         && let Some(reply) = Box::pin(frontend.forward(caller, request.key(), frame)).await
     {
         return reply;
     }
-    handle_request(frontend, frontend.context(caller, &header), request).await
+    let context = frontend.context(caller, &header);
+    let muted_until = produce_len.and_then(|len| {
+        let throttles = context.throttles;
+        let time = throttles.record_produce(&frontend.quotas, context.quota_client(), len);
+        (!time.is_zero()).then(|| frontend.broker.runtime().mono() + time)
+    });
+    let reply = handle_request(frontend, context, request).await;
+    match muted_until {
+        Some(until) => with_throttle_time(&frontend.broker, &header, reply, until),
+        None => reply,
+    }
 }
 
 /// Runs `$handler` and encodes its response.

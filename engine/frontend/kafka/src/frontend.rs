@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::coordinator::Coordinators;
-use highwater_broker::{Broker, Frontend, PeerResponse, Security};
+use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
 use highwater_coordinator::groups::Event;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
@@ -36,6 +36,7 @@ const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 pub struct KafkaFrontend<R: Runtime> {
     pub(crate) broker: Arc<Broker<R>>,
     pub(crate) security: Arc<Security<R>>,
+    pub(crate) quotas: Arc<ClientQuotas<R>>,
     pub(crate) groups: Coordinators<R, Groups>,
     pub(crate) transactions: Coordinators<R, Transactions>,
     pub(crate) scratch: ScratchPool,
@@ -51,13 +52,18 @@ pub struct KafkaFrontend<R: Runtime> {
 
 impl<R: Runtime> KafkaFrontend<R> {
     /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
-    pub fn new(broker: Arc<Broker<R>>, security: Arc<Security<R>>) -> Arc<Self> {
+    pub fn new(
+        broker: Arc<Broker<R>>,
+        security: Arc<Security<R>>,
+        quotas: Arc<ClientQuotas<R>>,
+    ) -> Arc<Self> {
         let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups),
             transactions: Coordinators::new(Arc::clone(&broker), Transactions::default()),
             broker,
             security,
+            quotas,
             scratch: ScratchPool::default(),
             buffers: Buffers::default(),
             sequence_gaps: SequenceGaps::default(),
@@ -100,6 +106,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             access: self.access(&caller.identity),
             header,
             software: &caller.software,
+            throttles: &caller.throttles,
             unsupported: &self.unsupported,
         }
     }

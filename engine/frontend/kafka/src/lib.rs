@@ -22,6 +22,7 @@ mod leader_hints;
 mod sasl;
 mod scratch;
 mod sequence_gaps;
+mod throttles;
 mod transactions;
 mod unsupported;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_broker::{Broker, Frontend, PeerResponse, Security};
+use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
 use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_mqtt::ReasonCode;
@@ -40,6 +40,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct MqttFrontend<R: Runtime> {
     pub(crate) broker: Arc<Broker<R>>,
     pub(crate) security: Arc<Security<R>>,
+    pub(crate) quotas: Arc<ClientQuotas<R>>,
     pub(crate) settings: MqttSettings,
     /// Whether a listener can have clients that are not anonymous.
     has_users: AtomicBool,
@@ -69,7 +70,11 @@ pub struct MqttFrontend<R: Runtime> {
 
 impl<R: Runtime> MqttFrontend<R> {
     /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
-    pub fn new(broker: Arc<Broker<R>>, security: Arc<Security<R>>) -> Arc<Self> {
+    pub fn new(
+        broker: Arc<Broker<R>>,
+        security: Arc<Security<R>>,
+        quotas: Arc<ClientQuotas<R>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
             registry: ClientRegistry::new(broker.metadata().broker()),
@@ -79,6 +84,7 @@ impl<R: Runtime> MqttFrontend<R> {
             shares: ShareDispatchers::default(),
             broker,
             security,
+            quotas,
             has_users: AtomicBool::new(false),
             missed_claims: MissedClaims::default(),
             retained: RetainedStore::default(),

@@ -1,5 +1,5 @@
-//! A producer's batches stay in order when another broker forwards them, even if the leader yields
-//! to other tasks between batches.
+//! Forwarded Produce requests: batches stay in order even if the leader yields to other tasks between
+//! them, and count against a quota once.
 
 use highwater_protocol_kafka::message::messages::ProduceResponse;
 
@@ -34,6 +34,27 @@ fn a_forwarded_batch_does_not_overtake_one_that_is_slow_to_decompress() {
             let last = response.responses[0].partition_responses.last();
             let last = last.expect("each has a batch for partition 2");
             assert_eq!((last.error_code, last.base_offset), (0, offset));
+        }
+    });
+}
+
+#[test]
+fn a_forwarded_produce_request_counts_against_the_quota_on_the_receiving_broker_only() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let _nodes = three_with_topic(&world).await;
+        make_on(&world, &[1], Some("1"), "u").await;
+        let mut admin = Client::connect(&world, "10.0.0.3:9092").await;
+        let (entity, key) = (("client-id", None), "producer_byte_rate");
+        support::quotas::set_quota(&mut admin, entity, key, Some(1_000)).await;
+        for address in ["10.0.0.2:9092", "10.0.0.1:9092"] {
+            let mut client = Client::connect(&world, address).await;
+            let batch = batch_of(&[&"x".repeat(15_400)]);
+            client.send_batch("u", &batch, -1).await;
+            let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+            // The burst is 10,000 bytes.
+            assert_eq!(response.throttle_time_ms / 1000, 5, "{address}");
         }
     });
 }

@@ -90,6 +90,8 @@ pub async fn start_with_tail_cache(
 
 /// A Kafka client with one connection.
 pub struct Client {
+    /// The client id of the next request.
+    pub id: &'static str,
     reader: <<TestRuntime as Runtime>::Net as Net>::Reader,
     writer: <<TestRuntime as Runtime>::Net as Net>::Writer,
     input: BytesMut,
@@ -106,6 +108,7 @@ impl Client {
         Self {
             reader,
             writer,
+            id: "test",
             input: BytesMut::new(),
             correlation_id: 0,
         }
@@ -118,7 +121,7 @@ impl Client {
             .with_request_api_key(key as i16)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(StrBytes::from_static_str("test")));
+            .with_client_id(Some(StrBytes::from_static_str(self.id)));
         let mut frame = BytesMut::new();
         frame.put_i32(0);
         header

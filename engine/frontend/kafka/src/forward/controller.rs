@@ -19,6 +19,7 @@ use crate::client::{Caller, ClientSoftware};
 use crate::context::Context;
 use crate::dispatch::{Reply, dispatch};
 use crate::handlers::produce::{self, Progress};
+use crate::throttles::Throttles;
 
 /// Overall timeout for a forwarded request.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -128,6 +129,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             listener: listener.as_str().into(),
             identity,
             software: ClientSoftware::default(),
+            throttles: Throttles::default(),
         };
         Some((caller, frame.clone()))
     }

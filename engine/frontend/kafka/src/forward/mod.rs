@@ -13,6 +13,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 use order::ForwardOrder;
+pub(crate) use produce::decode_produce_response;
 use queue::Queue;
 
 /// The state of forwarded Produce requests, in both directions.

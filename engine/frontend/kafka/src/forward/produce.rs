@@ -223,7 +223,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         let version = context.version();
         let reply = produce::handle(self, context, part).appended().await;
         Box::pin(async move {
-            let response = decoded(version, await_reply(reply).await?)?;
+            let response = decode_produce_response(version, await_reply(reply).await?)?;
             sent.record_response(&response);
             Some(response)
         })
@@ -305,7 +305,9 @@ impl<R: Runtime> KafkaFrontend<R> {
         };
         Box::pin(async move {
             let response = match response.await {
-                Ok(PeerReply::Forwarded(frame)) if is_answered => decoded(version, frame),
+                Ok(PeerReply::Forwarded(frame)) if is_answered => {
+                    decode_produce_response(version, frame)
+                }
                 Ok(PeerReply::Forwarded(_)) => Some(ProduceResponse::default()),
                 Err(error) if !error.may_have_executed() => Some(rejection),
                 _ => None,
@@ -400,7 +402,7 @@ async fn await_reply(mut reply: Reply) -> Option<Bytes> {
 }
 
 /// Decodes a Produce response from its frame.
-fn decoded(version: i16, mut frame: Bytes) -> Option<ProduceResponse> {
+pub(crate) fn decode_produce_response(version: i16, mut frame: Bytes) -> Option<ProduceResponse> {
     if frame.len() < FRAME_LEN_BYTES {
         return None;
     }

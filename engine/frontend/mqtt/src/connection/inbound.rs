@@ -13,6 +13,7 @@ use highwater_runtime::{Reader, Runtime};
 use super::input::{Input, InputError};
 use super::packet_ids::Acknowledged;
 use super::responses::Response;
+use super::throttle::PublishThrottle;
 use super::{Connection, End, TOPIC_ALIAS_MAXIMUM, exactly_once, login, subscribe, until};
 use crate::publisher::Blocked;
 use crate::{Hub, mapping};
@@ -58,6 +59,7 @@ pub(super) async fn run<R: Runtime>(
         ..
     } = connection;
     let (mut state, mut turn_bytes) = (Inbound::default(), 0);
+    let mut throttle = PublishThrottle::default();
     loop {
         let len = match input.next_packet_len(hub.frontend.settings.packet_bytes_max) {
             Ok(Some(len)) => len,
@@ -75,6 +77,9 @@ pub(super) async fn run<R: Runtime>(
         };
         until(|| !connection.responses.borrow().is_full()).await;
         let packet = &input.buffered()[..len];
+        if throttle.must_wait(connection, packet) {
+            Box::pin(throttle.wait(connection)).await;
+        }
         match state.handle(connection, packet) {
             Ok(Step::Done) => {}
             Ok(Step::Blocked(blocked)) => match Box::pin(hub.unblock(blocked)).await {
@@ -100,6 +105,7 @@ pub(super) async fn run<R: Runtime>(
             Err(end) => return end,
         }
         hub.counters.received.add(packet);
+        throttle.record(connection, packet);
         input.consume(len);
         turn_bytes += len;
         if turn_bytes >= TURN_BYTES {

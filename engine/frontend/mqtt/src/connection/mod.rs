@@ -23,6 +23,7 @@ mod resume;
 mod stored;
 mod subscribe;
 mod sys;
+mod throttle;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

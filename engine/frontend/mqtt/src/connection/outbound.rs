@@ -37,6 +37,12 @@ struct Output {
     payload: Option<Bytes>,
 }
 
+impl Output {
+    fn len(&self) -> usize {
+        self.bytes.len() + self.payload.as_ref().map_or(0, Bytes::len)
+    }
+}
+
 /// The topic aliases that the client knows. Source: MQTT 5, 3.3.2.3.4.
 ///
 /// The first topic names keep their aliases: replacing them costs bytes when there are more names
@@ -52,11 +58,12 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>, writer: &mut imp
         ..
     } = connection;
     let (mut aliases, mut turn_bytes) = (TopicAliases::default(), 0);
+    let mut throttle = DeliveryThrottle::default();
     // After a failed write the input is still handled: it may hold publishes and a DISCONNECT.
     let mut is_broken = false;
     loop {
         let (Output { bytes, payload }, is_last) =
-            poll_fn(|context| poll_output(connection, context, &mut aliases)).await;
+            poll_fn(|context| poll_output(connection, context, &mut aliases, &mut throttle)).await;
         if let Some(stored) = &connection.stored
             && !connection.is_failed.get()
             && stored.must_save.take()
@@ -93,6 +100,7 @@ fn poll_output<R: Runtime>(
     connection: &Connection<R>,
     context: &mut Context<'_>,
     aliases: &mut TopicAliases,
+    throttle: &mut DeliveryThrottle,
 ) -> Poll<(Output, bool)> {
     let (version, mut output) = (connection.options.version, Output::default());
     let mut responses = connection.responses.borrow_mut();
@@ -110,7 +118,10 @@ fn poll_output<R: Runtime>(
         }
     } else if !connection.is_failed.get() {
         encode_releases(connection, &mut output);
-        encode_messages(connection, aliases, &mut output);
+        let (start, allowance) = (output.len(), throttle.poll_allowance(connection, context));
+        let len_max = start.saturating_add(allowance).min(WRITE_BYTES);
+        encode_messages(connection, aliases, len_max, &mut output);
+        throttle.record(connection, output.len() - start);
         encode_releases(connection, &mut output);
         let unblocks_input = was_full && !responses.is_full();
         let unblocks_refill = output.bytes.is_empty()
@@ -143,10 +154,12 @@ fn encode_releases<R: Runtime>(connection: &Connection<R>, output: &mut Output) 
     }
 }
 
-/// Moves messages from the session's queue to `output`, as far as the send quota allows.
+/// Moves messages from the session's queue to `output`, as far as the send quota allows and until
+/// `output` has `len_max` bytes.
 fn encode_messages<R: Runtime>(
     connection: &Connection<R>,
     aliases: &mut TopicAliases,
+    len_max: usize,
     output: &mut Output,
 ) {
     let session = &connection.session;
@@ -166,11 +179,11 @@ fn encode_messages<R: Runtime>(
                 false => next.qos == QoS::AtMostOnce || in_flight.has_room(),
             }
         };
-        let mut room = Some(WRITE_BYTES.saturating_sub(output.bytes.len()));
+        let mut room = Some(len_max.saturating_sub(output.bytes.len()));
         while let Some(next) = queued.deliveries.list.front() {
             let reference = references.as_ref().and_then(|it| it.front());
             if !is_sendable(next, reference)
-                || output.bytes.len() >= WRITE_BYTES
+                || output.bytes.len() >= len_max
                 || output.payload.is_some()
             {
                 return;

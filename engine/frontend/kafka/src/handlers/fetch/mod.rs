@@ -24,6 +24,7 @@ use crate::context::Context;
 use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
 use crate::fetch_session::{FetchContext, FetchParams, Key, SessionError};
+use crate::throttles::throttle_time_ms;
 use access::ReadAccess;
 
 /// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
@@ -41,7 +42,13 @@ pub(crate) async fn handle<R: Runtime>(
         true => forgotten_partitions(&request, version.min(12)),
         false => forgotten_partitions(&request, version),
     };
-    let at = (request.session_id, request.session_epoch);
+    let (quotas, throttles) = (&*frontend.quotas, context.throttles);
+    let allowance = throttles.fetch_allowance(quotas, context.quota_client());
+    let at = match (allowance, request.session_epoch) {
+        // A throttled full fetch creates no session: clients repeat it as a full fetch.
+        (0, 0) => (request.session_id, -1),
+        (_, epoch) => (request.session_id, epoch),
+    };
     let begin = {
         let draw = runtime.draw("fetch-session");
         frontend
@@ -52,6 +59,13 @@ pub(crate) async fn handle<R: Runtime>(
         Ok(begin) => begin,
         Err(error) => return reject(broker, context, error),
     };
+    if allowance == 0 {
+        // The session has taken the request's changes, and records nothing as sent (kafka rule 70).
+        let response = FetchResponse::default()
+            .with_session_id(begin.id())
+            .with_throttle_time_ms(throttle_time_ms(throttles.mute_time(quotas)));
+        return crate::dispatch::encoded(broker, context.header, &response);
+    }
     let mut plan = match plan(frontend, begin, asked) {
         Ok(plan) => plan,
         Err(error) => return reject(broker, context, error),
@@ -64,7 +78,7 @@ pub(crate) async fn handle<R: Runtime>(
             .for_each(|(_, asked)| asked.current_epoch = -1);
     }
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
-    let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX);
+    let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
     let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
     // The partitions of a session are checked in every request, so a revocation applies at once.
     let is_checked = !(context.access.is_exempt()
@@ -117,7 +131,9 @@ pub(crate) async fn handle<R: Runtime>(
         }
     }
     match fetch.build_response(begin, found).await {
-        Ok((response, records)) => {
+        Ok((mut response, records)) => {
+            let len = records.iter().flatten().map(|part| part.len()).sum();
+            response.throttle_time_ms = throttle_time_ms(throttles.record_fetch(quotas, len));
             let id = context.header.correlation_id;
             match fetch::encode(id, version, &response, &records) {
                 Ok(parts) => Reply::Now(parts),
