@@ -25,8 +25,14 @@ SETTINGS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.Stand
             # The connections of the script must stay with the coordinators.
             "auto.leader.rebalance.enable": "false"}
 
-# Intended differences: the title of a block, a pattern for its differing lines, and the reason.
-ACCEPTED = ()
+# Intended differences, which docs/compatibility.md describes: a pattern for a recorded line, and its replacement.
+ACCEPTED = (
+    # Apache Kafka fails the whole request or closes the connection if an ACL or a filter has an invalid enum value.
+    (r"^(\w+=(unknown|UNKNOWN)): connection closed$", r"\1: INVALID_REQUEST"),
+    (r" (MATCH|ANY|UNKNOWN): (connection closed|UNKNOWN_SERVER_ERROR, UNKNOWN_SERVER_ERROR)$", r" \1: INVALID_REQUEST, ok"),
+    # Before the login is complete, Highwater does not decode requests other than those of SASL and ApiVersions.
+    (r"^((only a handshake|SCRAM with only the first message): .*)ILLEGAL_SASL_STATE$", r"\1connection closed"),
+)
 
 
 def outcomes(binary, count):
@@ -48,17 +54,20 @@ def outcomes(binary, count):
     return world.blocks
 
 
-def recorded():
+def recorded(replacements):
+    def adapted(line):
+        for pattern, replacement in replacements:
+            line = re.sub(pattern, replacement, line)
+        return line
+
     blocks = (block.splitlines() for block in EXPECTED.read_text().split("\n\n")[1:])
-    return {title: [line[2:] for line in lines] for title, *lines in blocks}
+    return {title: [adapted(line[2:]) for line in lines] for title, *lines in blocks}
 
 
-def differences(title, expected, got):
-    """Returns the lines of a diff, or nothing if every differing line is accepted."""
-    diff = [line for line in difflib.ndiff(expected, got) if line[0] != "?"]
-    patterns = [pattern for block, pattern, _ in ACCEPTED if block == title]
-    unexplained = [line for line in diff if line[0] != " " and not any(re.search(one, line) for one in patterns)]
-    return [line for line in diff if line in unexplained or re.fullmatch(r"  v[\d,]+", line)] if unexplained else []
+def differences(expected, got):
+    """Returns the lines that differ, with the versions that they belong to."""
+    diff = difflib.ndiff(expected, got) if expected != got else []
+    return [line for line in diff if line[0] in "+-" or re.fullmatch(r"  v[\d,]+", line)]
 
 
 def main():
@@ -73,11 +82,11 @@ def main():
     if arguments.record:
         EXPECTED.write_text(HEADER + "".join(f"\n{title}\n" + "".join(f"  {line}\n" for line in lines)
                                              for title, lines in got.items()))
-    expected, differing = recorded(), 0
+    expected, differing = recorded(() if arguments.binary == APACHE_KAFKA else ACCEPTED), 0
     for title in expected | got:
-        if lines := differences(title, expected.get(title, []), got.get(title, [])):
+        if lines := differences(expected.get(title, []), got.get(title, [])):
             differing += 1
-            print(f"{title} (- Apache Kafka, + this broker)", *lines, "", sep="\n")
+            print(f"{title} (- expected, + this broker)", *lines, "", sep="\n")
     print(f"acls: {len(expected | got) - differing} blocks match, {differing} differ")
     return 1 if differing else 0
 

@@ -190,10 +190,11 @@ def configs(m):
     m.ask("DescribeConfigs", (4,), resources(BROKER, [node], ConfigurationKeys=None), "of a broker")
     for kind, name, note in ((BROKER, "", "the cluster"), (LOGGER, node, "loggers"), (GROUP, m.group, "a group")):
         m.ask("DescribeConfigs", (4,), resources(kind, [name], ConfigurationKeys=None), f"of {note}", denials)
-    for api, versions in (("AlterConfigs", (0, 2)), ("IncrementalAlterConfigs", (0, 1))):
+    # Apache Kafka rejects an AlterConfigs for the cluster, because it would remove its default of min.insync.replicas.
+    for api, versions, brokers in (("AlterConfigs", (0, 2), [node]), ("IncrementalAlterConfigs", (0, 1), ["", node])):
         topic, broker = ([{"Name": key, "Value": "86400000"}] for key in ("retention.ms", "log.retention.ms"))
         m.ask(api, versions, {**resources(TOPIC, MIXED, Configs=topic), "ValidateOnly": True}, "of topics")
-        m.ask(api, versions, {**resources(BROKER, ["", node], Configs=broker), "ValidateOnly": True}, "of brokers")
+        m.ask(api, versions, {**resources(BROKER, brokers, Configs=broker), "ValidateOnly": True}, "of brokers")
 
 
 def topics(m):

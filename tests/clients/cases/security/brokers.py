@@ -63,7 +63,10 @@ class Highwater:
         for broker in started.values():
             broker.process.terminate()
         for broker in started.values():
-            broker.stop()
+            try:
+                broker.await_end()
+            except subprocess.TimeoutExpired:
+                broker.process.kill()
         return [f"broker {node} exited with {broker.process.returncode}: {broker.tail()}"
                 for node, broker in started.items() if broker.process.wait() != 0 or node in exited]
 

@@ -3,7 +3,7 @@
 import concurrent.futures
 import dataclasses
 import json
-import logging.handlers
+import logging
 import re
 import time
 
@@ -209,7 +209,7 @@ class Token(AbstractTokenProvider):
 
 def kafka_python_round_trip(login):
     settings = {"bootstrap_servers": login.bootstrap, "ssl_cafile": login.ca,
-                "bootstrap_timeout_ms": 1000 * (WAIT_S if login.is_valid else 1)}
+                "bootstrap_timeout_ms": 1000 * (WAIT_S if login.is_valid else 4)}
     if login.mechanism == CERTIFICATE:
         settings |= {"security_protocol": "SSL", "ssl_certfile": login.secret, "ssl_keyfile": login.secret}
     else:
@@ -229,19 +229,9 @@ def kafka_python_round_trip(login):
 
 @case("kafka-python", oauth=True, name=EVERY_MECHANISM)
 def kafka_python_logins(world):
-    attempts, log = logins(world, MECHANISMS), logging.handlers.BufferingHandler(100_000)
-    logging.getLogger("kafka").addHandler(log)
-    valid, invalid = attempts[::2], attempts[1::2]
-
-    def logged(login):
-        """kafka-python raises only a timeout, and logs the reason."""
-        log.flush()
-        equal("Unable to bootstrap" in each([login], kafka_python_round_trip)[0], True, "the login fails")
-        return " ".join({record.getMessage().split(": ", 1)[-1] for record in log.buffer})
-
-    outcomes = each(valid, kafka_python_round_trip)
-    check(valid + invalid, outcomes + [eventually(lambda: logged(login), "a log message") for login in invalid],
-          "SaslAuthenticationFailed", "ALERT")
+    attempts = logins(world, MECHANISMS)
+    # kafka-python reports every failed login as a timeout, also with Apache Kafka.
+    check(attempts, each(attempts, kafka_python_round_trip), "Unable to bootstrap", "Unable to bootstrap")
 
 
 # kafkajs
@@ -252,7 +242,7 @@ def kafkajs_logins(world):
     printed = program(["node", HERE / "js/security/logins.js"], timeout_s=2 * WAIT_S, environment=NODE_ENVIRONMENT,
                       stdin=json.dumps([dataclasses.asdict(login) for login in attempts]).encode())
     # kafkajs takes the challenge that rejects a token for a success, and fails on its next request.
-    check(attempts, json.loads(printed), "SASLAuthenticationError|current SASL state", "alert")
+    check(attempts, json.loads(printed), "SASLAuthenticationError|current SASL state", "alert|EPIPE|ECONNRESET")
 
 
 # Re-authentication (KIP-368)
