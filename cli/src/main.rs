@@ -28,6 +28,7 @@ fn main() -> ExitCode {
     log::flush();
     match done {
         Ok(()) => ExitCode::SUCCESS,
+        Err(failure) if failure.message.is_empty() => ExitCode::from(failure.code),
         Err(failure) => {
             log::write(format!("highwater: {failure}\n"));
             log::flush();

@@ -60,6 +60,7 @@ const COMMANDS: &[&[&str]] = &[
     &["acl", "deny"],
     &["acl", "list"],
     &["acl", "delete"],
+    &["acl", "can"],
     &["log"],
     &["log", "dump"],
     &["log", "verify"],

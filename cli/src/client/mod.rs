@@ -13,7 +13,7 @@ mod error;
 mod fetch;
 mod fetched;
 mod groups;
-mod mqtt_admin;
+mod private_api;
 mod producer;
 mod producer_state;
 mod quotas;

@@ -1,5 +1,6 @@
 //! `highwater acl`: create, list, delete and test the ACLs of Kafka and MQTT clients.
 
+mod can;
 mod syntax;
 
 use std::collections::BTreeSet;
@@ -85,6 +86,9 @@ pub enum AclCommand {
     /// Delete ACLs.
     #[command(after_help = DELETE_EXAMPLES)]
     Delete(DeleteArgs),
+    /// Show whether a user may perform an operation, and which rule decides.
+    #[command(after_help = can::EXAMPLES)]
+    Can(can::CanArgs),
 }
 
 /// Arguments of `acl allow` and `acl deny`.
@@ -163,6 +167,7 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
         AclCommand::Deny(args) => create(&args, Permission::Deny),
         AclCommand::List(args) => list(&args),
         AclCommand::Delete(args) => delete(&args),
+        AclCommand::Can(args) => can::run(&args),
     }
 }
 
@@ -296,19 +301,13 @@ fn report(
     Ok(result?)
 }
 
-fn user(acl: &Acl) -> &str {
-    acl.principal
-        .strip_prefix("User:")
-        .unwrap_or(&acl.principal)
-}
-
 /// The permission, user, operation, resource and host, without control characters.
 fn cells(acl: &Acl) -> [String; 5] {
     let operation = operation_name(acl.operation, acl.resource_type);
     let resource = Resource::of(acl).to_string();
     [
         acl.permission.name(),
-        user(acl),
+        syntax::user(&acl.principal),
         operation,
         &resource,
         &acl.host,

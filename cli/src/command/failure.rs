@@ -46,6 +46,13 @@ impl Failure {
         }
     }
 
+    /// Only an exit code, for a negative result that the command has already printed.
+    #[must_use]
+    pub fn silent(code: u8) -> Self {
+        let message = String::new();
+        Self { code, message }
+    }
+
     /// The command line is invalid.
     #[must_use]
     pub fn usage(message: impl Into<String>) -> Self {

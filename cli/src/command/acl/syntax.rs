@@ -112,10 +112,15 @@ impl fmt::Display for Resource {
 
 /// Parses `NAME` or `User:NAME` into a principal.
 pub(super) fn principal(text: &str) -> Result<String, &'static str> {
-    match text.strip_prefix("User:").unwrap_or(text) {
+    match user(text) {
         "" => Err("expected a user name, or '*' for everyone"),
         name => Ok(format!("User:{name}")),
     }
+}
+
+/// The user name of `principal`.
+pub(super) fn user(principal: &str) -> &str {
+    principal.strip_prefix("User:").unwrap_or(principal)
 }
 
 /// Parses the name of an operation, also as Kafka's tools spell it.

@@ -16,7 +16,10 @@ pub(crate) async fn handle<R: Runtime>(
 ) -> Option<Vec<Bytes>> {
     let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
     let (correlation_id, call) = AdminCall::decode_request(frame).ok()?;
-    let reply = match call.and_then(|call| authorized(frontend, caller, call)) {
+    let reply = match call {
+        Ok(call) if let Some(operation) = missing_right(frontend, caller, &call) => {
+            Reply::Denied(operation as u8)
+        }
         Ok(AdminCall::Authorize(query)) => decide(&frontend.security, caller, &query)
             .unwrap_or_else(|| {
                 let why = "the host, the resource type or the operation is invalid";
@@ -28,15 +31,15 @@ pub(crate) async fn handle<R: Runtime>(
     Some(reply.encode_admin_response(correlation_id))
 }
 
-/// Returns `call` if `caller` has the right on the cluster that it needs.
-fn authorized<R: Runtime>(
+/// The operation on the cluster that `call` needs, if `caller` may not perform it.
+fn missing_right<R: Runtime>(
     frontend: &KafkaFrontend<R>,
     caller: &Identity,
-    call: AdminCall,
-) -> Result<AdminCall, PeerRejection> {
-    let operation = match &call {
+    call: &AdminCall,
+) -> Option<Operation> {
+    let operation = match call {
         AdminCall::Authorize(query) if query.user == caller.user() && query.host.is_none() => {
-            return Ok(call);
+            return None;
         }
         AdminCall::Authorize(_)
         | AdminCall::DescribeMapping
@@ -44,14 +47,8 @@ fn authorized<R: Runtime>(
         | AdminCall::DescribeSession(_) => Operation::Describe,
         AdminCall::DeleteSession(_) => Operation::Alter,
     };
-    frontend.access(caller).cluster(operation).map_err(|_| {
-        let (user, operation) = (caller.user(), operation.name());
-        PeerRejection::Impossible(format!(
-            "user {user:?} may not {operation} the cluster; an administrator can allow it with \
-             `highwater acl allow {user:?} {operation} cluster`"
-        ))
-    })?;
-    Ok(call)
+    let allowed = frontend.access(caller).cluster(operation);
+    allowed.is_err().then_some(operation)
 }
 
 /// Handles [`AdminCall::Authorize`]; `None` if a field is invalid.

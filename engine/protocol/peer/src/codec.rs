@@ -149,6 +149,7 @@ tagged!(Reply {
     91 Copied(offsets),
     92 SessionDescriptions(sessions),
     93 SessionDeleted(existed),
+    94 Denied(operation),
 });
 
 tagged!(TransactionCall {

@@ -249,6 +249,9 @@ pub enum Reply {
     SessionDescriptions(Vec<crate::SessionDescription>),
     /// Response to [`crate::AdminCall::DeleteSession`]: whether the session existed.
     SessionDeleted(bool),
+    /// Response to an [`crate::AdminCall`] that the ACLs do not allow: the code, as in CreateAcls,
+    /// of the operation on the cluster that it needs.
+    Denied(u8),
     /// Response to any call: the request was rejected.
     Rejected(PeerRejection),
 }

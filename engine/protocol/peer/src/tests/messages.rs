@@ -396,6 +396,7 @@ fn front_end_samples() -> [(&'static str, Frame); 24] {
             reply(Reply::SessionDescriptions(vec![description])),
         ),
         ("session_deleted", reply(Reply::SessionDeleted(true))),
+        ("denied", reply(Reply::Denied(8))),
         ("committed", reply(Reply::Committed)),
         ("sequence_gap", reply(Reply::SequenceGap)),
         ("out_of_range", reply(Reply::OutOfRange { start, end })),

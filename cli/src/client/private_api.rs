@@ -1,9 +1,12 @@
-//! The requests about MQTT, which only Highwater serves: see [`AdminCall`].
+//! The requests that only Highwater serves: see [`AdminCall`].
 
-use highwater_protocol_peer::{AdminCall, MappingStatus, PeerRejection, Reply, SessionDescription};
+use highwater_metadata::acl::Operation;
+use highwater_protocol_peer::{
+    AccessQuery, AdminCall, MappingStatus, PeerRejection, Reply, SessionDescription,
+};
 use kafka_protocol::error::ResponseError;
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, Right};
 
 impl Client {
     /// The mapping rules as the broker at `addr` knows them, or any broker.
@@ -51,6 +54,18 @@ impl Client {
         })
     }
 
+    /// Whether a broker would allow `query`, and the ACL or setting that decides.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn authorize(&mut self, query: AccessQuery) -> Result<(bool, String), ClientError> {
+        let call = AdminCall::Authorize(query);
+        self.call_admin(None, &call, "test the ACLs", |reply| match reply {
+            Reply::Authorization { is_allowed, reason } => Some((is_allowed, reason)),
+            _ => None,
+        })
+    }
+
     /// Sends `call`, and retries while the broker reports a transient failure.
     fn call_admin<T>(
         &mut self,
@@ -73,6 +88,16 @@ impl Client {
                     code: ResponseError::InvalidRequest.code(),
                     message: Some(why),
                 }),
+                Ok(Reply::Denied(code))
+                    if let Some(operation) = Operation::from_code(code.cast_signed()) =>
+                {
+                    let error = ClientError::Rejected {
+                        what: what.to_owned(),
+                        code: ResponseError::ClusterAuthorizationFailed.code(),
+                        message: None,
+                    };
+                    Err(client.needs(Right::Cluster(operation.name()), error))
+                }
                 Ok(reply) => Ok((addr, reply)),
                 Err(error) => {
                     client.connections.remove(&addr);
