@@ -34,6 +34,10 @@ use crate::unsupported::{is_mqtt_connect, is_tls_handshake};
 /// Buffer space for one read. Most messages of a login are smaller.
 const READ_BYTES: usize = 512;
 
+/// How long a failed connection stays open, unless the client closes it or sends more. kafka-python
+/// discards a response that arrives together with the end of the stream, and reports a disconnect.
+const LINGER: Duration = Duration::from_millis(500);
+
 /// A successful login.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Session {
@@ -113,7 +117,10 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
                 Err(failed) => failed.to_string(),
             };
             let response = authenticate_error(ResponseError::SaslAuthenticationFailed, why);
-            return self.send(&header?, &response).await.and(None);
+            self.send(&header?, &response).await?;
+            let runtime = self.frontend.broker.runtime();
+            timeout(runtime, LINGER, self.reader.readable()).await;
+            return None;
         }
     }
 
