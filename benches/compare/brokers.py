@@ -163,7 +163,9 @@ class Highwater(Broker):
 
     def start(self, *probe, topic="first"):
         command = (self.binary, "start", "--data-dir", self.directory / "data")
-        command += ("--kafka", self.bootstrap, *self.more_arguments)
+        if not any(setting.startswith("listeners=") for setting in self.settings):
+            command += ("--kafka", self.bootstrap)
+        command += tuple(self.more_arguments)
         command += tuple(f"-c{setting}" for setting in self.settings)
         figures = self.run("start", topic, *probe, "--", *command, limit=900)
         self.pid = figures["pid"]
@@ -171,8 +173,8 @@ class Highwater(Broker):
 
     def add_tls_listener(self, port, keystore):
         """Takes effect at the next start. `keystore` is a PEM file with the key and the certificate."""
-        self.more_arguments = ("--kafka", f"SSL://127.0.0.1:{port}")
-        self.settings = ("ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}")
+        self.settings = (f"listeners=PLAINTEXT://{self.bootstrap},SSL://127.0.0.1:{port}",
+                         "ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}")
 
     def format(self):
         """Does nothing: Highwater creates its data directory at startup, within the measured time."""

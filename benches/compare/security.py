@@ -49,7 +49,7 @@ def tls(bench):
                 bench.record(row, side, {**figures, "mb_cpu_s": 1000 / figures["broker_cpu_s_gb"]})
     finally:
         for side in bench.sides:
-            side.settings = side.more_arguments = ()
+            side.settings = ()
         bench.stop()
 
 

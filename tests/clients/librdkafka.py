@@ -42,12 +42,14 @@ BUILD = ("./configure --disable-gssapi --disable-curl --disable-optimization --d
          "make -C tests build")
 
 # (file, old, new). Kafka 4 rejects segments below 1 MiB too. 0077 then needs more records to fill one.
-PATCHES = (("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576"),
+# 0081 alters some broker setting, and chooses one of Kerberos, which Highwater rejects.
+PATCHES = (("0081-admin.c", "sasl.kerberos.min.time.before.relogin", "log.segment.delete.delay.ms"),
+           ("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576"),
            ("0077-compaction.c", "partition, 20, 1024", "partition, 1100, 1024"),
            ("0129-fetch_aborted_msgs.c", '"segment.bytes", "20000"', '"segment.bytes", "1048576"'))
 
-# 0098 starts a JVM for each of its steps.
-TIMEOUT_MULTIPLIERS = {"0098": 5}
+# These start a JVM for each of their steps.
+TIMEOUT_MULTIPLIERS = {"0098": 5, "0109": 3, "0115": 3, "0119": 3}
 
 SETTINGS = {"num.partitions": 4, "authorizer.enable": "true", "allow.everyone.if.no.acl.found": "true"}
 
@@ -92,13 +94,13 @@ def build():
 
 def run_number(suite, number, brokers):
     """Runs all tests with one number and returns the name, state and output of each."""
-    own, bootstrap = brokers.directory / number, brokers.bootstrap
+    own, client = brokers.directory / number, brokers.client(number)
     own.mkdir()
-    (own / "test.conf").write_text(f"bootstrap.servers={bootstrap}\n"
-                                   f"test.timeout.multiplier={TIMEOUT_MULTIPLIERS.get(number, 1)}\n"
-                                   + "".join(f"{key}={value}\n" for key, value in brokers.client.items()))
+    (own / "test.conf").write_text(f"test.timeout.multiplier={TIMEOUT_MULTIPLIERS.get(number, 1)}\n"
+                                   + "".join(f"{key}={value}\n" for key, value in client.items()))
     report = own / "report.json"
-    environment = {**os.environ, **brokers.environment, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0", "BROKERS": bootstrap,
+    environment = {**os.environ, **brokers.environment, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0",
+                   "BROKERS": client["bootstrap.servers"],
                    "TEST_REPORT": str(report), "RDKAFKA_TEST_CONF": str(own / "test.conf"),
                    "KAFKA_PATH": str(suite / "kafka"), "TEST_CONSUMER_GROUP_PROTOCOL": "classic",
                    "LD_LIBRARY_PATH": f"{suite}/src:{suite}/src-cpp"}
@@ -133,17 +135,20 @@ def numbers(suite, wanted):
 
 
 class Open:
-    """Three brokers that need no login. `client` and `environment` are added to those of each test."""
+    """Three brokers that need no login. `environment` is added to that of each test."""
 
     def __init__(self, binary, directory):
-        self.directory, self.client, self.environment = directory, {}, {}
+        self.directory, self.environment = directory, {}
         # 0101 expects these rack names.
         settings = [*(f"{key}={value}" for key, value in SETTINGS.items()), "broker.rack=RACK{number}"]
         self.nodes = Nodes(binary, directory, settings)
 
     def start(self):
         self.nodes.start(*self.nodes.brokers)
-        self.bootstrap = self.nodes.bootstrap
+
+    def client(self, _number):
+        """The client settings of a test."""
+        return {"bootstrap.servers": self.nodes.bootstrap}
 
     def stop(self):
         try:
@@ -155,14 +160,14 @@ class Open:
 
 
 class Secured:
-    """The interface of `Open` for three brokers that need a client certificate and a SCRAM login."""
+    """The interface of `Open` for three brokers that need a SCRAM login or a client certificate."""
 
     def __init__(self, binary, directory):
         self.directory, authority = directory, Authority(directory, "trusted")
         ca, client, password = authority.certificate, authority.issue(ADMIN, RSA), scram.password_of(ADMIN)
-        self.nodes = Highwater(binary, directory, 3, {"SASL_SSL": "SASL_SSL"}, SETTINGS | {
+        self.nodes = Highwater(binary, directory, 3, {"SASL_SSL": "SASL_SSL", "SSL": "SSL"}, SETTINGS | {
             "ssl.keystore.location": authority.issue("broker"), "ssl.keystore.type": "PEM", "ssl.truststore.location": ca,
-            "ssl.client.auth": "required", "connections.max.reauth.ms": 5000}, [ADMIN])
+            "listener.name.ssl.ssl.client.auth": "required", "connections.max.reauth.ms": 5000}, [ADMIN])
         # 0097 reads the client's identity in each format.
         commands = {"SSL_pub_pem": ("x509", "-in", client), "SSL_pub_der": ("x509", "-in", client, "-outform", "DER"),
                     "SSL_priv_pem": ("pkey", "-in", client, "-aes256", "-passout", f"pass:{password}"),
@@ -172,13 +177,18 @@ class Secured:
         for name, command in commands.items():
             openssl(*command, "-out", directory / name)
         self.environment = {"SSL_password": password, **{name: str(directory / name) for name in commands}}
-        self.client = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": ADMIN,
-                       "sasl.password": password, "ssl.ca.location": ca, "ssl.key.password": password,
-                       "ssl.certificate.location": directory / "SSL_pub_pem", "ssl.key.location": directory / "SSL_priv_pem"}
+        self.credentials = {
+            "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": ADMIN, "sasl.password": password,
+            "ssl.ca.location": ca, "ssl.key.password": password,
+            "ssl.certificate.location": directory / "SSL_pub_pem", "ssl.key.location": directory / "SSL_priv_pem"}
 
     def start(self):
         self.nodes.start()
-        self.bootstrap = ",".join(addresses["SASL_SSL"] for addresses in self.nodes.addresses.values())
+
+    def client(self, number):
+        listener = "SSL" if number == "0097" else "SASL_SSL"
+        return {"bootstrap.servers": ",".join(addresses[listener] for addresses in self.nodes.addresses.values()),
+                "security.protocol": listener, **self.credentials}
 
     def stop(self):
         if failures := self.nodes.stop():
