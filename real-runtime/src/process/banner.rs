@@ -5,11 +5,11 @@ use std::io::{self, Write};
 
 use highwater_broker::StartReport;
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Durability, Layers, Listener, Protocol};
+use highwater_metadata::settings::{Durability, Layers, Listener, Protocol, SecurityProtocol};
 use highwater_types::Endpoint;
 
 use super::data_dir::Directory;
-use super::listeners::{Bound, MQTT_PORT};
+use super::listeners::{Bound, BoundListener, MQTT_PORT};
 use super::members::{self, Members};
 use super::node::Node;
 use crate::text;
@@ -172,16 +172,21 @@ fn mqtt(text: &mut String, label: &str, bound: &Bound) {
 }
 
 fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
+    let options = |one: &BoundListener| match one.listener.security {
+        SecurityProtocol::Plaintext => "",
+        _ => " --client-config FILE",
+    };
+    let flag = format!("{flag}{}", options(&bound.listeners[0]));
     let _ = writeln!(
         text,
         "Try:  echo hello | highwater produce greetings{flag}   then   \
          highwater consume greetings -o start{flag}"
     );
-    if let Some(port) = bound.of(Protocol::Mqtt).next().map(|it| it.address.port()) {
-        let mqtt = match port {
+    if let Some(first) = bound.of(Protocol::Mqtt).next() {
+        let mqtt = match first.address.port() {
             MQTT_PORT => String::new(),
             port => format!(" --mqtt 127.0.0.1:{port}"),
-        };
+        } + options(first);
         let _ = writeln!(
             text,
             "      highwater pub sensors/a 21.5{mqtt}   then   \

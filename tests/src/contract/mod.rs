@@ -16,7 +16,7 @@ use highwater_runtime::Runtime;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-pub use worlds::{Real, Sim};
+pub use worlds::{Real, RealTls, Sim};
 
 /// One process on one data directory.
 pub trait World: Sized {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_runtime::task::oneshot;
+use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Listener, Net, NetError, Reader, Runtime, Writer};
 
 use super::{Draws, World};
@@ -73,6 +73,7 @@ pub fn random_streams<W: World>(seed: u64) {
 }
 
 async fn echo<R: Reader, W: Writer>(mut reader: R, mut writer: W) {
+    reader.handshake().await.expect("the client is trusted");
     loop {
         reader.readable().await.expect("the connection lives");
         let mut into = BytesMut::with_capacity(4096);
@@ -175,7 +176,8 @@ pub fn slow_reader<W: World>(seed: u64) {
             writer.shutdown().await.expect("the connection lives");
             let _ = tell.send(());
         });
-        let (reader, _writer, _) = listener.accept().await.expect("the port is bound");
+        let (mut reader, _writer, _) = listener.accept().await.expect("the port is bound");
+        reader.handshake().await.expect("the client is trusted");
         runtime.sleep(Duration::from_millis(50)).await;
         let waits = matches!(told.try_recv(), Ok(None));
         assert!(waits, "24 MiB went into a connection that is never read");
@@ -184,5 +186,51 @@ pub fn slow_reader<W: World>(seed: u64) {
             "seed {seed}: bytes changed on the way"
         );
         told.await.expect("the writer ends");
+    });
+}
+
+/// Checks that the handshake returns `subject`, that a cancelled read loses nothing, and that a
+/// connection is read while its writer is blocked.
+///
+/// # Panics
+/// When the network breaks its contract.
+pub fn handshake_and_full_duplex<W: World>(seed: u64, subject: Option<&str>) {
+    let world = W::start(seed);
+    let runtime = world.runtime().clone();
+    world.run(async move {
+        let listener = runtime.net().listen("127.0.0.1:0").await;
+        let mut listener = listener.expect("a free port");
+        let (other, addr) = (runtime.clone(), listener.local_addr().to_string());
+        let sent = Bytes::from(Draws::new(seed).bytes(200_000));
+        let pieces = sent.clone();
+        runtime.spawn("client", async move {
+            let connected = other.net().connect(&addr, LIMIT).await;
+            let (_never_read, mut writer) = connected.expect("the port is open");
+            for piece in pieces.chunks(30_000) {
+                other.sleep(Duration::from_millis(5)).await;
+                let mut parts = vec![pieces.slice_ref(piece)];
+                writer.write_all(&mut parts).await.expect("the peer reads");
+            }
+            std::future::pending::<()>().await;
+        });
+        let (mut reader, mut writer, _) = listener.accept().await.expect("the port is bound");
+        let presented = reader.handshake().await.expect("the client is trusted");
+        assert_eq!(presented.as_deref(), subject);
+        let (tell, mut told) = oneshot::channel();
+        runtime.spawn("writer", async move {
+            let mut parts = vec![Bytes::from(vec![0; 24 << 20])];
+            let _ = tell.send(writer.write_all(&mut parts).await);
+        });
+        let mut received = Vec::new();
+        while received.len() < sent.len() {
+            let mut into = BytesMut::with_capacity(7_000);
+            match timeout(&runtime, Duration::from_millis(1), reader.read(&mut into)).await {
+                Some(read) => assert!(read.is_ok_and(|len| len > 0), "seed {seed}: it ended"),
+                None => assert!(into.is_empty(), "seed {seed}: a cancelled read took bytes"),
+            }
+            received.extend_from_slice(&into);
+        }
+        assert!(received == sent, "seed {seed}: bytes changed on the way");
+        assert!(matches!(told.try_recv(), Ok(None)), "the writer is blocked");
     });
 }

@@ -180,6 +180,37 @@ fn a_broker_without_a_replica_returns_the_current_leader_and_its_endpoint() {
 }
 
 #[test]
+fn a_broker_without_the_clients_listener_is_omitted_and_cannot_be_its_leader() {
+    use highwater_protocol_kafka::message::messages::{MetadataRequest, MetadataResponse};
+    let world = TestRuntime::new(25);
+    world.block_on(async {
+        let mut other = config(2, 2);
+        other.endpoints[0].listener = "OTHER".to_owned();
+        let first = begin(&world.machine(1), 1, 2);
+        let _second = begin_as(&world.machine(2), other).await.expect("it starts");
+        let first = first.await.expect("it starts");
+        until(&world, "both brokers are unfenced", || {
+            let state = first.metadata().state();
+            state.brokers().filter(|broker| !broker.fenced).count() == 2
+        })
+        .await;
+        make_on(&world, &[2, 1], None, "t").await;
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        // LISTENER_NOT_FOUND exists from version 6; before, it is LEADER_NOT_AVAILABLE.
+        for (version, error) in [(6, 72), (5, 5)] {
+            let request = MetadataRequest::default().with_topics(None);
+            client.send(ApiKey::Metadata, version, &request).await;
+            let response: MetadataResponse = client.receive(ApiKey::Metadata, version).await;
+            let listed: Vec<i32> = response.brokers.iter().map(|it| it.node_id.0).collect();
+            let partition = &response.topics[0].partitions[0];
+            assert_eq!(listed, [1]);
+            assert_eq!((partition.error_code, partition.leader_id.0), (error, -1));
+            assert_eq!(partition.offline_replicas, [2]);
+        }
+    });
+}
+
+#[test]
 fn a_voter_is_removed_and_added_again_without_downtime() {
     let world = TestRuntime::new(24);
     world.block_on(async {
