@@ -11,6 +11,7 @@ use highwater_protocol_mqtt::{
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Runtime, Writer};
 
+use super::throttle::DeliveryThrottle;
 use super::{Connection, End, denied, refill};
 use crate::mapping::remaining_seconds;
 use crate::queue::{Delivery, QueuedSet};
