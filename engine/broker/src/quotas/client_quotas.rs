@@ -1,6 +1,5 @@
 //! Finds the token bucket of a client. Kafka: ClientQuotaManager.
 
-use std::hash::{DefaultHasher, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use highwater_metadata::Metadata;
 use highwater_metadata::quotas::{EntityType, QuotaKey, Quotas};
 use highwater_runtime::Runtime;
+use sha2::{Digest, Sha256};
 
 use super::Rate;
 use super::buckets::{Buckets, SharedBucket};
@@ -29,8 +29,8 @@ pub struct QuotaClient<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct BucketKey {
     key: QuotaKey,
-    user: Option<u64>,
-    client_id: Option<u64>,
+    user: Option<[u8; 32]>,
+    client_id: Option<[u8; 32]>,
 }
 
 /// The usage of all clients of one broker, over all protocols. Shared by all cores; a connection
@@ -102,8 +102,6 @@ impl<R: Runtime> ClientQuotas<R> {
     }
 }
 
-fn hash(name: &str) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(name.as_bytes());
-    hasher.finish()
+fn hash(name: &str) -> [u8; 32] {
+    Sha256::digest(name).into()
 }
