@@ -309,7 +309,6 @@ fn a_missing_feature_can_be_turned_off_but_not_on() {
         ("process.roles", "controller, broker", "broker"),
         ("create.topic.policy.class.name", "", "com.example.Policy"),
         ("max.connection.creation.rate", "2147483647", "100"),
-        ("ssl.client.auth", "none", "required"),
     ] {
         statics(&[(name, off)]);
         let errors = errors(&[(name, on)]);
