@@ -10,7 +10,7 @@ from clusters import FLAT
 ACL_COUNT = 10_000
 # The differences are small, so these rows take more and shorter bursts than the others.
 ACL_ROUNDS = 5
-TLS_WARM_SECONDS_MAX = 120
+TLS_WARM_SECONDS_MIN, TLS_WARM_SECONDS_MAX = 45, 150
 
 
 def tls(bench):
@@ -34,7 +34,7 @@ def tls(bench):
         while time.monotonic() - begun < TLS_WARM_SECONDS_MAX:
             costs.append([figures["broker_cpu_s_gb"] for figures in burst(side, bench.options.seconds)])
             is_flat = len(costs) >= 3 and all(max(last) < (1 + FLAT) * min(last) for last in zip(*costs[-3:]))
-            if is_flat or side.side != "kafka":
+            if is_flat and time.monotonic() - begun > TLS_WARM_SECONDS_MIN or side.side != "kafka":
                 break
         print(f"   warm {side.side}: CPU s/GB of produce and fetch {costs}", file=sys.stderr, flush=True)
 

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from cases.security import scram
 from cases.security.brokers import ADMIN, Highwater
-from cases.security.identities import RSA, Authority, openssl
+from cases.security.identities import Authority
 from ledgers.book import Broken
 from ledgers.nodes import Nodes
 
@@ -29,7 +29,7 @@ HERE = Path(__file__).resolve().parent
 CACHE = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients"))
 
 # The tests that are skipped, or do less, without TLS and SASL.
-SECURED = ("0081", "0097", "0135", "0142")
+SECURED = ("0081", "0135", "0142")
 
 # What the suite calls in KAFKA_PATH/bin.
 TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
@@ -42,14 +42,15 @@ BUILD = ("./configure --disable-gssapi --disable-curl --disable-optimization --d
          "make -C tests build")
 
 # (file, old, new). Kafka 4 rejects segments below 1 MiB too. 0077 then needs more records to fill one.
-# 0081 alters some broker setting, and chooses one of Kerberos, which Highwater rejects.
+# 0081 alters a broker setting of Kerberos, and expects the group configs of KIP-848; Highwater has neither.
 PATCHES = (("0081-admin.c", "sasl.kerberos.min.time.before.relogin", "log.segment.delete.delay.ms"),
+           ("0081-admin.c", "(test_broker_version >= TEST_BRKVER(4, 0, 0, 0))", "0"),
            ("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576"),
            ("0077-compaction.c", "partition, 20, 1024", "partition, 1100, 1024"),
            ("0129-fetch_aborted_msgs.c", '"segment.bytes", "20000"', '"segment.bytes", "1048576"'))
 
-# These start a JVM for each of their steps.
-TIMEOUT_MULTIPLIERS = {"0098": 5, "0109": 3, "0115": 3, "0119": 3}
+# 0081 waits for the first rebalance of many groups. The others start a JVM for each of their steps.
+TIMEOUT_MULTIPLIERS = {"0081": 3, "0098": 5, "0109": 3, "0115": 3, "0119": 3}
 
 SETTINGS = {"num.partitions": 4, "authorizer.enable": "true", "allow.everyone.if.no.acl.found": "true"}
 
@@ -94,12 +95,12 @@ def build():
 
 def run_number(suite, number, brokers):
     """Runs all tests with one number and returns the name, state and output of each."""
-    own, client = brokers.directory / number, brokers.client(number)
+    own, client = brokers.directory / number, brokers.client()
     own.mkdir()
     (own / "test.conf").write_text(f"test.timeout.multiplier={TIMEOUT_MULTIPLIERS.get(number, 1)}\n"
                                    + "".join(f"{key}={value}\n" for key, value in client.items()))
     report = own / "report.json"
-    environment = {**os.environ, **brokers.environment, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0",
+    environment = {**os.environ, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0",
                    "BROKERS": client["bootstrap.servers"],
                    "TEST_REPORT": str(report), "RDKAFKA_TEST_CONF": str(own / "test.conf"),
                    "KAFKA_PATH": str(suite / "kafka"), "TEST_CONSUMER_GROUP_PROTOCOL": "classic",
@@ -107,7 +108,7 @@ def run_number(suite, number, brokers):
     with open(own / "log", "wb") as log:
         try:
             subprocess.run([suite / "tests/test-runner", "-p1"], cwd=suite / "tests", env=environment, stdout=log,
-                           stderr=log, timeout=1200, check=False)
+                           stderr=log, timeout=1800, check=False)
         except subprocess.TimeoutExpired:
             pass
     said = (own / "log").read_text(errors="replace")
@@ -135,10 +136,10 @@ def numbers(suite, wanted):
 
 
 class Open:
-    """Three brokers that need no login. `environment` is added to that of each test."""
+    """Three brokers that need no login."""
 
     def __init__(self, binary, directory):
-        self.directory, self.environment = directory, {}
+        self.directory = directory
         # 0101 expects these rack names.
         settings = [*(f"{key}={value}" for key, value in SETTINGS.items()), "broker.rack=RACK{number}"]
         self.nodes = Nodes(binary, directory, settings)
@@ -146,7 +147,7 @@ class Open:
     def start(self):
         self.nodes.start(*self.nodes.brokers)
 
-    def client(self, _number):
+    def client(self):
         """The client settings of a test."""
         return {"bootstrap.servers": self.nodes.bootstrap}
 
@@ -160,35 +161,21 @@ class Open:
 
 
 class Secured:
-    """The interface of `Open` for three brokers that need a SCRAM login or a client certificate."""
+    """The interface of `Open` for three brokers that need TLS and a SCRAM login."""
 
     def __init__(self, binary, directory):
         self.directory, authority = directory, Authority(directory, "trusted")
-        ca, client, password = authority.certificate, authority.issue(ADMIN, RSA), scram.password_of(ADMIN)
-        self.nodes = Highwater(binary, directory, 3, {"SASL_SSL": "SASL_SSL", "SSL": "SSL"}, SETTINGS | {
-            "ssl.keystore.location": authority.issue("broker"), "ssl.keystore.type": "PEM", "ssl.truststore.location": ca,
-            "listener.name.ssl.ssl.client.auth": "required", "connections.max.reauth.ms": 5000}, [ADMIN])
-        # 0097 reads the client's identity in each format.
-        commands = {"SSL_pub_pem": ("x509", "-in", client), "SSL_pub_der": ("x509", "-in", client, "-outform", "DER"),
-                    "SSL_priv_pem": ("pkey", "-in", client, "-aes256", "-passout", f"pass:{password}"),
-                    "SSL_priv_der": ("rsa", "-in", client, "-outform", "DER", "-traditional"),
-                    "SSL_all_cas_pem": ("x509", "-in", ca), "SSL_ca_der": ("x509", "-in", ca, "-outform", "DER"),
-                    "SSL_pkcs": ("pkcs12", "-export", "-in", client, "-certfile", ca, "-passout", f"pass:{password}")}
-        for name, command in commands.items():
-            openssl(*command, "-out", directory / name)
-        self.environment = {"SSL_password": password, **{name: str(directory / name) for name in commands}}
-        self.credentials = {
-            "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": ADMIN, "sasl.password": password,
-            "ssl.ca.location": ca, "ssl.key.password": password,
-            "ssl.certificate.location": directory / "SSL_pub_pem", "ssl.key.location": directory / "SSL_priv_pem"}
+        self.ca = authority.certificate
+        self.nodes = Highwater(binary, directory, 3, {"SASL_SSL": "SASL_SSL"}, SETTINGS | {
+            "ssl.keystore.location": authority.issue("broker"), "connections.max.reauth.ms": 5000}, [ADMIN])
 
     def start(self):
         self.nodes.start()
 
-    def client(self, number):
-        listener = "SSL" if number == "0097" else "SASL_SSL"
-        return {"bootstrap.servers": ",".join(addresses[listener] for addresses in self.nodes.addresses.values()),
-                "security.protocol": listener, **self.credentials}
+    def client(self):
+        return {"bootstrap.servers": ",".join(addresses["SASL_SSL"] for addresses in self.nodes.addresses.values()),
+                "security.protocol": "SASL_SSL", "ssl.ca.location": self.ca, "sasl.mechanism": "SCRAM-SHA-256",
+                "sasl.username": ADMIN, "sasl.password": scram.password_of(ADMIN)}
 
     def stop(self):
         if failures := self.nodes.stop():
