@@ -7,7 +7,7 @@ use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryDat
 use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, Right};
 
 const CLIENT_QUOTAS_MAX: i16 = 1;
 
@@ -22,7 +22,8 @@ impl Client {
     pub fn quotas(&mut self) -> Result<BTreeMap<QuotaEntity, QuotaValues>, ClientError> {
         let response = self.call(&DescribeClientQuotasRequest::default(), CLIENT_QUOTAS_MAX)?;
         let message = response.error_message.map(|it| it.to_string());
-        ClientError::check("list the quotas".to_owned(), response.error_code, message)?;
+        let right = Right::Cluster("describe-configs");
+        self.check(right, "list the quotas", response.error_code, message)?;
         let entries = response.entries.iter().flatten().filter_map(|entry| {
             let components = entry.entity.iter();
             let components = components.map(|it| (&*it.entity_type, it.entity_name.as_deref()));
@@ -60,7 +61,12 @@ impl Client {
         for result in self.call(&request, CLIENT_QUOTAS_MAX)?.entries {
             let what = format!("change the quotas of {entity}");
             let message = result.error_message.map(|it| it.to_string());
-            ClientError::check(what, result.error_code, message)?;
+            self.check(
+                Right::Cluster("alter-configs"),
+                what,
+                result.error_code,
+                message,
+            )?;
         }
         Ok(())
     }

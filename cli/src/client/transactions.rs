@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::coordinator::{Coordinator, CoordinatorKey};
+use super::rights::is_denial;
 use super::{Client, ClientError, Cluster, Right};
 
 const LIST_TRANSACTIONS_MAX: i16 = 1;
@@ -93,6 +94,23 @@ impl Client {
             all.sort_by(|a, b| a.id.cmp(&b.id));
             Ok(all)
         })
+    }
+
+    /// Checks that this client may describe transactional ids in general. ListTransactions silently
+    /// omits those that it may not describe. A deny rule on single ids is not detected.
+    ///
+    /// # Errors
+    /// [`ClientError::Rejected`] if it may not. Others: see [`ClientError`].
+    pub fn check_sees_all_transactions(&mut self) -> Result<(), ClientError> {
+        // An ACL for all ids also matches this one, and any broker authorizes it.
+        let id = "*";
+        let request = DescribeTransactionsRequest::default()
+            .with_transactional_ids(vec![transactional_id(id)]);
+        let response = self.retry(|client| client.call(&request, DESCRIBE_TRANSACTIONS_MAX))?;
+        let mut codes = response.transaction_states.iter().map(|it| it.error_code);
+        let denial = codes.find(|code| is_denial(*code)).unwrap_or(0);
+        let what = "tell hanging transactions from ongoing ones";
+        self.check(Right::Transaction("describe", id), what, denial, None)
     }
 
     /// Describes the transactional id `id`.

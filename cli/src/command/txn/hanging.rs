@@ -37,6 +37,8 @@ pub(super) fn inspect(
     client: &mut Client,
     partitions: &BTreeSet<(String, i32)>,
 ) -> Result<Vec<Inspected>, ClientError> {
+    // A transaction that the ACLs hide would look hanging, and aborting it would lose its records.
+    client.check_sees_all_transactions()?;
     let before = client.open_transactions(partitions)?;
     if before.is_empty() {
         return Ok(Vec::new());
