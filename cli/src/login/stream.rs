@@ -18,7 +18,12 @@ enum Inner {
 
 /// A socket without vectored writes. `writev` raises SIGPIPE on a closed connection, which would
 /// end a client command without a message; `send` does not.
-struct Socket(TcpStream);
+struct Socket {
+    tcp: TcpStream,
+    /// Whether a write found the connection closed. Such a write appears to succeed, because rustls
+    /// does not read while it has output left, and the peer's last message may say why it closed.
+    is_closed: bool,
+}
 
 /// Why [`Stream::dial`] failed.
 pub enum DialError {
@@ -37,7 +42,10 @@ impl Stream {
     /// # Errors
     /// See [`DialError`].
     pub fn dial(addr: &str, tls: Option<&Tls>, timeout: Duration) -> Result<Self, DialError> {
-        let mut socket = Socket(connect(addr, timeout).map_err(DialError::Connect)?);
+        let mut socket = Socket {
+            tcp: connect(addr, timeout).map_err(DialError::Connect)?,
+            is_closed: false,
+        };
         let Some(tls) = tls else {
             return Ok(Self(Inner::Plain(BufReader::new(socket))));
         };
@@ -59,8 +67,8 @@ impl Stream {
     #[must_use]
     pub fn socket(&self) -> &TcpStream {
         match &self.0 {
-            Inner::Plain(reader) => &reader.get_ref().0,
-            Inner::Tls(stream) => &stream.sock.0,
+            Inner::Plain(reader) => &reader.get_ref().tcp,
+            Inner::Tls(stream) => &stream.sock.tcp,
         }
     }
 
@@ -78,11 +86,25 @@ impl Stream {
     /// Writes all of `bytes` to the socket.
     ///
     /// # Errors
-    /// If the connection is lost or the write times out.
+    /// If the write times out or the connection is lost. Earlier input can still be read.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match &mut self.0 {
-            Inner::Plain(reader) => reader.get_mut().write_all(bytes),
-            Inner::Tls(stream) => stream.write_all(bytes).and_then(|()| stream.flush()),
+        let socket = match &mut self.0 {
+            Inner::Plain(reader) => reader
+                .get_mut()
+                .write_all(bytes)
+                .map(|()| reader.get_ref())?,
+            Inner::Tls(stream) => {
+                stream.write_all(bytes)?;
+                stream.flush().map(|()| &stream.sock)?
+            }
+        };
+        if !socket.is_closed {
+            return Ok(());
+        }
+        match self.wait_for_data() {
+            // A TLS alert.
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error),
+            _ => Err(io::ErrorKind::BrokenPipe.into()),
         }
     }
 }
@@ -105,7 +127,7 @@ impl Drop for Stream {
     fn drop(&mut self) {
         // Best effort, and without blocking: the peer may be gone or hung.
         if let Inner::Tls(stream) = &mut self.0
-            && stream.sock.0.set_nonblocking(true).is_ok()
+            && stream.sock.tcp.set_nonblocking(true).is_ok()
         {
             stream.conn.send_close_notify();
             let _ = stream.conn.write_tls(&mut stream.sock);
@@ -115,13 +137,19 @@ impl Drop for Stream {
 
 impl Read for Socket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer)
+        self.tcp.read(buffer)
     }
 }
 
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes)
+        match self.tcp.write(bytes) {
+            Err(error) if is_closed(&error) => {
+                self.is_closed = true;
+                Ok(bytes.len())
+            }
+            written => written,
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -149,6 +177,15 @@ fn connect(addr: &str, timeout: Duration) -> io::Result<TcpStream> {
 #[must_use]
 pub fn is_tls_alert(bytes: &[u8]) -> bool {
     bytes.starts_with(&[0x15, 0x03])
+}
+
+/// Whether a write failed because the peer has closed the connection.
+#[must_use]
+pub fn is_closed(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
+    )
 }
 
 /// Whether a read timed out.

@@ -11,7 +11,9 @@ use highwater_protocol_mqtt::{
 };
 
 use super::{Cause, MqttError};
-use crate::login::{DialError, Login, LoginError, Stream, is_timeout, is_tls_alert, reason};
+use crate::login::{
+    DialError, Login, LoginError, Stream, is_closed, is_timeout, is_tls_alert, reason,
+};
 
 /// The only protocol version that this client uses.
 pub(super) const VERSION: Version = Version::V5;
@@ -245,11 +247,7 @@ impl Connection {
             Err(error) if is_timeout(&error) || error.kind() == io::ErrorKind::Interrupted => {
                 Ok(false)
             }
-            Err(error) => {
-                let tls = self.login.tls.as_ref().filter(|_| !self.is_connected);
-                let rejected = tls.and_then(|tls| tls.explain(&self.addr, &error));
-                Err(rejected.map_or_else(|| self.broken(reason(&error)), MqttError::from))
-            }
+            Err(error) => Err(self.failed(&error)),
         }
     }
 
@@ -264,7 +262,7 @@ impl Connection {
         self.last_write = Instant::now();
         match written {
             Err(error) if is_timeout(&error) => Err(self.timed_out()),
-            Err(error) if !is_closed(&error) => Err(self.broken(reason(&error))),
+            Err(error) if !is_closed(&error) => Err(self.failed(&error)),
             _ => Ok(()),
         }
     }
@@ -314,6 +312,12 @@ impl Connection {
         }
     }
 
+    fn failed(&self, error: &io::Error) -> MqttError {
+        let tls = self.login.tls.as_ref().filter(|_| !self.is_connected);
+        let rejected = tls.and_then(|tls| tls.explain(&self.addr, error));
+        rejected.map_or_else(|| self.broken(reason(error)), MqttError::from)
+    }
+
     fn broken(&self, why: String) -> MqttError {
         let addr = self.addr.clone();
         MqttError::Broken { addr, why }
@@ -325,11 +329,4 @@ impl Connection {
             seconds: TIMEOUT.as_secs(),
         }
     }
-}
-
-fn is_closed(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
-    )
 }

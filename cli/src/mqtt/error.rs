@@ -36,10 +36,7 @@ pub enum MqttError {
     #[error(transparent)]
     Login(#[from] LoginError),
     /// A publish or a subscription is not authorized.
-    #[error(
-        "cannot {what}: {cause} If no ACL allows it, an administrator can add one with \
-         `{grant_command}`."
-    )]
+    #[error("cannot {what}: {}", .cause.for_denial(.grant_command))]
     Denied {
         /// The attempted operation, such as `subscribe to "a/#"`.
         what: String,
@@ -153,6 +150,14 @@ impl Cause {
             ),
             _ => self.advice(),
         })
+    }
+
+    /// The description of a publish or a subscription that is not authorized.
+    fn for_denial(&self, grant_command: &str) -> String {
+        self.with_advice(Some(&format!(
+            "If no ACL allows it, an administrator can add one with `{grant_command}`. {}",
+            self.advice().unwrap_or_default()
+        )))
     }
 
     fn with_advice(&self, advice: Option<&str>) -> String {
