@@ -41,15 +41,19 @@ impl<R: Runtime> Broker<R> {
                         continue;
                     }
                     let (serve, log) = (serve.clone(), Rc::clone(&handshake_log));
-                    let from = (peer, Arc::clone(&listener));
+                    let (from, own) = ((peer, Arc::clone(&listener)), Arc::clone(self));
+                    // Boxed with its inputs, so that they do not add to every idle connection.
+                    let handshake = Box::pin(async move {
+                        let accepted = Accepted::establish(&own, &mut reader, from, &log).await?;
+                        Some((reader, writer, accepted))
+                    });
                     runtime.spawn("connection", async move {
                         admission.wait(broker.runtime()).await;
-                        // Boxed, so that it does not add to the size of every idle connection.
-                        let accepted =
-                            Box::pin(Accepted::establish(&broker, &mut reader, from, &log)).await;
-                        if let Some(accepted) = accepted {
-                            serve(reader, writer, accepted).await;
-                        }
+                        let Some((reader, writer, accepted)) = handshake.await else {
+                            broker.connections.fetch_sub(1, Ordering::AcqRel);
+                            return;
+                        };
+                        serve(reader, writer, accepted).await;
                         broker.connections.fetch_sub(1, Ordering::AcqRel);
                     });
                 }
