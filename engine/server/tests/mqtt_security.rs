@@ -1,0 +1,216 @@
+//! Tests of MQTT login, ACLs and session ownership, on in-memory brokers.
+
+#[path = "mqtt_security/acls.rs"]
+mod acls;
+#[path = "mqtt_security/client.rs"]
+mod client;
+#[path = "mqtt_security/login.rs"]
+mod login;
+#[path = "mqtt_security/sessions.rs"]
+mod sessions;
+#[path = "mqtt_security/shared.rs"]
+mod shared;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use highwater_broker::{BrokerConfig, ClusterConfig};
+use highwater_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use highwater_metadata::settings::{SettingsLimits, StaticSettings};
+use highwater_runtime::task::oneshot;
+use highwater_runtime::{Listener, Net, NetError, Reader, Runtime};
+use highwater_sasl::{Credential, ScramHash};
+use highwater_server::Server;
+use highwater_sim_disk::TestRuntime;
+use highwater_types::{BrokerId, Endpoint};
+
+const SASL_PORT: u16 = 1883;
+const OPEN_PORT: u16 = 1884;
+const SCRAM_ONLY_PORT: u16 = 1885;
+/// Every client of this port has the certificate of `alice`.
+const CERTIFICATE_PORT: u16 = 8883;
+const SASL_WEBSOCKET_PORT: u16 = 8083;
+const OPEN_WEBSOCKET_PORT: u16 = 8084;
+
+/// The password of every user.
+const PASSWORD: &[u8] = b"correct horse";
+
+static USERS: LazyLock<String> = LazyLock::new(|| {
+    let credential = Credential::from_password(ScramHash::Sha256, PASSWORD, &[7; 16], 4_096);
+    let credential = credential.expect("the parameters are valid").to_text();
+    format!("admin={credential},alice={credential},bob={credential}")
+});
+
+/// Brokers with the authorizer, on which `admin` is a super user.
+struct World {
+    runtime: TestRuntime,
+    servers: Vec<Server<TestRuntime>>,
+}
+
+/// Runs `test` on a single node and on a cluster of three.
+fn on_both(test: impl AsyncFn(&World)) {
+    on(1, &test);
+    on(3, &test);
+}
+
+fn on(nodes: u8, test: impl AsyncFn(&World)) {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let starting: Vec<_> = (1..=nodes).map(|it| start(&runtime, it, nodes)).collect();
+        let mut servers = Vec::new();
+        for started in starting {
+            servers.push(started.await.expect("it starts"));
+        }
+        let runtime = runtime.clone();
+        let world = World { runtime, servers };
+        world.pass(3).await;
+        test(&world).await;
+    });
+}
+
+fn config(node: u8, nodes: u8) -> BrokerConfig {
+    let id = node.to_string();
+    let pairs = [
+        ("node.id", id.as_str()),
+        ("authorizer.enable", "true"),
+        ("super.users", "User:admin"),
+        ("sasl.initial.users", &USERS),
+        ("listeners", "SASL_PLAINTEXT://0.0.0.0:9092"),
+        (
+            "mqtt.listeners",
+            "MQTT://0.0.0.0:1883,OPEN://0.0.0.0:1884,SCRAM://0.0.0.0:1885,SSL://0.0.0.0:8883",
+        ),
+        (
+            "mqtt.websocket.listeners",
+            "MQTT_WS://0.0.0.0:8083,PLAINTEXT://0.0.0.0:8084",
+        ),
+        (
+            "listener.security.protocol.map",
+            "OPEN:PLAINTEXT,SCRAM:SASL_PLAINTEXT",
+        ),
+        (
+            "listener.name.scram.sasl.enabled.mechanisms",
+            "SCRAM-SHA-256",
+        ),
+        ("mqtt.websocket.allowed.origins", "https://app.example"),
+        ("ssl.keystore.location", "unread.pem"),
+        ("ssl.truststore.location", "unread.pem"),
+        ("ssl.client.auth", "required"),
+    ];
+    let settings = StaticSettings::parse(pairs, SettingsLimits::default());
+    let address = |node: u8| (BrokerId(node.into()), format!("10.0.0.{node}:9093"));
+    BrokerConfig {
+        settings: settings.expect("the settings are valid"),
+        endpoints: vec![Endpoint::new("SASL_PLAINTEXT", "10.0.0.1", 9092)],
+        cluster: (nodes > 1).then(|| ClusterConfig {
+            nodes: (1..=nodes).map(address).collect(),
+            internal: "0.0.0.0:9093".to_owned(),
+            secret: b"a secret of tests".to_vec(),
+        }),
+        tail_bytes: 0,
+    }
+}
+
+fn start(world: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server<TestRuntime>> {
+    let (runtime, (sender, started)) = (world.machine(node), oneshot::channel());
+    runtime.clone().spawn("start", async move {
+        let (config, mut listeners) = (config(node, nodes), Vec::new());
+        let settings = config.settings.listener_settings();
+        for listener in settings.expect("they are consistent").listeners {
+            let socket = runtime
+                .net()
+                .listen(&format!("0.0.0.0:{}", listener.address.port))
+                .await;
+            let socket = WithCertificate(socket.expect("the port is free"));
+            listeners.push((Arc::new(listener), socket));
+        }
+        let (server, _) = Server::start(runtime.clone(), config)
+            .await
+            .expect("it starts");
+        runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
+        assert!(sender.send(server).is_ok(), "the test waits");
+    });
+    started
+}
+
+impl World {
+    async fn pass(&self, seconds: u64) {
+        self.runtime.sleep(Duration::from_secs(seconds)).await;
+    }
+
+    /// The log lines since the last call.
+    fn log(&self) -> String {
+        let lines = self
+            .servers
+            .iter()
+            .flat_map(|it| it.broker().runtime().take_log());
+        lines.collect::<Vec<_>>().join("\n")
+    }
+
+    async fn allow(&self, user: &str, operation: Operation, resource: &str) {
+        self.add(Permission::Allow, user, operation, resource).await;
+    }
+
+    async fn deny(&self, user: &str, operation: Operation, resource: &str) {
+        self.add(Permission::Deny, user, operation, resource).await;
+    }
+
+    /// Adds an ACL, and waits until every broker has it. `resource` is an MQTT filter, `group:NAME`
+    /// or `topic:NAME`.
+    async fn add(&self, permission: Permission, user: &str, operation: Operation, resource: &str) {
+        let (resource_type, name) = match resource.split_once(':') {
+            Some(("group", name)) => (ResourceType::Group, name),
+            Some((_, name)) => (ResourceType::Topic, name),
+            None => (ResourceType::MqttTopic, resource),
+        };
+        let acl = Arc::new(Acl {
+            resource_type,
+            name: name.to_owned(),
+            pattern: PatternType::Literal,
+            principal: format!("User:{user}"),
+            host: "*".to_owned(),
+            operation,
+            permission,
+        });
+        let all = || self.servers.iter().map(|it| it.broker().metadata());
+        let controller = all().find(|it| it.is_controller()).expect("there is one");
+        let created = controller.create_acls(std::slice::from_ref(&acl)).await;
+        created.expect("the quorum is available");
+        while !all().all(|it| it.state().acls().contains(&acl)) {
+            self.runtime.sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+/// A listener, or one of its readers, whose TLS handshakes find the certificate subject `alice`.
+struct WithCertificate<T>(T);
+
+impl<L: Listener> Listener for WithCertificate<L> {
+    type Reader = WithCertificate<L::Reader>;
+    type Writer = L::Writer;
+
+    fn local_addr(&self) -> SocketAddr {
+        self.0.local_addr()
+    }
+
+    async fn accept(&mut self) -> Result<(Self::Reader, Self::Writer, SocketAddr), NetError> {
+        let (reader, writer, peer) = self.0.accept().await?;
+        Ok((WithCertificate(reader), writer, peer))
+    }
+}
+
+impl<I: Reader> Reader for WithCertificate<I> {
+    async fn handshake(&mut self) -> Result<Option<String>, NetError> {
+        Ok(Some("alice".to_owned()))
+    }
+
+    async fn readable(&mut self) -> Result<(), NetError> {
+        self.0.readable().await
+    }
+
+    async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
+        self.0.read(into).await
+    }
+}

@@ -1,0 +1,106 @@
+//! Shared subscriptions whose members have different rights.
+
+use bytes::BytesMut;
+use highwater_metadata::acl::Operation::Read;
+use highwater_protocol_mqtt::{Connect, Packet, Properties, Unsubscribe, UnsubscribeFilters};
+
+use crate::client::{Client, clean, stored};
+use crate::{World, on_both};
+
+const FILTER: &str = "$share/g/#";
+
+async fn join(world: &World, node: usize, connect: Connect<'_>) -> Client {
+    world.allow("*", Read, "#").await;
+    world.allow("*", Read, "group:g").await;
+    let mut client = world.connect(node, connect).await;
+    assert_eq!(client.subscribe(&[FILTER], 1).await, "SUBACK [01]");
+    client
+}
+
+#[test]
+fn a_message_waits_for_a_member_that_may_read_it() {
+    on_both(async |world| {
+        world.deny("bob", Read, "secret").await;
+        world.deny("*", Read, "nobody").await;
+        let mut alice = join(world, 1, stored("alice", "a")).await;
+        let mut bob = join(world, 2, clean("bob", "b")).await;
+        world
+            .publish(&["secret", "nobody", "secret"], 1, false)
+            .await;
+        assert_eq!(alice.rest().await, ["secret"; 2]);
+        alice.disconnect().await;
+        world
+            .publish(&["secret", "public", "secret"], 1, false)
+            .await;
+        assert_eq!(bob.rest().await, ["public"]);
+        let mut alice = world.connect(3, stored("alice", "a")).await;
+        assert_eq!(alice.rest().await, ["secret"; 2]);
+    });
+}
+
+#[test]
+fn assigned_messages_go_to_another_member_after_a_revocation() {
+    on_both(async |world| {
+        let mut bob = join(world, 2, stored("bob", "b")).await;
+        bob.acknowledges = false;
+        world
+            .publish(&["secret", "public", "secret"], 1, false)
+            .await;
+        assert_eq!(bob.rest().await.len(), 3);
+        bob.disconnect().await;
+        let mut alice = join(world, 1, clean("alice", "a")).await;
+        world.deny("bob", Read, "secret").await;
+        let mut bob = world.connect(3, stored("bob", "b")).await;
+        assert_eq!(bob.rest().await, ["public"]);
+        assert_eq!(alice.rest().await, ["secret"; 2]);
+    });
+}
+
+#[test]
+fn a_member_returns_the_unsent_messages_that_it_may_not_read() {
+    on_both(async |world| {
+        world.deny("bob", Read, "secret").await;
+        let mut alice = join(world, 1, clean("alice", "a")).await;
+        let mut bob = join(world, 2, stored("bob", "b")).await;
+        alice.acknowledges = false;
+        world.publish(&["secret"; 5], 1, false).await;
+        assert_eq!(alice.rest().await.len(), 5);
+        let mut admin = join(world, 3, clean("admin", "c")).await;
+        // The dispatcher does not know the names of the records that it assigns again.
+        drop(alice);
+        assert_eq!(admin.rest().await, ["secret"; 5]);
+        world.publish(&["public"; 2], 1, false).await;
+        assert_eq!(bob.rest().await, ["public"]);
+    });
+}
+
+#[test]
+fn a_member_that_loses_the_group_or_the_filter_leaves() {
+    for (resource, is_offline) in [("group:g", false), ("#", false), ("group:g", true)] {
+        on_both(async |world| {
+            let mut alice = join(world, 1, clean("alice", "a")).await;
+            let mut bob = Some(join(world, 2, stored("bob", "b")).await);
+            if let Some(bob) = bob.take_if(|_| is_offline) {
+                bob.disconnect().await;
+            }
+            world.deny("bob", Read, resource).await;
+            world.publish(&["a"; 4], 1, false).await;
+            assert_eq!(alice.rest().await, ["a"; 4]);
+            let mut bob = match bob {
+                Some(bob) => bob,
+                None => world.connect(3, stored("bob", "b")).await,
+            };
+            assert_eq!(bob.next().await, "nothing");
+            assert_eq!(world.session("b").await.subscriptions, []);
+            let mut filters = BytesMut::new();
+            UnsubscribeFilters::put(FILTER, &mut filters);
+            bob.send(Packet::Unsubscribe(Unsubscribe {
+                packet_id: 2,
+                properties: Properties::EMPTY,
+                filters: UnsubscribeFilters::from_encoded(&filters),
+            }))
+            .await;
+            assert_eq!(bob.next().await, "UNSUBACK [11]");
+        });
+    }
+}
