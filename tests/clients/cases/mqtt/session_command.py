@@ -29,9 +29,9 @@ def session_describe_counts_the_backlog_and_delete_ends_the_session(world):
     fields = ["state", "broker", "backlog", "backlog_is_exact", "in_flight", "has_will", "deleted_offsets"]
     equal(described(world, "offline", *fields), ["offline", world.count, 15, True, 0, False, 0], "the offline session")
     eventually(lambda: described(world, "online", *fields) == ["connected", 1, 4, True, 3, True, 0], "a snapshot")
-    rows = [line.split()[:6] for line in highwater(world, "session", "list").splitlines()[1:]]
-    equal(rows, [["offline", "offline", str(world.count), "2", "0", "15"], ["online", "connected", "1", "1", "3", "4"]],
-          "rows of the list")
+    rows = [line.split()[:7] for line in highwater(world, "session", "list").splitlines()[1:]]
+    equal(rows, [["offline", "ANONYMOUS", "offline", str(world.count), "2", "0", "15"],
+                 ["online", "ANONYMOUS", "connected", "1", "1", "3", "4"]], "rows of the list")
     world.kafka().delete_records(MESSAGES, 6)
     equal(described(world, "offline", "backlog", "deleted_offsets"), [9, 6], "backlog and deleted offsets")
 

@@ -271,7 +271,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
 }
 
 /// The calls with which front ends reach other brokers, and their responses.
-fn front_end_samples() -> [(&'static str, Frame); 26] {
+fn front_end_samples() -> [(&'static str, Frame); 27] {
     let (partition, bytes) = ((TOPIC, 3), || Bytes::from_static(b"frames"));
     let topic = NewTopic {
         name: "t".to_owned(),
