@@ -49,6 +49,9 @@ enum Command {
         /// Skip the seeds that have neither transactions nor compacted topics.
         #[arg(long)]
         keyed: bool,
+        /// Skip the seeds that have no login, ACLs and quotas.
+        #[arg(long)]
+        secure: bool,
         /// List how often each coverage event occurred.
         #[arg(long)]
         coverage: bool,
@@ -268,6 +271,7 @@ fn execute(command: Command) -> Result<u8, String> {
             cluster,
             mqtt,
             keyed,
+            secure,
             coverage,
             first,
             jobs,
@@ -285,6 +289,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 seeds,
                 only_mqtt: mqtt,
                 only_keyed: keyed,
+                only_secure: secure,
                 lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,

@@ -8,7 +8,7 @@ use highwater_types::{BrokerId, TopicId};
 
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::{Failure, TopicPartition};
+use crate::history::Failure;
 use crate::watch::{Batch, Cursor, KeyIndex, is_compacted, read_batches};
 use crate::workload::Workload;
 use crate::world::id_of;
@@ -157,7 +157,7 @@ fn difference(workload: &Workload) -> Option<String> {
 
 /// Whether anything in this run deletes old records of the partition.
 fn may_be_shortened(workload: &Workload, topic: &Topic, partition: u32) -> bool {
-    TopicPartition::named(&topic.name, partition)
+    (workload.plan.place(&topic.name, partition))
         .is_some_and(|place| workload.may_advance_log_start(place))
 }
 

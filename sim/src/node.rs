@@ -152,6 +152,11 @@ impl Node {
         self.inner.number
     }
 
+    /// The plan of the run.
+    pub fn plan(&self) -> &Plan {
+        &self.inner.plan
+    }
+
     /// The latency model of the disk.
     pub fn device(&self) -> &Device {
         &self.inner.device

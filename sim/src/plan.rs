@@ -10,6 +10,7 @@ mod mqtt;
 mod mqtt_sessions;
 mod qos2_step;
 mod rare;
+mod secure;
 mod single_node;
 mod staged;
 mod step;
@@ -35,6 +36,7 @@ pub use keyed::{
 pub use mqtt::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use mqtt_sessions::{SessionPlan, SharePlan};
 pub use qos2_step::Qos2Step;
+pub use secure::SecurePlan;
 pub use step::{
     Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
     TRANSACTION_REQUESTS, Target,
@@ -141,6 +143,8 @@ pub struct Plan {
     pub mqtt: Option<MqttPlan>,
     /// The transactional clients and compacted topics, if the run has them.
     pub keyed: Option<KeyedPlan>,
+    /// The users, ACLs and quotas, if the run has them.
+    pub secure: Option<SecurePlan>,
     /// Producers.
     pub producers: Vec<ProducerPlan>,
     /// Number of consumers.
@@ -229,6 +233,7 @@ impl Plan {
         plan.add_mqtt_sessions();
         plan.add_client_behaviour();
         plan.add_staged();
+        plan.add_secure();
         plan
     }
 
@@ -275,6 +280,12 @@ impl Plan {
         found.expect("the partition is in the plan").1
     }
 
+    /// The partition with this topic name and index, if the topic is in the plan.
+    pub fn place(&self, topic: &str, partition: u32) -> Option<TopicPartition> {
+        let place = TopicPartition::named(topic, partition);
+        place.filter(|place| self.all_topics().any(|(index, _)| index == place.topic))
+    }
+
     /// Whether a leader of `place` may lack the state of a producer: as a follower, it may have
     /// restarted its log after the producer's last batch (docs/guarantees.md).
     pub fn may_forget_producers(&self, place: TopicPartition) -> bool {
@@ -285,12 +296,23 @@ impl Plan {
     pub fn hub_count(&self) -> u16 {
         let has_subscribers = self.keyed.as_ref().is_some_and(|one| one.subscribers > 0);
         let hubs = self.mqtt.as_ref().map(|mqtt| mqtt.hubs);
-        hubs.unwrap_or(has_subscribers.into())
+        hubs.unwrap_or((has_subscribers || self.has_mqtt_tenants()).into())
+    }
+
+    /// Whether MQTT clients log in.
+    pub fn has_mqtt_tenants(&self) -> bool {
+        self.secure.is_some_and(|secure| secure.mqtt)
+    }
+
+    /// Whether the brokers have the default replication settings of a real cluster, which apply to
+    /// `__mqtt_retained` and `__mqtt_sessions`.
+    pub fn has_replicated_defaults(&self) -> bool {
+        self.mqtt.is_some() || self.keyed.is_some() || self.secure.is_some()
     }
 
     /// The `min.insync.replicas` of the topics that are not in the plan.
     pub fn default_min_in_sync(&self) -> u8 {
-        if (self.mqtt.is_some() || self.keyed.is_some()) && self.brokers > 2 {
+        if self.has_replicated_defaults() && self.brokers > 2 {
             2
         } else {
             1

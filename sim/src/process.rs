@@ -13,6 +13,7 @@ use highwater_types::{BrokerId, Endpoint};
 use crate::node::Node;
 use crate::plan::{Plan, counted};
 use crate::runtime::SimRuntime;
+use crate::workload::secure;
 
 /// The directory of the broker's index store.
 pub const KV_DIR: &str = "index";
@@ -25,6 +26,20 @@ pub const PEER_PORT: u16 = 9093;
 
 /// The port of a broker's first MQTT hub. Further hubs use the following ports.
 pub const MQTT_PORT: u16 = 1883;
+
+/// The port of the Kafka listener that requires a login.
+pub const SASL_PORT: u16 = 9094;
+
+/// The port of the MQTT listener that requires a login.
+pub const MQTT_SASL_PORT: u16 = 1882;
+
+/// The name of the listener on [`SASL_PORT`].
+const SASL_LISTENER: &str = "SASL_PLAINTEXT";
+
+/// The host that the broker `node` advertises for [`SASL_PORT`]. Clients only compare it.
+pub fn sasl_host(node: i32) -> String {
+    format!("broker{node}.example")
+}
 
 /// Runs a broker from startup to exit and returns the reason for the exit.
 pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
@@ -48,23 +63,29 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
         ),
     });
     let hubs = plan.hub_count();
-    // Each call of `serve` stands for one core. The first also has the Kafka listener.
+    // Each call of `serve` stands for one core. The first also has the Kafka listeners.
     for core in 0..hubs.max(1) {
-        let kafka = (core == 0).then_some((Protocol::Kafka, PORT));
-        let mqtt = (core < hubs).then_some((Protocol::Mqtt, MQTT_PORT + core));
+        let all = [
+            (core == 0, Protocol::Kafka, "PLAINTEXT", PORT),
+            (core < hubs, Protocol::Mqtt, "MQTT", MQTT_PORT + core),
+            (
+                core == 0 && plan.secure.is_some(),
+                Protocol::Kafka,
+                SASL_LISTENER,
+                SASL_PORT,
+            ),
+            (
+                core + 1 == hubs && plan.has_mqtt_tenants(),
+                Protocol::Mqtt,
+                "MQTT_SASL",
+                MQTT_SASL_PORT,
+            ),
+        ];
         let mut listeners = Vec::new();
-        for (protocol, port) in kafka.into_iter().chain(mqtt) {
-            let address = Address {
-                host: String::new(),
-                port,
-            };
-            let listener = settings.listener(
-                protocol,
-                NamedAddress {
-                    name: None,
-                    address,
-                },
-            );
+        for (_, protocol, name, port) in all.into_iter().filter(|(exists, ..)| *exists) {
+            let (name, host) = (Some(name.into()), String::new());
+            let address = Address { host, port };
+            let listener = settings.listener(protocol, NamedAddress { name, address });
             let listener = listener.expect("the simulation's settings are valid");
             match runtime.net().listen(&listener.address.addr()).await {
                 Ok(socket) => listeners.push((Arc::new(listener), socket)),
@@ -127,10 +148,9 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ("log.cleaner.delete.retention.ms", "1000".to_owned()),
         ]);
     }
-    if plan.mqtt.is_some() || plan.keyed.is_some() {
+    if plan.has_replicated_defaults() {
         pairs.extend([
             ("mqtt.sessions.topic.num.partitions", "2".to_owned()),
-            // The defaults of a real cluster, which apply to `__mqtt_retained` and `__mqtt_sessions`.
             (
                 "default.replication.factor",
                 plan.brokers.min(3).to_string(),
@@ -140,6 +160,17 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
                 plan.default_min_in_sync().to_string(),
             ),
         ]);
+    }
+    let mut endpoints = vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)];
+    if let Some(secure) = plan.secure {
+        pairs.extend(secure::broker_settings(secure));
+        let protocols = "MQTT_SASL:SASL_PLAINTEXT".to_owned();
+        pairs.push(("listener.security.protocol.map", protocols));
+        endpoints.push(Endpoint::new(
+            SASL_LISTENER,
+            &sasl_host(node.into()),
+            SASL_PORT,
+        ));
     }
     if plan.racks {
         pairs.push(("broker.rack", format!("rack{node}")));
@@ -154,7 +185,7 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
     let settings = StaticSettings::parse(pairs, SettingsLimits::TINY);
     BrokerConfig {
         settings: settings.expect("the simulation's settings are valid"),
-        endpoints: vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)],
+        endpoints,
         cluster: (plan.brokers > 1).then(|| cluster(plan)),
         tail_bytes: plan.tail_bytes,
     }

@@ -83,6 +83,8 @@ impl Totals {
             .chain(due(IN_CLUSTERS, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(&OF_CLIENTS, single_node, SOMETIMES_SEEDS))
             .chain(due(&OF_CLIENTS, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(due(OF_SECURITY, single_node, RARELY_SEEDS))
+            .chain(due(OF_SECURITY, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
@@ -231,6 +233,20 @@ pub const OF_CLIENTS: [&str; 9] = [
     "workload.old-epoch-rejected",
     "workload.static-member-fenced",
     "workload.static-member-restarted",
+];
+
+/// Coverage events of login, ACLs and quotas, which are required along with both [`RARELY`] and
+/// [`IN_CLUSTERS`].
+pub const OF_SECURITY: &[&str] = &[
+    "workload.login-rejected",
+    "workload.mqtt-publish-denied",
+    "workload.mqtt-reauthenticated",
+    "workload.mqtt-takeover-denied",
+    "workload.reauthenticated",
+    "workload.replay-rejected",
+    "workload.request-denied",
+    "workload.throttled",
+    "workload.unauthenticated-closed",
 ];
 
 /// The batch size from which all of [`SOMETIMES`] are required.

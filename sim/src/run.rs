@@ -17,6 +17,7 @@ use crate::node::Node;
 use crate::plan::Plan;
 use crate::runtime::Marks;
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
+use crate::workload::secure::SecureWorkload;
 use crate::workload::{Phase, Workload, keyed, mqtt};
 use crate::world::SimCluster;
 use crate::{converge, quorum, watch};
@@ -276,13 +277,15 @@ fn disk_counts(nodes: &[Node]) -> DiskCounts {
 async fn phases(workload: &Rc<Workload>) -> Result<Judged, Failure> {
     start_brokers(workload).await?;
     workload.set_up().await?;
+    let secure = SecureWorkload::set_up(workload).await?;
     workload.log("run", CLIENTS_START.to_owned());
     workload.start();
+    secure.iter().for_each(SecureWorkload::start);
     exec::spawn(watch::run(Rc::clone(workload)));
     nemesis::run(workload).await;
     match workload.first_violation() {
         Some(seen) => Err(seen),
-        None => heal_and_check(workload).await,
+        None => heal_and_check(workload, secure).await,
     }
 }
 
@@ -306,7 +309,10 @@ pub(crate) async fn start_brokers(workload: &Workload) -> Result<(), Failure> {
 }
 
 /// Ends the faults and checks that the cluster recovers and that every property holds.
-async fn heal_and_check(workload: &Rc<Workload>) -> Result<Judged, Failure> {
+async fn heal_and_check(
+    workload: &Rc<Workload>,
+    secure: Option<SecureWorkload>,
+) -> Result<Judged, Failure> {
     let is_single_node = workload.cluster.is_single_node();
     nemesis::heal(workload).await?;
     workload.reassignments_stopped.set(true);
@@ -328,6 +334,9 @@ async fn heal_and_check(workload: &Rc<Workload>) -> Result<Judged, Failure> {
         let what = format!("{busy:?} not done {DRAIN_LIMIT:?} after the last fault");
         let property = "progress: clients finish their pending work after the faults end";
         return Err(Failure::liveness(property, what));
+    }
+    if let Some(secure) = secure {
+        secure.finish().await?;
     }
     mqtt::finish(workload).await?;
     let keyed = keyed::finish(workload).await?;

@@ -17,7 +17,7 @@ use highwater_sim_disk::Tear;
 use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
-use crate::plan::{ExtraClient, Plan, ProducerPlan, Target, TopicPlan};
+use crate::plan::{ExtraClient, Plan, ProducerPlan, SecurePlan, Target, TopicPlan};
 use crate::workload::CODECS;
 
 pub use document::{Document, Key, Value};
@@ -82,6 +82,7 @@ impl Scenario {
         if let Some(settings) = file.table("keyed")? {
             keyed::configure(&mut plan, &settings)?;
         }
+        plan.secure = file.table("secure")?.map(|it| secure(&it)).transpose()?;
         for step in file.tables("at")? {
             match plan.brokers {
                 1 => plan.sequential_faults.push(steps::sequential(&step)?),
@@ -278,6 +279,18 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         }
     }
     client.done()
+}
+
+/// Parses the table `secure`.
+fn secure(fields: &Fields<'_>) -> Result<SecurePlan, String> {
+    let plan = SecurePlan {
+        pause_max: fields.time("pause")?.unwrap_or(Duration::from_millis(300)),
+        reauthentication: fields.time("reauth")?,
+        kafka: fields.flag("kafka")?.unwrap_or(false),
+        mqtt: fields.flag("mqtt")?.unwrap_or(false),
+        quota: fields.flag("quota")?.unwrap_or(false),
+    };
+    fields.done().map(|()| plan)
 }
 
 /// Parses a partition name such as `t0-2`.

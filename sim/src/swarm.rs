@@ -37,6 +37,8 @@ pub struct Batch {
     pub only_mqtt: bool,
     /// Whether to skip the seeds that have no keyed workload.
     pub only_keyed: bool,
+    /// Whether to skip the seeds that have no login, ACLs and quotas.
+    pub only_secure: bool,
     /// Whether to print the counts of the coverage events.
     pub lists_coverage: bool,
     /// Number of parallel runs.
@@ -54,7 +56,10 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
     for_each(batch.first..batch.first + batch.seeds, batch.jobs, |seed| {
         output.bar().inc(1);
         let plan = Plan::draw(seed);
-        if batch.only_mqtt && plan.mqtt.is_none() || batch.only_keyed && plan.keyed.is_none() {
+        if batch.only_mqtt && plan.mqtt.is_none()
+            || batch.only_keyed && plan.keyed.is_none()
+            || batch.only_secure && plan.secure.is_none()
+        {
             return true;
         }
         let (print, mutant) = (false, batch.mutant);

@@ -121,7 +121,7 @@ impl<'a> Replica<'a> {
             node,
             partition,
             key: partition.key(),
-            topic_partition: TopicPartition::named(&name.topic, name.partition),
+            topic_partition: node.plan().place(&name.topic, name.partition),
             epoch,
             leader: led,
             is_online: partition.status() == Status::Online,
@@ -270,7 +270,7 @@ impl Checkers {
 
 /// Whether the log cleaner rewrites `topic`, so that its replicas may hold different batches.
 pub fn is_compacted(plan: &Plan, topic: &str) -> bool {
-    let place = TopicPartition::named(topic, 0);
+    let place = plan.place(topic, 0);
     topic.starts_with("__") || place.is_some_and(|place| plan.topic(place).compaction.is_some())
 }
 

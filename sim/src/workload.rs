@@ -24,6 +24,7 @@ mod records;
 mod recreate;
 mod route;
 mod rules;
+pub(crate) mod secure;
 mod session;
 mod single;
 mod static_members;

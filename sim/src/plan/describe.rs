@@ -66,6 +66,7 @@ impl Plan {
             self.churn,
             self.reassigns,
             self.alters_min_isr,
+            self.secure.is_some(),
         ];
         let mqtt = self.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len());
         let subscribers = keyed.map_or(0, |keyed| usize::from(keyed.subscribers));
@@ -80,6 +81,7 @@ impl Plan {
             (self.measures_latency.into(), "latency probe"),
             (self.members.into(), "group member"),
             (mqtt + subscribers, "MQTT client"),
+            (self.secure.map_or(0, |it| it.client_count()), "SASL client"),
             (admins.into_iter().map(usize::from).sum(), "admin client"),
         ];
         let extra = self.clients.extra.iter().map(|client| match client {

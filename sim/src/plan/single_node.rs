@@ -46,6 +46,7 @@ impl Plan {
             topics,
             mqtt: None,
             keyed: None,
+            secure: None,
             producers,
             consumers: pick(rng, 1, 2) as u16,
             clients: ClientsPlan::default(),

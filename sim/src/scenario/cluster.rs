@@ -46,6 +46,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         topics: vec![topic(cluster, &defaults)?],
         mqtt: None,
         keyed: None,
+        secure: None,
         producers: Vec::new(),
         consumers: 0,
         clients: ClientsPlan {

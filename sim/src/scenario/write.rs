@@ -10,8 +10,8 @@ use super::CODEC_NAMES;
 use super::document::{Document, Table};
 use crate::history::{MQTT_TOPIC, topic_name};
 use crate::plan::{
-    Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, TopicPlan, TransactionVersion,
-    WriterPlan,
+    Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
+    TransactionVersion, WriterPlan,
 };
 use crate::workload::CODECS;
 
@@ -36,6 +36,7 @@ impl Document {
             tables.push(Table::new("[mqtt]").plain("hubs", mqtt.hubs));
         }
         tables.extend(plan.keyed.iter().map(keyed_settings));
+        tables.extend(plan.secure.map(secure));
         tables.extend(further_topics(plan));
         tables.extend(plan.producers.iter().map(producer));
         tables.extend(other_clients(plan));
@@ -132,6 +133,15 @@ fn keyed_settings(keyed: &KeyedPlan) -> Table {
         .time("cleaner_backoff", keyed.cleaner_backoff)
         .plain("cleaner_keys", keyed.cleaner_keys)
         .plain("internal_segment_bytes", keyed.internal_segment_bytes)
+}
+
+fn secure(plan: SecurePlan) -> Table {
+    Table::new("[secure]")
+        .time("pause", plan.pause_max)
+        .optional("reauth", plan.reauthentication, Table::time)
+        .plain("kafka", plan.kafka)
+        .plain("mqtt", plan.mqtt)
+        .plain("quota", plan.quota)
 }
 
 fn client(kind: &str) -> Table {

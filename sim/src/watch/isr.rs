@@ -68,7 +68,7 @@ impl InSync {
         self.round += 1;
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
-                let place = TopicPartition::named(&topic.name, partition);
+                let place = workload.plan.place(&topic.name, partition);
                 let is_lossy = |place: TopicPartition| !super::must_be_durable(workload, place);
                 if place.is_some_and(is_lossy) {
                     continue;

@@ -37,6 +37,7 @@ impl Limits {
                 .keyed
                 .as_ref()
                 .map_or(0, |keyed| keyed.writers.len() + keyed.readers.len())
+            + plan.secure.map_or(0, |secure| secure.client_count())
             + 10;
         let partitions = plan.partitions().count() + 20;
         // A delayed produce stays at its partition even after the producer has closed the

@@ -180,7 +180,7 @@ async fn probe(
             Some(_) => drop(is_offset_current(workload, route, group)),
             None => drop(workload.marks.add("workload.deposed-coordinator-rejected")),
         }
-    } else if let Some(place) = TopicPartition::named(topic, partition as u32) {
+    } else if let Some(place) = workload.plan.place(topic, partition as u32) {
         let (broker, code, _) = list_offset(route, place, FAR_FUTURE).await?;
         let (_, sent) = route.last_answered();
         route.log(format!(

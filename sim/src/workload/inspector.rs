@@ -19,7 +19,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
-use super::wire::newest_version;
+use super::wire::{newest_version, only};
 use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
@@ -157,16 +157,5 @@ impl Inspector {
         self.expect(reported == actual, || {
             format!("{what}: reported {reported:?}, expected {actual:?}")
         });
-    }
-}
-
-/// The only element of a list in a response to a request for one element.
-fn only<'a, T>(api: &str, list: impl IntoIterator<Item = &'a T>) -> Result<&'a T, ClientError> {
-    let mut list = list.into_iter();
-    match (list.next(), list.next()) {
-        (Some(one), None) => Ok(one),
-        _ => Err(ClientError::Malformed(format!(
-            "{api} response does not have exactly one result"
-        ))),
     }
 }

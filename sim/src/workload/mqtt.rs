@@ -21,8 +21,8 @@ use crate::plan::{MqttClientPlan, PublishPlan, SubscribePlan};
 use crate::watch::mqtt_log;
 
 use client::MqttClient;
-pub(super) use message::address_record;
 pub(crate) use message::{SHARED_FILTERS, SHARED_TOPICS, TOPICS, kafka_headers};
+pub(super) use message::{address_record, one_of};
 pub(super) use socket::Socket;
 pub(crate) use traps::Qos2Traps;
 

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::Workload;
+use crate::client::ClientError;
 use crate::history::topic_name;
 
 /// The first version of Fetch and of Produce that identifies topics by id (KIP-516).
@@ -44,6 +45,20 @@ pub(super) fn topic(name: &str) -> TopicName {
 
 pub(super) fn group(name: &'static str) -> GroupId {
     GroupId(StrBytes::from_static_str(name))
+}
+
+/// The only element of a list in a response to a request for one element.
+pub(super) fn only<'a, T>(
+    api: &str,
+    list: impl IntoIterator<Item = &'a T>,
+) -> Result<&'a T, ClientError> {
+    let mut list = list.into_iter();
+    match (list.next(), list.next()) {
+        (Some(one), None) => Ok(one),
+        _ => Err(ClientError::Malformed(format!(
+            "{api} response does not have exactly one result"
+        ))),
+    }
 }
 
 /// A request or response that lists topics by name or, in newer versions, by id. The clients work

@@ -129,9 +129,8 @@ impl SimCluster {
         };
         let min_in_sync = |name: &str| {
             let place = TopicPartition::named(name, 0);
-            place.map_or(self.default_min_in_sync, |place| {
-                self.min_in_sync[&place.topic]
-            })
+            let planned = place.and_then(|place| self.min_in_sync.get(&place.topic));
+            planned.copied().unwrap_or(self.default_min_in_sync)
         };
         self.is_metadata_committed()
             && self.is_metadata_propagated()

@@ -34,7 +34,7 @@ pub(super) const UNSHARED_FILTERS: [&str; 4] = ["b/#", "b/y", "/a", "$own/#"];
 const EXPIRY_S: u32 = 1_000_000;
 
 /// Picks one of `items`.
-pub(super) fn one_of<T: Copy>(rng: &mut ChaCha8Rng, items: &[T]) -> T {
+pub(in crate::workload) fn one_of<T: Copy>(rng: &mut ChaCha8Rng, items: &[T]) -> T {
     items[(rng.next_u64() % items.len() as u64) as usize]
 }
 
