@@ -140,6 +140,19 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.marker-removed-early") => "compaction/replica-misses-markers",
     Mutant::Engine("bug.purges-without-agreement") => "compaction/replica-misses-tombstones",
     Mutant::Engine("bug.swap-without-fsync") => "compaction/power-loss-on-only-replica",
+    Mutant::Engine("bug.forwarded-request-unchecked") => "security/revocation-across-failovers",
+    Mutant::Engine("bug.fetch-session-unchecked") => "security/revocation-across-failovers",
+    Mutant::Engine("bug.first-listener-advertised") => "security/revocation-across-failovers",
+    Mutant::Engine("bug.revocation-acked-early") => "security/revocation-across-failovers",
+    Mutant::Engine("bug.scram-nonce-repeats") => "security/single-node-restarts",
+    Mutant::Engine("bug.initial-users-kept") => "security/single-node-restarts",
+    Mutant::Engine("bug.login-never-expires") => "security/single-node-restarts",
+    Mutant::Engine("bug.login-changes-user") => "security/single-node-restarts",
+    Mutant::Engine("bug.snapshot-omits-acls") => "security/single-node-restarts",
+    Mutant::Engine("bug.quota-per-connection") => "security/single-node-restarts",
+    Mutant::Engine("bug.mqtt-delivery-unchecked") => "security/mqtt-tenants",
+    Mutant::Engine("bug.mqtt-will-unchecked") => "security/mqtt-tenants",
+    Mutant::Engine("bug.mqtt-session-owner-ignored") => "security/mqtt-tenants",
 };
 
 /// The single-node seeds that `.ci/run` runs.

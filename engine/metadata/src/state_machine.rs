@@ -53,6 +53,8 @@ pub struct MetadataStateMachine {
     changes: Arc<ChangeQueue>,
     /// See [`crate::Metadata::quotas_version`]. Changed only under the lock.
     pub(crate) quotas_version: AtomicU64,
+    /// Planted bug: a snapshot lacks the ACLs.
+    pub(crate) omits_acls: bool,
     inner: Mutex<Inner>,
     /// Counts the changes of the committed state. Written under the lock.
     version: AtomicU64,
@@ -149,6 +151,7 @@ impl MetadataStateMachine {
             me,
             changes,
             quotas_version: AtomicU64::new(0),
+            omits_acls: false,
             inner: Mutex::new(inner),
             version: AtomicU64::new(0),
         }
@@ -414,7 +417,11 @@ impl Machine for MetadataStateMachine {
     }
 
     fn snapshot(&self) -> Bytes {
-        Bytes::from(codec::encode_all(&self.state().records()))
+        let mut records = self.state().records();
+        if self.omits_acls {
+            records.retain(|it| !matches!(it, MetadataRecord::AclChanged { .. }));
+        }
+        Bytes::from(codec::encode_all(&records))
     }
 
     fn restore(&self, index: u64, snapshot: &Bytes) -> Result<(), String> {

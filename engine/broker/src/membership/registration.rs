@@ -524,7 +524,12 @@ impl<R: Runtime> Broker<R> {
             true => &self.endpoints,
             false => &state.broker(broker)?.endpoints,
         };
-        let found = endpoints.iter().find(|it| it.listener == listener)?;
+        // Planted bug: other brokers are advertised with their first listener.
+        let takes_first = broker != self.metadata.broker()
+            && self.runtime.planted_bug("bug.first-listener-advertised");
+        let found = endpoints
+            .iter()
+            .find(|it| it.listener == listener || takes_first)?;
         Some((found.host.clone(), found.port))
     }
 }

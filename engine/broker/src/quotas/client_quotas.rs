@@ -97,6 +97,10 @@ impl<R: Runtime> ClientQuotas<R> {
             user: hash_if(EntityType::User, client.user),
             client_id: hash_if(EntityType::ClientId, client.client_id),
         };
+        // Planted bug: each connection starts with a full bucket.
+        if self.runtime.planted_bug("bug.quota-per-connection") {
+            table.buckets = Buckets::default();
+        }
         let rate = Rate::new(value.as_u64(), self.burst);
         Some(table.buckets.get(key, rate, self.runtime.mono()))
     }

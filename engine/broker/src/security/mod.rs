@@ -64,7 +64,10 @@ impl<R: Runtime> Security<R> {
     /// A snapshot of the users who can log in with a password.
     pub fn users(&self) -> Arc<Users> {
         let state = self.metadata.state();
-        Arc::clone(state.users().unwrap_or(&self.settings.initial_users))
+        // Planted bug: `sasl.initial.users` takes precedence over the metadata.
+        let is_ignored = self.runtime.planted_bug("bug.initial-users-kept");
+        let stored = state.users().filter(|_| !is_ignored);
+        Arc::clone(stored.unwrap_or(&self.settings.initial_users))
     }
 
     /// The identity of `user`, who has authenticated, or of [`Identity::ANONYMOUS`].

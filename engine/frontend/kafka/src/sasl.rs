@@ -95,7 +95,10 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
             };
             let step = self.frontend.security.step(login, &message).await;
             let user = self.caller.identity.user();
-            let is_other = |it: &Authenticated| previous.is_some() && it.identity.user() != user;
+            // Planted bug: a re-authentication is treated as a first login.
+            let runtime = self.frontend.broker.runtime();
+            let is_bound = previous.is_some() && !runtime.planted_bug("bug.login-changes-user");
+            let is_other = |it: &Authenticated| is_bound && it.identity.user() != user;
             let why = match step {
                 Ok(Step::Challenge(next, challenge)) => {
                     self.send_token(header, challenge, None).await?;

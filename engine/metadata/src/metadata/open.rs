@@ -91,7 +91,9 @@ impl<R: Runtime> Metadata<R> {
     ) -> Result<(Self, Recovery), OpenError> {
         let broker = BrokerId(Layers::of_statics(&statics).broker_settings().node_id);
         let changes = Arc::new(ChangeQueue::default());
-        let ledger = Arc::new(MetadataStateMachine::new(broker, Arc::clone(&changes)));
+        let mut ledger = MetadataStateMachine::new(broker, Arc::clone(&changes));
+        ledger.omits_acls = runtime.planted_bug("bug.snapshot-omits-acls");
+        let ledger = Arc::new(ledger);
         let found = Quorum::<R, MetadataStateMachine>::exists(&runtime)?;
         let begin = if found {
             StartMode::Existing

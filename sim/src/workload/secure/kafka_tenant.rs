@@ -204,7 +204,7 @@ impl KafkaTenant {
                 .await?;
             return Ok(false);
         }
-        if chance(&mut self.rng, 100) && !scram {
+        if !scram && chance(&mut self.rng, 300) {
             let other = Login::new(&checker, &mut self.rng, node, self.user.other(), false);
             if let LoginResult::Accepted(_) = connection.log_in(other).await? {
                 let property = "re-authentication: a connection keeps its user";
@@ -309,9 +309,9 @@ impl KafkaTenant {
         let what = format!("Fetch in session epoch {} on broker {node}", session.epoch);
         let window = self.checker.window(node);
         let response = connection.fetch(&request).await?;
-        match (response.error_code, response.session_id) {
-            (0, id @ (..0 | 1..)) => (session.id, session.epoch) = (id, session.epoch + 1),
-            _ => *session = FetchSession::new(name),
+        (session.id, session.epoch) = (response.session_id, session.epoch + 1);
+        if response.error_code != 0 || session.id == 0 {
+            *session = FetchSession::new(name);
         }
         let Some(partition) = fetched_partition(&response) else {
             return Ok(false);

@@ -123,7 +123,14 @@ pub(crate) async fn delete<R: Runtime>(
         Ok(deleted) => deleted.into_iter(),
         Err(error) => return delete_error(&request, &(error.wire(), error.to_string())),
     };
-    frontend.broker.await_propagation().await;
+    // Planted bug: a revocation is acknowledged before the other brokers have applied it.
+    if !frontend
+        .broker
+        .runtime()
+        .planted_bug("bug.revocation-acked-early")
+    {
+        frontend.broker.await_propagation().await;
+    }
     let results = filters.into_iter().map(|filter| match filter {
         Ok(_) => {
             let acls = deleted.next().expect("each filter has a result");
