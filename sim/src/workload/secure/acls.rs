@@ -46,16 +46,22 @@ pub struct Acl {
 }
 
 /// The ACLs before this index are never deleted.
-pub const FIRST_CHANGING: usize = 2;
+pub const FIRST_CHANGING: usize = 3;
 
 /// Every ACL that may exist in a run.
-pub const ACLS: [Acl; 15] = {
+pub const ACLS: [Acl; 16] = {
     use Operation::{All, Alter, AlterConfigs, Describe, Read, Write};
     use Permission::{Allow, Deny};
     use Resource::{Cluster, Filter, Group, Topic, TopicPrefix};
     let (ann, bob) = (Some(User::Ann), Some(User::Bob));
     [
         acl(Allow, Some(User::Meter), All, Topic(QUOTA_TOPIC)),
+        acl(
+            Allow,
+            Some(User::Meter),
+            Write,
+            Filter("$tenants/meter/load"),
+        ),
         acl(Allow, ann, Write, Filter("$tenants/%u/#")),
         acl(Allow, ann, Read, TopicPrefix("secure.")),
         acl(Allow, bob, Read, Topic(KAFKA_TOPIC)),

@@ -1,5 +1,5 @@
-//! A Kafka client that produces or fetches faster than its quota allows. It ignores the throttle
-//! time, and reconnects to get rid of it.
+//! A client that produces or fetches faster than its quota allows. It ignores the throttle time,
+//! and tries to escape it by reconnecting, the producer also over MQTT.
 //!
 //! In any interval, one broker process may let it transfer the quota for that interval and for the
 //! burst, plus one request for each connection: as in Kafka, the delay follows the request.
@@ -9,14 +9,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::quotas::QuotaKey;
-use highwater_sim_disk::stream;
+use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
+use highwater_sim_disk::{chance, stream};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::RngCore;
 
 use super::checker::Checker;
 use super::connection::{Connection, LoginResult, fetch_request, fetched_partition};
 use super::login::Login;
 use super::model::{Entry, Window};
+use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
 use super::{QUOTA_TOPIC, leader_of, pause};
 use crate::client::ClientError;
@@ -33,8 +34,8 @@ const VALUE_BYTES: usize = 400;
 /// Maximum pause between requests. It limits the client while there is no quota.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Maximum number of requests on a connection.
-const REQUESTS_MAX: u64 = 30;
+/// The probability of a new connection before a request.
+const RECONNECT_PERMILLE: u32 = 80;
 
 /// The number of transfers that the longest checked interval has.
 const TRANSFERS_MAX: usize = 64;
@@ -78,36 +79,31 @@ impl MeteredClient {
         let workload = Rc::clone(&self.checker.workload);
         while workload.phase.get() == Phase::Faults {
             let node = leader_of(&workload, QUOTA_TOPIC).unwrap_or(1);
-            if let Err(error) = self.use_connection(node).await {
+            let may_publish =
+                self.key == QuotaKey::ProducerByteRate && workload.plan.has_mqtt_tenants();
+            let result = match may_publish && chance(&mut self.rng, 500) {
+                true => self.use_mqtt(node).await,
+                false => self.use_kafka(node).await,
+            };
+            if let Err(error) = result {
                 workload.log_error(self.key.name(), &error);
                 exec::sleep(Duration::from_millis(500)).await;
             }
         }
     }
 
-    async fn use_connection(&mut self, node: u8) -> Result<(), ClientError> {
+    async fn use_kafka(&mut self, node: u8) -> Result<(), ClientError> {
         let checker = Rc::clone(&self.checker);
         let workload = &checker.workload;
         let mut connection = Connection::open(&checker, node, self.key.name()).await?;
-        let process = (node, workload.cluster.node(node).disk().incarnation());
-        if self.process.as_ref().is_none_or(|(it, _)| *it != process) {
-            self.process = Some((process, checker.window(node)));
-            self.transfers.clear();
-        }
-        self.connection_count += 1;
-        let login = Login::new(&checker, &mut self.rng, node, User::Meter, false);
-        if let LoginResult::Rejected(login) = connection.log_in(login).await? {
+        if let LoginResult::Rejected(login) = connection.log_in(self.on_connected(node)).await? {
             login.on_rejected(&checker);
             return Err(ClientError::Closed);
         }
         let lifetime = workload.plan.secure.and_then(|it| it.reauthentication);
         let until = lifetime.map_or(Duration::MAX, |lifetime| exec::now() + lifetime);
-        for _ in 0..=self.rng.next_u64() % REQUESTS_MAX {
-            pause(&mut self.rng, PAUSE_MAX).await;
+        while self.continues().await && exec::now() < until {
             let sent = exec::now();
-            if workload.phase.get() != Phase::Faults || sent >= until {
-                break;
-            }
             let (bytes, throttle_ms) = self.transfer(&mut connection).await?;
             if throttle_ms > 0 {
                 workload.marks.add("workload.throttled");
@@ -117,6 +113,52 @@ impl MeteredClient {
             self.check(node, sent, bytes);
         }
         Ok(())
+    }
+
+    async fn use_mqtt(&mut self, node: u8) -> Result<(), ClientError> {
+        let (checker, name) = (Rc::clone(&self.checker), self.key.name());
+        let mut connection =
+            MqttConnection::open(&checker, User::Meter, name, node, Version::V5).await?;
+        connection.payload_len = VALUE_BYTES;
+        let options = ConnectOptions {
+            client_id: name,
+            clean_start: true,
+            will: None,
+        };
+        let (reason, _) = connection.connect(options, self.on_connected(node)).await?;
+        if reason != ReasonCode::SUCCESS {
+            return Err(ClientError::Closed);
+        }
+        while self.continues().await {
+            let sent = exec::now();
+            connection.publish("$tenants/meter/load", QoS::AtLeastOnce, false);
+            connection.await_responses().await?;
+            self.check(node, sent, VALUE_BYTES);
+        }
+        Ok(())
+    }
+
+    /// Counts a new connection to the broker `node`, and returns its login.
+    fn on_connected(&mut self, node: u8) -> Login {
+        let checker = &self.checker;
+        let incarnation = checker.workload.cluster.node(node).disk().incarnation();
+        if self
+            .process
+            .as_ref()
+            .is_none_or(|(it, _)| *it != (node, incarnation))
+        {
+            self.process = Some(((node, incarnation), checker.window(node)));
+            self.transfers.clear();
+        }
+        self.connection_count += 1;
+        Login::new(checker, &mut self.rng, node, User::Meter, false)
+    }
+
+    /// Pauses, and returns whether to send another request on the connection.
+    async fn continues(&mut self) -> bool {
+        pause(&mut self.rng, PAUSE_MAX).await;
+        let is_running = self.checker.workload.phase.get() == Phase::Faults;
+        is_running && !chance(&mut self.rng, RECONNECT_PERMILLE)
     }
 
     /// Sends one request. Returns the bytes of its records and the throttle time.

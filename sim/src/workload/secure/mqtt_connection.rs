@@ -58,6 +58,8 @@ pub struct MqttConnection {
     pub recording: Option<Recording>,
     /// The messages that have been delivered.
     pub received: BTreeSet<usize>,
+    /// The length to which payloads are padded with leading zeros.
+    pub payload_len: usize,
     /// Whether the client acknowledges deliveries.
     pub sends_acks: bool,
     /// Whether the client has sent something that the broker can reject only by disconnecting.
@@ -90,6 +92,7 @@ impl MqttConnection {
             subscribes: BTreeMap::new(),
             recording: None,
             received: BTreeSet::new(),
+            payload_len: 0,
             sends_acks: true,
             may_be_closed: false,
         })
@@ -131,16 +134,8 @@ impl MqttConnection {
             password: is_plain.then_some(login.password().as_bytes()),
         }));
         self.login = Some(login);
-        let limit = self.checker.workload.timeouts().1;
-        while self.connack.is_none() {
-            self.socket.flush(limit).await?;
-            match self.socket.next_packet()? {
-                Some(packet) => self.on_packet(&packet)?,
-                None if self.socket.read(limit).await? => {}
-                None => return Err(ClientError::TimedOut),
-            }
-        }
-        let (reason, is_present) = self.connack.expect("the loop has ended");
+        self.await_responses().await?;
+        let (reason, is_present) = self.connack.expect("it has been awaited");
         let (mechanism, node) = (self.mechanism, self.node);
         self.log(format!(
             "{mechanism} login with {options:?} on broker {node}: {reason}"
@@ -192,9 +187,23 @@ impl MqttConnection {
             topic,
             packet_id,
             properties: Properties::EMPTY,
-            payload: index.to_string().as_bytes(),
+            payload: format!("{index:0len$}", len = self.payload_len).as_bytes(),
         }));
         index
+    }
+
+    /// Sends the queued packets, and waits for the CONNACK and all PUBACKs.
+    pub async fn await_responses(&mut self) -> Result<(), ClientError> {
+        let limit = self.checker.workload.timeouts().1;
+        while self.connack.is_none() || !self.publishes.is_empty() {
+            self.socket.flush(limit).await?;
+            match self.socket.next_packet()? {
+                Some(packet) => self.on_packet(&packet)?,
+                None if self.socket.read(limit).await? => {}
+                None => return Err(ClientError::TimedOut),
+            }
+        }
+        Ok(())
     }
 
     /// Sends the queued packets, and handles those that arrive during `time`.
