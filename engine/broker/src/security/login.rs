@@ -136,10 +136,9 @@ impl<R: Runtime> Security<R> {
         let mechanism = login.mechanism;
         let error = match proven {
             Ok((user, lifetime_ms, response)) => {
-                // Planted bug: `connections.max.reauth.ms` is ignored.
-                let is_ignored = self.runtime.planted_bug("bug.login-never-expires");
-                let configured = self.settings.reauthentication_ms.filter(|_| !is_ignored);
-                let limits = lifetime_ms.into_iter().chain(configured);
+                let limits = lifetime_ms
+                    .into_iter()
+                    .chain(self.settings.reauthentication_ms);
                 let client = Authenticated {
                     identity: self.identity(&user, login.peer.ip()),
                     lifetime: limits.min().map(Duration::from_millis),

@@ -267,7 +267,9 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             if has_key(&frame, ApiKey::SaslHandshake) {
                 return self.log_in(Some((session, frame))).await;
             }
-            if self.frontend.broker.runtime().mono() >= end {
+            // Planted bug: the client is trusted to log in again in time.
+            let runtime = self.frontend.broker.runtime();
+            if runtime.mono() >= end && !runtime.planted_bug("bug.login-never-expires") {
                 let why = format_args!("its session expired before it logged in again (KIP-368)");
                 self.frontend.security.log_failure(self.caller.peer, why);
                 // Earlier requests were accepted, and their batches are appended.

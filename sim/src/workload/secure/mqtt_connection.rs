@@ -231,6 +231,8 @@ impl MqttConnection {
             Packet::PubAck(ack) => self.on_puback(ack),
             Packet::SubAck(ack) => self.on_suback(ack),
             Packet::Publish(publish) => self.on_publish(publish),
+            // A broker sends these unasked while it throttles the connection.
+            Packet::PingResp => Ok(()),
             Packet::Disconnect(Reason { reason, .. }) => {
                 self.log(format!("is disconnected: {reason}"));
                 let rejections = [
@@ -256,7 +258,9 @@ impl MqttConnection {
                 self.recording = login.on_accepted(&self.checker, data)?;
             }
             ReasonCode::BAD_USER_NAME_OR_PASSWORD => login.on_rejected(&self.checker),
-            ReasonCode::NOT_AUTHORIZED | ReasonCode::SERVER_UNAVAILABLE => {}
+            ReasonCode::NOT_AUTHORIZED
+            | ReasonCode::SERVER_UNAVAILABLE
+            | ReasonCode::SERVER_BUSY => {}
             _ => return Err(unexpected(connack)),
         }
         Ok(())
