@@ -116,3 +116,16 @@ fn a_waiting_fetch_gets_no_record_that_was_written_after_a_revocation() {
         assert_eq!(support::values(&fetched), []);
     });
 }
+
+#[test]
+fn a_fetch_waits_no_longer_than_its_login_lasts() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let secured = Secured::start(&world, &[("connections.max.reauth.ms", "10000")]).await;
+        let (start, mut admin) = (world.mono(), secured.log_in("admin").await);
+        admin.make("t").await;
+        admin.send_fetch("t", 0, i32::MAX).await;
+        assert_eq!(admin.fetched().await.error_code, 0);
+        assert_eq!((world.mono() - start).as_secs(), 10);
+    });
+}

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
@@ -19,6 +20,8 @@ pub(crate) struct Caller {
     /// The name of the listener that the client is connected to.
     pub(crate) listener: Arc<str>,
     pub(crate) identity: Identity,
+    /// The monotonic time from which only a new login is accepted; `None` for never.
+    pub(crate) login_end: Option<Duration>,
     /// Unknown for a forwarded request.
     pub(crate) software: ClientSoftware,
     /// Unused for a forwarded request.

@@ -26,11 +26,12 @@ use highwater_metadata::settings::Listener;
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
+use highwater_sasl::Mechanism;
 
 use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware};
 use crate::dispatch::{Reply, dispatch};
-use crate::sasl::{Exchange, Session, has_key};
+use crate::sasl::{Exchange, has_key};
 use crate::throttles::Throttles;
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
@@ -81,6 +82,7 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
         peer,
         listener: Arc::clone(&listener.name),
         identity,
+        login_end: None,
         software: ClientSoftware::default(),
         throttles: Throttles::default(),
     };
@@ -90,7 +92,7 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
         writer,
         listener,
         caller,
-        session: None,
+        mechanism: None,
         input: Input::default(),
         responses: VecDeque::new(),
     };
@@ -103,8 +105,8 @@ struct Connection<R: Runtime, I: Reader, O: Writer> {
     writer: O,
     listener: Arc<Listener>,
     caller: Caller,
-    /// The SASL login; `None` on other listeners.
-    session: Option<Session>,
+    /// The mechanism of the SASL login; `None` on other listeners.
+    mechanism: Option<Mechanism>,
     input: Input,
     responses: VecDeque<QueuedResponse>,
 }
@@ -148,7 +150,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
     }
 
     /// Runs a SASL exchange: see [`Exchange::run`].
-    async fn log_in(&mut self, renewal: Option<(Session, Bytes)>) -> Result<(), Closed> {
+    async fn log_in(&mut self, renewal: Option<(Mechanism, Bytes)>) -> Result<(), Closed> {
         assert!(self.responses.is_empty(), "earlier responses were sent");
         let exchange = Exchange {
             frontend: &self.frontend,
@@ -158,7 +160,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             writer: &mut self.writer,
             input: &mut self.input.bytes,
         };
-        self.session = Some(Box::pin(exchange.run(renewal)).await.ok_or(Closed)?);
+        self.mechanism = Some(Box::pin(exchange.run(renewal)).await.ok_or(Closed)?);
         if self.input.bytes.is_empty() {
             // The buffer held a password.
             self.input.bytes = BytesMut::new();
@@ -263,9 +265,9 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
 
     /// Dispatches a request frame and queues its response.
     async fn handle_frame(&mut self, frame: Bytes) -> Result<(), Closed> {
-        if let Some(session @ Session { end: Some(end), .. }) = self.session {
+        if let Some((mechanism, end)) = self.mechanism.zip(self.caller.login_end) {
             if has_key(&frame, ApiKey::SaslHandshake) {
-                return self.log_in(Some((session, frame))).await;
+                return self.log_in(Some((mechanism, frame))).await;
             }
             // Planted bug: the client is trusted to log in again in time.
             let runtime = self.frontend.broker.runtime();

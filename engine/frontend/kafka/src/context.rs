@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_broker::QuotaClient;
 use highwater_protocol_kafka::message::RequestHeader;
@@ -21,6 +22,8 @@ pub(crate) struct Context<'a> {
     pub(crate) listener: &'a Arc<str>,
     /// Who the client is, and what it may do.
     pub(crate) access: Access<'a>,
+    /// See [`crate::client::Caller::login_end`].
+    pub(crate) login_end: Option<Duration>,
     /// The request's header.
     pub(crate) header: &'a RequestHeader,
     /// The client library; unknown for a request that another node forwarded.

@@ -104,6 +104,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             peer: caller.peer,
             listener: &caller.listener,
             access: self.access(&caller.identity),
+            login_end: caller.login_end,
             header,
             software: &caller.software,
             throttles: &caller.throttles,

@@ -38,14 +38,6 @@ const READ_BYTES: usize = 512;
 /// discards a response that arrives together with the end of the stream, and reports a disconnect.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// A successful login.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Session {
-    mechanism: Mechanism,
-    /// The monotonic time from which only a new login is accepted; `None` for never.
-    pub(crate) end: Option<Duration>,
-}
-
 /// A connection during its login.
 pub(crate) struct Exchange<'a, R: Runtime, I, O> {
     pub(crate) frontend: &'a Arc<KafkaFrontend<R>>,
@@ -63,23 +55,23 @@ pub(crate) fn has_key(frame: &[u8], key: ApiKey) -> bool {
 }
 
 impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
-    /// Runs a login and sets the caller's identity. `renewal` has the current session and the
-    /// SaslHandshake frame of a re-authentication. After `None`, close the connection.
-    pub(crate) async fn run(mut self, renewal: Option<(Session, Bytes)>) -> Option<Session> {
+    /// Runs a login, sets the caller's identity and returns the mechanism. `renewal` has the earlier
+    /// mechanism and the SaslHandshake frame of a re-authentication. After `None`, close the connection.
+    pub(crate) async fn run(mut self, renewal: Option<(Mechanism, Bytes)>) -> Option<Mechanism> {
         let broker = &self.frontend.broker;
         let limit_ms = broker.settings().authentication_timeout_ms;
         let login = self.log_in(renewal);
-        let session = timeout(broker.runtime(), Duration::from_millis(limit_ms), login).await;
-        session.unwrap_or_else(|| {
+        let mechanism = timeout(broker.runtime(), Duration::from_millis(limit_ms), login).await;
+        mechanism.unwrap_or_else(|| {
             self.fail(format_args!(
                 "it took longer than connection.authentication.timeout.ms ({limit_ms})"
             ))
         })
     }
 
-    async fn log_in(&mut self, renewal: Option<(Session, Bytes)>) -> Option<Session> {
+    async fn log_in(&mut self, renewal: Option<(Mechanism, Bytes)>) -> Option<Mechanism> {
         let (previous, frame) = match renewal {
-            Some((session, frame)) => (Some(session), frame),
+            Some((mechanism, frame)) => (Some(mechanism), frame),
             None => (None, self.frame_after_api_versions().await?),
         };
         let (mechanism, has_headers) = self.handshake(&frame, previous).await?;
@@ -114,8 +106,8 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
                     let now = self.frontend.broker.runtime().mono();
                     self.send_token(header, response, client.lifetime).await?;
                     self.caller.identity = client.identity;
-                    let end = client.lifetime.map(|it| now.saturating_add(it));
-                    return Some(Session { mechanism, end });
+                    self.caller.login_end = client.lifetime.map(|it| now.saturating_add(it));
+                    return Some(mechanism);
                 }
                 Err(failed) => failed.to_string(),
             };
@@ -149,7 +141,7 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
     async fn handshake(
         &mut self,
         frame: &Bytes,
-        previous: Option<Session>,
+        previous: Option<Mechanism>,
     ) -> Option<(Mechanism, bool)> {
         let request = has_key(frame, ApiKey::SaslHandshake).then(|| decode_request(frame));
         let Some(Ok((header, Request::SaslHandshake(request)))) = request else {
@@ -162,7 +154,7 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
         let enabled = &self.listener.mechanisms;
         let is_usable = |it: &Mechanism| {
             enabled.iter().any(|name| name == it.name())
-                && previous.is_none_or(|previous| previous.mechanism == *it)
+                && previous.is_none_or(|previous| previous == *it)
         };
         let mechanism = Mechanism::from_name(&request.mechanism).filter(is_usable);
         let names = enabled.iter().cloned().map(StrBytes::from_string);

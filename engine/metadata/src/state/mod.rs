@@ -46,7 +46,7 @@ pub use error::{
     AlterConfigError, AssignmentError, CreatePartitionsError, CreateTopicError, DeleteTopicError,
     NameError, UnknownTopic,
 };
-pub use names::check_topic_name;
+pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name};
 pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};
 

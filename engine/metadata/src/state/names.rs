@@ -3,7 +3,7 @@
 use super::error::NameError;
 
 /// Kafka's limit, which leaves room for the partition index in a directory name.
-const NAME_LEN_MAX: usize = 249;
+pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// Validates the name of a new topic as Kafka's `Topic.validate` does (kafka rule 122).
 ///
@@ -13,10 +13,10 @@ pub fn check_topic_name(name: &str) -> Result<(), NameError> {
     if name.is_empty() {
         return Err(NameError::Empty);
     }
-    if name.len() > NAME_LEN_MAX {
+    if name.len() > TOPIC_NAME_BYTES_MAX {
         return Err(NameError::TooLong {
             len: name.len(),
-            max: NAME_LEN_MAX,
+            max: TOPIC_NAME_BYTES_MAX,
         });
     }
     if name == "." || name == ".." {

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_metadata::state::TOPIC_NAME_BYTES_MAX;
+
 use super::state::{FetchParams, Key, Session};
 
 /// A session that has been idle this long may be evicted for a new one (kafka rule 69).
@@ -57,6 +59,8 @@ impl FetchContext {
 #[derive(Debug)]
 struct CachedSession {
     session: Session,
+    /// The user who created the session. For other users it does not exist.
+    user: Box<str>,
     /// The epoch that the next request must have.
     epoch: i32,
     last_used: Duration,
@@ -88,29 +92,30 @@ impl SessionCache {
     /// derived.
     ///
     /// # Errors
-    /// [`SessionError`]; an existing session is unchanged.
+    /// [`SessionError`]; start a new session.
     pub(crate) fn begin(
         &mut self,
+        user: &str,
         (id, epoch): (i32, i32),
         asked: &[(Key, FetchParams)],
         forgotten: &[Key],
         now: Duration,
         draw: u64,
     ) -> Result<FetchContext, SessionError> {
-        match (id, epoch) {
-            (0, 0) => Ok(self.create(asked, now, draw)),
-            (0, -1) => Ok(FetchContext::Sessionless),
-            (0, _) => Err(SessionError::NotFound),
-            (id, 0 | -1) => {
-                self.close(id);
-                let wants_one = epoch == 0;
-                Ok(if wants_one {
-                    self.create(asked, now, draw)
-                } else {
-                    FetchContext::Sessionless
-                })
-            }
-            (id, epoch) => self.resume(id, epoch, asked, forgotten, now),
+        let is_own = self.sessions.get(&id).is_some_and(|it| *it.user == *user);
+        // Longer names belong to no topic, and would make the size of a session unbounded.
+        let fits = asked
+            .iter()
+            .all(|(key, _)| key.name.len() <= TOPIC_NAME_BYTES_MAX);
+        let is_full = matches!(epoch, 0 | -1);
+        if is_own && (is_full || !fits) {
+            self.close(id);
+        }
+        match epoch {
+            0 if fits => Ok(self.create(user, asked, now, draw)),
+            0 | -1 => Ok(FetchContext::Sessionless),
+            _ if is_own => self.resume(id, epoch, asked, forgotten, now),
+            _ => Err(SessionError::NotFound),
         }
     }
 
@@ -157,7 +162,13 @@ impl SessionCache {
         Ok(FetchContext::Incremental { id, epoch })
     }
 
-    fn create(&mut self, asked: &[(Key, FetchParams)], now: Duration, draw: u64) -> FetchContext {
+    fn create(
+        &mut self,
+        user: &str,
+        asked: &[(Key, FetchParams)],
+        now: Duration,
+        draw: u64,
+    ) -> FetchContext {
         if asked.is_empty() || !self.make_room(asked.len(), now) {
             return FetchContext::Sessionless;
         }
@@ -174,6 +185,7 @@ impl SessionCache {
             id,
             CachedSession {
                 session,
+                user: user.into(),
                 epoch: 1,
                 last_used: now,
             },
@@ -273,7 +285,7 @@ mod tests {
         asked: &[(Key, FetchParams)],
         now: u64,
     ) -> Result<FetchContext, SessionError> {
-        cache.begin(at, asked, &[], Duration::from_secs(now), now)
+        cache.begin("ann", at, asked, &[], Duration::from_secs(now), now)
     }
 
     #[test]
@@ -315,7 +327,7 @@ mod tests {
     fn forgetting_the_last_partition_closes_the_session() {
         let mut cache = SessionCache::new(1);
         let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
-        let gone = cache.begin((id, 1), &[], &[key(0)], Duration::ZERO, 0);
+        let gone = cache.begin("ann", (id, 1), &[], &[key(0)], Duration::ZERO, 0);
         assert_eq!(gone, Ok(FetchContext::Sessionless));
         assert_eq!(
             begin(&mut cache, (id, 2), &[], 0),
@@ -366,5 +378,31 @@ mod tests {
     fn epochs_wrap_to_one() {
         assert_eq!(next_epoch(i32::MAX), 1);
         assert_eq!(next_epoch(1), 2);
+    }
+
+    #[test]
+    fn another_user_can_neither_use_nor_close_a_session() {
+        let mut cache = SessionCache::new(10);
+        let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
+        let mut as_bob = |epoch| cache.begin("bob", (id, epoch), &[], &[], Duration::ZERO, 0);
+        assert_eq!(as_bob(1), Err(SessionError::NotFound));
+        assert_eq!(as_bob(-1), Ok(FetchContext::Sessionless));
+        assert!(begin(&mut cache, (id, 1), &[], 0).is_ok());
+    }
+
+    #[test]
+    fn no_session_keeps_a_name_that_is_too_long_for_a_topic() {
+        let (mut cache, mut long) = (SessionCache::new(10), requested(1..2));
+        long[0].0.name = "x".repeat(TOPIC_NAME_BYTES_MAX + 1).into();
+        assert_eq!(
+            begin(&mut cache, (0, 0), &long, 0),
+            Ok(FetchContext::Sessionless)
+        );
+        let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
+        assert_eq!(
+            begin(&mut cache, (id, 1), &long, 0),
+            Err(SessionError::NotFound)
+        );
+        assert_eq!(cache.partitions, 0);
     }
 }

@@ -128,6 +128,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             peer,
             listener: listener.as_str().into(),
             identity,
+            login_end: None,
             software: ClientSoftware::default(),
             throttles: Throttles::default(),
         };

@@ -8,7 +8,21 @@ use highwater_runtime::Runtime;
 
 use crate::authorization::Access;
 use crate::error_code::ResponseError;
-use crate::fetch_session::Key;
+use crate::fetch_session::{FetchParams, Key};
+
+/// Whether the client may read at least one of the `asked` partitions.
+pub(super) fn may_read_any<R: Runtime>(
+    broker: &Broker<R>,
+    access: Access<'_>,
+    asked: &[(Key, FetchParams)],
+) -> bool {
+    access.is_exempt() || {
+        let mut reader = ReadAccess::new(broker, access);
+        asked
+            .iter()
+            .any(|(key, _)| reader.check(key, false).is_ok())
+    }
+}
 
 /// Decides once for consecutive partitions of one topic.
 pub(super) struct ReadAccess<'a, R: Runtime> {

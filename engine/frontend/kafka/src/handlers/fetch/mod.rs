@@ -44,16 +44,24 @@ pub(crate) async fn handle<R: Runtime>(
     };
     let (quotas, throttles) = (&*frontend.quotas, context.throttles);
     let allowance = throttles.fetch_allowance(quotas, context.quota_client());
-    let at = match (allowance, request.session_epoch) {
-        // A throttled full fetch creates no session: clients repeat it as a full fetch.
-        (0, 0) => (request.session_id, -1),
-        (_, epoch) => (request.session_id, epoch),
+    let at = match request.session_epoch {
+        // A throttled full fetch creates no session: clients repeat it as a full fetch. Nor does a
+        // client that may read none of the partitions take a place in the cache.
+        0 if allowance == 0 || !access::may_read_any(broker, context.access, &asked) => {
+            (request.session_id, -1)
+        }
+        epoch => (request.session_id, epoch),
     };
     let begin = {
         let draw = runtime.draw("fetch-session");
-        frontend
-            .sessions()
-            .begin(at, &asked, &forgotten, runtime.mono(), draw)
+        frontend.sessions().begin(
+            context.access.identity.user(),
+            at,
+            &asked,
+            &forgotten,
+            runtime.mono(),
+            draw,
+        )
     };
     let begin = match begin {
         Ok(begin) => begin,
@@ -120,6 +128,8 @@ pub(crate) async fn handle<R: Runtime>(
         is_follower,
     };
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    // Records that are written after the login has expired need a new login.
+    let wait = (context.login_end).map_or(wait, |end| wait.min(end.saturating_sub(runtime.mono())));
     let mut found = fetch.read_or_wait(wait).await;
     if is_checked && !wait.is_zero() {
         // The client chooses how long it waits, and may have lost its right meanwhile.
