@@ -202,7 +202,7 @@ def a_kafka_deny_also_applies_to_the_mqtt_names_of_the_topic(world):
 def an_mqtt_deny_also_applies_to_the_kafka_topics_that_may_hold_the_messages(world):
     create(world, "payments", "logs")
     connect(world, ADMIN, "stored", **STORED).publish(Message("pay/secret", b"kept", retain=True), Message("other"))
-    world.acls.allow("bob", "ALL", "topic:*")
+    world.acls.allow("bob", "ALL", "topic:*", "group:unused")
     topics = ("payments", MESSAGES, "__mqtt_retained", "__mqtt_sessions", "logs")
     equal([kafka_read(world, "bob", topic) for topic in topics], [None] * 5, "reads without a deny")
     world.acls.deny("bob", "READ", "mqtt:pay/secret")
