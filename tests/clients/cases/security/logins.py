@@ -112,7 +112,7 @@ def java(world, action, attempts):
     return program([*JVM, allowed, "Logins", action, *arguments], timeout_s=2 * WAIT_S).splitlines()
 
 
-@case("java", nodes=(3,), slow_nodes=(1,), oauth=True, name=EVERY_MECHANISM)
+@case("java", oauth=True, name=EVERY_MECHANISM)
 def java_logins(world):
     attempts = logins(world, MECHANISMS)
     check(attempts, java(world, "round-trip", attempts), "SaslAuthenticationException", "SslAuthenticationException")
@@ -159,13 +159,13 @@ def confluent_round_trip(login):
     return read
 
 
-@case("confluent-kafka", oauth=True, name=EVERY_MECHANISM)
+@case("confluent-kafka", nodes=(1, 3), oauth=True, name=EVERY_MECHANISM)
 def confluent_logins(world):
     attempts = logins(world, MECHANISMS)
     check(attempts, each(attempts, confluent_round_trip), "SASL authentication error", "alert")
 
 
-@case("confluent-kafka", nodes=(1,), oauth=True)
+@case("confluent-kafka", nodes=(1,), sizes=(1,), oauth=True)
 def an_unsigned_token_is_rejected(world):
     errors = []
     producer = ck.Producer({"bootstrap.servers": world.address("EXTERNAL"), "ssl.ca.location": world.ca,
@@ -250,7 +250,7 @@ def kafkajs_logins(world):
 SHORT_SESSIONS = {"connections.max.reauth.ms": 2000}
 
 
-@case("java", nodes=(1,), slow_nodes=(3,), settings=SHORT_SESSIONS, oauth=True)
+@case("java", nodes=(), settings=SHORT_SESSIONS, oauth=True)
 def a_producer_authenticates_again_on_its_connection(world):
     attempts = logins(world, MECHANISMS[:-1], [True])
     equal(java(world, "reauthenticate", attempts), ["ok"] * len(attempts), "outcomes")
@@ -271,7 +271,7 @@ class States(logging.Handler):
         return sum(len(re.findall(r"REAUTH(?: AUTH\w+| APIVERSION_QUERY)+ UP", one)) for one in self.by_thread.values())
 
 
-@case("confluent-kafka", nodes=(1,), slow_nodes=(3,), settings=SHORT_SESSIONS, oauth=True)
+@case("confluent-kafka", nodes=(1,), settings=SHORT_SESSIONS, oauth=True)
 def a_producer_authenticates_again_and_a_client_that_does_not_is_disconnected(world):
     def produce(login):
         logger, states, errors = logging.Logger(login.mechanism), States(), []
@@ -299,7 +299,7 @@ def a_producer_authenticates_again_and_a_client_that_does_not_is_disconnected(wo
 
 # Listeners
 
-@case("confluent-kafka", nodes=(3,), settings={
+@case("confluent-kafka", sizes=(3,), settings={
     "advertised.listeners": "INTERNAL://127.0.0.1:0,EXTERNAL://localhost:0,MUTUAL://127.0.0.1:0"})
 def each_listener_advertises_its_own_brokers_and_coordinators(world):
     login, = logins(world, ["PLAIN"], [True])

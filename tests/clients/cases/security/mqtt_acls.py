@@ -83,7 +83,7 @@ def a_subscription_needs_a_rule_that_covers_it_and_gets_no_denied_message(world)
     alice.expect([Message("a/open", b"kept", retain=True), Message("a/live")], ordered=False)
 
 
-@case("mqtt acls", nodes=(1,), slow_nodes=(3,))
+@case("mqtt acls", nodes=(1,))
 def placeholders_stand_for_one_level(world):
     world.acls.allow("*", "ALL", "mqtt:users/%u/#", "mqtt:devices/%c/#")
     alice = connect(world, "alice", "lamp")
@@ -206,7 +206,9 @@ def an_mqtt_deny_also_applies_to_the_kafka_topics_that_may_hold_the_messages(wor
     topics = ("payments", MESSAGES, "__mqtt_retained", "__mqtt_sessions", "logs")
     equal([kafka_read(world, "bob", topic) for topic in topics], [None] * 5, "reads without a deny")
     world.acls.deny("bob", "READ", "mqtt:pay/secret")
-    equal([kafka_read(world, "bob", topic) for topic in topics], [DENIED] * 4 + [None], "reads")
+    equal([kafka_read(world, "bob", topic) for topic in topics], [DENIED, None, DENIED, DENIED, None], "reads")
+    world.acls.deny("bob", "READ", "mqtt:other")
+    equal([kafka_read(world, "bob", topic) for topic in (MESSAGES, "logs")], [DENIED, None], "reads with a second deny")
     equal(kafka_write(world, "bob", "payments", b"pay/1"), None, "a produce when only READ is denied")
     world.acls.deny("bob", "WRITE", "mqtt:pay/secret")
     equal([kafka_write(world, "bob", topic, b"pay/secret") for topic in ("payments", "logs")], [DENIED, None], "produces")

@@ -48,7 +48,7 @@ def login_of(world, user, topic):
                  world.count, user)
 
 
-@case("tools", nodes=(3,), slow_nodes=(1,))
+@case("tools")
 def kafka_configs_and_kafka_acls_admit_a_user_and_remove_it(world):
     tools, (topic,), user = Tools(world), world.create_topics(1), "carol"
     entity = ("--entity-type", "users", "--entity-name", user)
@@ -103,7 +103,7 @@ def read(world, topic, megabytes, **settings):
     equal(values, [bytes(50_000)] * megabytes * 20, "values")
 
 
-@case("tools", nodes=(1,), slow_nodes=(3,), settings={"quota.window.num": 2})
+@case("tools", nodes=(1,), settings={"quota.window.num": 2})
 def quotas_of_kafka_configs_throttle_producers_and_consumers(world):
     """Only lower bounds on the time are checked, which a busy machine cannot break."""
     tools, (topic,) = Tools(world), world.create_topics(1)
@@ -126,7 +126,7 @@ def quotas_of_kafka_configs_throttle_producers_and_consumers(world):
     equal(transfer(fill)[1], False, "throttled without a quota")
 
 
-@case("tools", nodes=(3,))
+@case("tools", sizes=(3,))
 def kafka_reassign_partitions_throttles_a_move_and_removes_the_throttle(world):
     tools, (topic,) = Tools(world), world.create_topics(1, [[1]])
     fill(world, topic, 8)

@@ -133,17 +133,17 @@ def time_out(*_):
     raise AssertionError(f"no result within {TIMEOUT_S} s")
 
 
-def case(client, nodes=(1, 3), slow_nodes=(), settings=None, oauth=False, name=None):
-    """Registers the decorated function, which takes a `World`, for each cluster size.
+def case(client, nodes=(3,), sizes=(1, 3), settings=None, oauth=False, name=None):
+    """Registers the decorated function, which takes a `World`, for each cluster size in `sizes`.
 
-    The sizes in `slow_nodes` run only with `--slow`.
+    Those that are not in `nodes` run only with `--slow`.
     """
 
     def register(function):
-        for cases, counts in ((CASES, nodes), (SLOW_CASES, slow_nodes)):
-            for count in counts:
-                cases.append(Case(client, f"{name or function.__name__}[{count} node{'s' * (count > 1)}]",
-                                  Run(function, count, settings or {}, oauth), TIMEOUT_S + 60))
+        for count in sizes:
+            claim = f"{name or function.__name__}[{count} node{'s' * (count > 1)}]"
+            run = Run(function, count, settings or {}, oauth)
+            (CASES if count in nodes else SLOW_CASES).append(Case(client, claim, run, TIMEOUT_S + 60))
         return function
 
     return register
