@@ -116,6 +116,9 @@ pub enum MalformedReason {
     /// More elements than any client needs.
     #[error("{0} elements exceed the limit for one request")]
     TooMany(usize),
+    /// Names far longer than those of topics, each with many elements.
+    #[error("its names are too long for the number of elements listed under them")]
+    LongNames,
     /// A tagged field whose content is not as long as its size says, or which this version lacks.
     #[error("tagged field {0} has the wrong size or is not valid in this version")]
     BadTag(u32),

@@ -7,7 +7,8 @@
 //! estimates the memory of the decoded structs, because a 2-byte element on the wire can take 90
 //! bytes in memory: a body may use [`COST_FACTOR`] times its length, plus a few MiB
 //! ([`COST_FREE_BYTES`]). Finally it limits the number of elements ([`ELEMENTS_MAX`]), since each
-//! costs work and most get their own response entry.
+//! costs work and most get their own response entry. A handler may compare a topic name once for
+//! each of its partitions, so their product is limited too ([`NAMED_BYTES_MAX`]).
 
 pub mod sample;
 mod schema;
@@ -29,6 +30,10 @@ pub const COST_FREE_BYTES: usize = 4 << 20;
 /// Maximum number of elements in a body, over all arrays and unknown tags. A cluster holds 100,000
 /// partitions, so no legitimate request needs this many.
 pub const ELEMENTS_MAX: usize = 500_000;
+
+/// Limit on the length of a name times the number of elements listed under it, summed over a body.
+/// It allows 250,000 partitions of topics with the longest valid names.
+pub const NAMED_BYTES_MAX: usize = 64 << 20;
 
 /// The memory of one unknown tagged field, which the decoder keeps in a map.
 const TAG_COST: usize = 96;
@@ -54,6 +59,7 @@ pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed
         cost: 0,
         budget,
         elements: 0,
+        named_bytes: 0,
     };
     walk.body(schemas::of(key))?;
     Ok(walk.reader.at())
@@ -67,6 +73,7 @@ struct Walk<'a> {
     cost: usize,
     budget: usize,
     elements: usize,
+    named_bytes: usize,
 }
 
 impl Walk<'_> {
@@ -79,10 +86,19 @@ impl Walk<'_> {
     }
 
     fn fields(&mut self, fields: &'static [Field]) -> Result<(), Malformed> {
+        let (mut name_len, elements_before) = (0, self.elements);
         for field in fields {
             if (field.since..=field.until).contains(&self.version) {
+                let start = self.reader.at();
                 self.value(&field.kind)?;
+                if matches!(field.kind, Kind::String) {
+                    name_len = name_len.max(self.reader.at() - start);
+                }
             }
+        }
+        self.named_bytes += name_len * (self.elements - elements_before);
+        if self.named_bytes > NAMED_BYTES_MAX {
+            return Err(self.reader.malformed(MalformedReason::LongNames));
         }
         Ok(())
     }

@@ -172,6 +172,21 @@ fn more_elements_than_a_cluster_has_partitions_are_rejected() {
 }
 
 #[test]
+fn a_very_long_name_with_many_partitions_is_rejected() {
+    let describe_log_dirs = |name_len: usize| {
+        let mut body = BytesMut::new();
+        body.put_i32(1);
+        body.put_i16(name_len as i16);
+        body.put_bytes(b'x', name_len);
+        body.put_i32(100_000);
+        body.put_bytes(0, 4 * 100_000);
+        check(ApiKey::DescribeLogDirs, 1, &body.freeze()).map_err(|malformed| malformed.reason)
+    };
+    assert!(describe_log_dirs(249).is_ok());
+    assert_eq!(describe_log_dirs(32_000), Err(MalformedReason::LongNames));
+}
+
+#[test]
 fn a_megabyte_of_unknown_tags_is_rejected() {
     let count: usize = 500_000;
     let mut body = BytesMut::new();
