@@ -226,6 +226,26 @@ fn a_consumer_reads_at_its_quota_even_if_that_is_less_than_a_batch() {
 }
 
 #[test]
+fn waiting_fetches_share_the_quota_that_is_left_when_records_arrive() {
+    with_broker(async |it| {
+        set_quota(&mut it.admin, ANONYMOUS, CONSUME, Some(1_000)).await;
+        let mut clients = Vec::new();
+        for _ in 0..10 {
+            let mut client = it.client("a").await;
+            client.send_fetch("t", 0, 60_000).await;
+            clients.push(client);
+        }
+        it.world.sleep(SECOND).await;
+        it.fill(1).await;
+        let mut record_count = 0;
+        for client in &mut clients {
+            record_count += values(&client.fetched().await).len();
+        }
+        assert_eq!(record_count, 1);
+    });
+}
+
+#[test]
 fn a_fetch_session_continues_after_an_empty_throttled_response() {
     with_broker(async |it| {
         it.fill(2).await;

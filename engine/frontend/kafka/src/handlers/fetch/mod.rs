@@ -140,6 +140,12 @@ pub(crate) async fn handle<R: Runtime>(
             }
         }
     }
+    // Other connections with the same quota may have used it up during the wait.
+    if allowance < usize::MAX && throttles.fetch_allowance(quotas, context.quota_client()) == 0 {
+        for found in &mut found {
+            (found.readable, found.len) = (None, 0);
+        }
+    }
     match fetch.build_response(begin, found).await {
         Ok((mut response, records)) => {
             let len = records.iter().flatten().map(|part| part.len()).sum();
