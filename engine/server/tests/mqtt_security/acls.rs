@@ -1,5 +1,6 @@
 //! The ACLs on publishes, subscriptions, deliveries and wills.
 
+use highwater_metadata::ConfigsChange;
 use highwater_metadata::acl::Operation::{Read, Write};
 use highwater_protocol_mqtt::{
     Ack, Connect, Packet, Properties, Property, Publish, ReasonCode, Version,
@@ -132,6 +133,34 @@ fn retained_and_live_messages_are_checked_by_the_acls_of_the_moment() {
         world.deny("alice", Read, "topic:mqtt.messages").await;
         world.publish(&["z"], 1, false).await;
         assert_eq!(alice.next().await, "nothing");
+    });
+}
+
+#[test]
+fn a_retained_message_stays_denied_by_its_topic_after_its_rule_is_deleted() {
+    on(1, async |world| {
+        let set_rules = async |rules: &str| {
+            let broker = world.servers[0].broker();
+            let configs = [("mqtt.mapping.rules".to_owned(), Some(rules.to_owned()))];
+            let change = ConfigsChange::Replace(&configs);
+            let changed = broker
+                .metadata()
+                .alter_broker_configs(None, change, false)
+                .await;
+            changed.expect("the rules are valid");
+            broker.publish_metadata().await;
+            world.pass(3).await;
+        };
+        world.allow("alice", Read, "#").await;
+        world.deny("alice", Read, "topic:private").await;
+        set_rules("private/# -> private").await;
+        world.publish(&["a", "private/a"], 1, true).await;
+        set_rules("").await;
+        let mut alice = world.connect(1, clean("alice", "c")).await;
+        alice.subscribe(&["#"], 1).await;
+        assert_eq!(alice.rest().await, ["a"]);
+        world.publish(&["private/b"], 1, false).await;
+        assert_eq!(alice.rest().await, ["private/b"]);
     });
 }
 

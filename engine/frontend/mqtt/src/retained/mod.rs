@@ -173,6 +173,13 @@ pub(crate) async fn read_page<R: Runtime>(hub: &Hub<R>, scan: &RetainedScan) -> 
         if subscription.options.no_local && is_own || hub.is_exposed(message.topic) {
             continue;
         }
+        // The check before the write knows only the topic that the name maps to now.
+        if let Some(format::RetainedRecord::Set(name, source)) =
+            format::RetainedRecord::decode(&frame)
+            && !hub.may_receive(&subscription.session, name, source.partition.0)
+        {
+            continue;
+        }
         deliveries.list.push_back(Delivery {
             index: set.next_index(),
             id_count: subscription.id.is_some().into(),
