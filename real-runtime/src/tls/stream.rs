@@ -7,11 +7,13 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_runtime::NetError;
+use highwater_runtime::task::Semaphore;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -26,6 +28,8 @@ const LINGER: Duration = Duration::from_millis(250);
 const READ_BYTES_MIN: usize = 4 << 10;
 
 thread_local! {
+    /// Lets one handshake step run per turn of the core's event loop.
+    static HANDSHAKE_TURN: Rc<Semaphore> = Rc::new(Semaphore::new(1));
     static BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_BYTES].into());
 }
 
@@ -47,7 +51,7 @@ impl TlsStream {
 
     pub(crate) async fn handshake(&self) -> Result<Option<String>, NetError> {
         let mut has_received = false;
-        match poll_fn(|cx| self.poll_handshake(cx, &mut has_received)).await {
+        match self.exchange_handshake(&mut has_received).await {
             Ok(()) => self.session.borrow().peer_subject(),
             Err(NetError::Closed) if has_received => Err(NetError::Failed(
                 "it disconnected during the handshake; check that it trusts the broker's CA and \
@@ -131,20 +135,26 @@ impl TlsStream {
         done.map_err(|error| net_error(&error))
     }
 
-    fn poll_handshake(
-        &self,
-        cx: &mut Context<'_>,
-        has_received: &mut bool,
-    ) -> Poll<Result<(), NetError>> {
+    /// A step costs a key exchange and a signature, and needs no credentials. So steps take turns,
+    /// and established connections are served between any two of them.
+    async fn exchange_handshake(&self, has_received: &mut bool) -> Result<(), NetError> {
+        let turn = HANDSHAKE_TURN.with(Rc::clone);
         loop {
-            ready!(self.poll_flush(cx))?;
+            poll_fn(|cx| self.poll_flush(cx)).await?;
             if !self.session.borrow().is_handshaking() {
-                return Poll::Ready(Ok(()));
+                return Ok(());
             }
-            if ready!(self.poll_receive(cx, &mut BytesMut::new()))? == 0 {
-                return Poll::Ready(Err(NetError::Closed));
+            let readable = poll_fn(|cx| self.socket.borrow().poll_read_ready(cx)).await;
+            readable.map_err(|error| net_error(&error))?;
+            let _permit = turn.acquire().await;
+            // Resumes after the event loop has polled the sockets.
+            tokio::task::yield_now().await;
+            let step = poll_fn(|cx| Poll::Ready(self.poll_receive(cx, &mut BytesMut::new())));
+            match step.await? {
+                Poll::Ready(0) => return Err(NetError::Closed),
+                Poll::Ready(_) => *has_received = true,
+                Poll::Pending => {}
             }
-            *has_received = true;
         }
     }
 
