@@ -137,14 +137,16 @@ impl Credential {
     }
 
     /// A credential that no password matches, for a `user` who does not exist: the login then takes
-    /// the same steps as with a wrong password. Its salt depends only on the arguments, so asking
-    /// twice reveals nothing while `key` is unknown to the client.
+    /// the same steps as with a wrong password. Its salt is derived from the secret part of another
+    /// user's credential, so it is the same on every broker and a client cannot compute it.
     #[must_use]
-    pub fn for_unknown_user(hash: ScramHash, user: &str, key: &[u8]) -> Self {
+    pub fn for_unknown_user(hash: ScramHash, user: &str, other: Option<&Self>) -> Self {
+        // A key of its own: the server key also signs what clients send.
+        let key = hash.hmac(other.map_or(&[], |it| &it.server_key), b"Unknown User");
         Self {
             hash,
             iterations: Self::ITERATIONS_MIN,
-            salt: hash.hmac(key, user.as_bytes())[..Self::SALT_LEN].to_vec(),
+            salt: hash.hmac(&key, user.as_bytes())[..Self::SALT_LEN].to_vec(),
             stored_key: vec![0; hash.output_len()],
             server_key: vec![0; hash.output_len()],
         }
@@ -243,7 +245,12 @@ mod tests {
 
     #[test]
     fn an_unknown_user_gets_a_stable_salt_of_its_own() {
-        let of = |user| Credential::for_unknown_user(ScramHash::Sha256, user, b"key");
+        let other = Credential::from_salted_password(ScramHash::Sha256, b"p", b"salt", 4_096).ok();
+        let of = |user| Credential::for_unknown_user(ScramHash::Sha256, user, other.as_ref());
+        assert_ne!(
+            of("a").salt,
+            Credential::for_unknown_user(ScramHash::Sha256, "a", None).salt
+        );
         assert_eq!(of("a").salt, of("a").salt);
         assert_ne!(of("a").salt, of("b").salt);
         assert!(!of("a").matches(b""));

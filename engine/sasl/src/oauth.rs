@@ -2,6 +2,7 @@
 //!
 //! Source: RFC 7628 (the message), RFC 7519 (claims), RFC 7517 (keys) and KIP-768.
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::{Map, Value};
@@ -56,8 +57,8 @@ pub struct Token {
 /// Why a token is rejected. The client must get another one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The token is not a JWT, or is unsigned.
-    #[error("the token is not a signed JWT")]
+    /// The token is not a JWT, is unsigned, or requires an extension.
+    #[error("the token is not a signed JWT, or requires an extension")]
     Malformed,
     /// No key has the token's key id and algorithm. The JWKS may be stale.
     #[error("the JWKS has no key with the token's key id and algorithm")]
@@ -135,6 +136,9 @@ impl Jwks {
         now_ms: i64,
     ) -> Result<Token, TokenError> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Malformed)?;
+        if has_critical_extension(token) {
+            return Err(TokenError::Malformed);
+        }
         // The library checks the signature only: for the claims it would read the system clock.
         let mut validation = Validation::new(header.alg);
         validation.required_spec_claims.clear();
@@ -151,6 +155,16 @@ impl Jwks {
         }
         Err(error)
     }
+}
+
+/// Whether the header requires an extension; none is supported. Source: RFC 7515, 4.1.11.
+fn has_critical_extension(token: &str) -> bool {
+    let header = token
+        .split('.')
+        .next()
+        .and_then(|it| BASE64_URL_SAFE_NO_PAD.decode(it).ok());
+    let header: Option<Value> = header.and_then(|it| serde_json::from_slice(&it).ok());
+    header.is_some_and(|it| it.get("crit").is_some())
 }
 
 impl Key {

@@ -67,6 +67,13 @@ impl JwksSource {
                 ))),
             };
         };
+        let authority = url.split('/').nth(2).filter(|_| !url.starts_with("file:"));
+        if authority.is_some_and(|it| it.contains('@')) {
+            return Err(ProcessError::usage(format!(
+                "{URL_SETTING} contains a user name or password, which DescribeConfigs would show: \
+                 use a public URL, or download the keys to a file."
+            )));
+        }
         let invalid =
             |why: String| ProcessError::usage(format!("cannot use {url} ({URL_SETTING}): {why}."));
         let source = Self::parse(url, settings.value(TRUSTSTORE_SETTING)).ok_or_else(|| {

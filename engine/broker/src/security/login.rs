@@ -241,9 +241,12 @@ impl<R: Runtime> Security<R> {
     }
 
     fn unknown_user(&self, hash: ScramHash, user: &str) -> Credential {
-        // All brokers must show the same salt, and a client learns the id only after a login.
-        let state = self.metadata.state();
-        Credential::for_unknown_user(hash, user, state.cluster_id().as_bytes())
+        let users = self.users();
+        let first = users
+            .names()
+            .next()
+            .and_then(|it| users.credentials(it).next());
+        Credential::for_unknown_user(hash, user, first)
     }
 
     /// Runs `job` off the serving cores, after the checks of earlier logins.

@@ -88,6 +88,10 @@ fn forged_tokens_are_rejected() {
     let ed25519 = |id, seed| signed(Algorithm::EdDSA, id, &private_key(seed), &claims());
     for (token, error) in [
         (unsigned(r#"{"alg":"none"}"#), TokenError::Malformed),
+        (
+            unsigned(r#"{"alg":"EdDSA","crit":["x"]}"#),
+            TokenError::Malformed,
+        ),
         (unsigned(r#"{"alg":"EdDSA"}"#), TokenError::Signature),
         (
             hmac("ed", &BASE64.decode(PUBLIC_KEY).unwrap()),
