@@ -67,3 +67,42 @@ fn a_throttle_holds_a_reassignment_back_and_is_removed_when_it_completes() {
     let rate = run("config get leader.replication.throttled.rate");
     assert!(rate.contains("default"), "{rate}");
 }
+
+#[test]
+fn a_static_override_lets_an_operator_undo_a_lockout() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
+    let zero = "config set max.connections.per.ip=0";
+    let (_, message) = failure_of(&words(zero, &broker));
+    assert!(message.contains("no client could connect"), "{message}");
+    let others = "config set max.connections.per.ip.overrides=192.0.2.7:5";
+    stdout_of(&words(others, &broker));
+    stdout_of(&words(zero, &broker));
+    let undo = "config set --delete max.connections.per.ip";
+    let (_, message) = failure_of(&words(undo, &broker));
+    assert!(message.contains("a connection limit"), "{message}");
+    broker.kill();
+
+    let own = ["-c", "max.connections.per.ip.overrides=127.0.0.1:10"];
+    let broker = Broker::start(dir.path(), &own);
+    stdout_of(&words(undo, &broker));
+    broker.kill();
+    let broker = Broker::start(dir.path(), &[]);
+    stdout_of(&words("topic list", &broker));
+}
+
+#[test]
+fn produce_and_consume_say_once_that_they_are_throttled() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &["-c", "quota.window.num=2"]);
+    let set = "quota set User:ANONYMOUS --produce 100kB --consume 100kB";
+    stdout_of(&words(set, &broker));
+    let input = format!("{}\n", "x".repeat(200_000));
+    for (command, input) in [("produce t", &*input), ("consume t -o start -e", "")] {
+        let output = harness::run_with_input(&words(command, &broker), input);
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{command}: {message}");
+        let count = message.matches("throttles this client").count();
+        assert_eq!(count, 1, "{command}: {message}");
+    }
+}

@@ -319,6 +319,10 @@ fn acls_of_both_protocols_are_listed_tested_and_deleted() {
         "write is not an operation on group:g",
     );
     node.fails(ADMIN, "acl allow ann publish mqtt:a/#/b", 2, "invalid ACL");
+    for name in ["*.events", "a,b", "user-%u", "devices/a"] {
+        let line = format!("acl deny ann read topic:{name}");
+        node.fails(ADMIN, &line, 2, "matches no topic");
+    }
     node.fails(ADMIN, "acl delete ann write", 1, "no ACL matches");
     node.fails(ADMIN, "acl delete ann", 2, "confirmation to delete 3 ACLs");
     node.ok(ADMIN, "acl delete ann --dry-run");
@@ -337,7 +341,7 @@ fn a_changed_or_deleted_password_no_longer_logs_in() {
     let node = Secured::start("127.0.0.1:0", "").with_ann();
     node.ok(
         ADMIN,
-        "user set ann --new-password-file secure/admin.password --iterations 8192",
+        "user set User:ann --new-password-file secure/admin.password --iterations 8192",
     );
     assert_eq!(
         node.ok(ADMIN, "user list"),
@@ -408,4 +412,29 @@ fn the_token_file_is_read_for_every_login() {
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(message.contains("Check the token's expiry"), "{message}");
     assert_eq!(node.ok(ADMIN, "consume t -o start -e"), "first\n");
+}
+
+#[test]
+fn a_broker_warns_about_security_settings_that_defeat_their_purpose() {
+    let node = Secured::start("127.0.0.1:0", "");
+    node.ok(ADMIN, "acl allow ann read topic:t");
+    let Secured { broker, dir, .. } = node;
+    let (_, banner) = broker.stop();
+    assert!(banner.contains("ACLs     enforced\n"), "{banner}");
+    assert!(!banner.contains("INSECURE") && !banner.contains("No one can log in"));
+
+    let log = dir.path().join("log");
+    let file = fs::File::create(&log).expect("it is writable");
+    let kafka = "SASL_PLAINTEXT://127.0.0.1:0";
+    let (_, banner) = Broker::start_with_log(dir.path(), kafka, &[], file.into()).stop();
+    for expected in [
+        "ACLs     not enforced",
+        "the cluster has ACLs, but this broker ignores them",
+        "every user can change every password",
+        "No one can log in on listener SASL_PLAINTEXT",
+    ] {
+        assert!(banner.contains(expected), "{banner}");
+    }
+    let log = fs::read_to_string(log).expect("it is text");
+    assert_eq!(log.matches("does not enforce them").count(), 1, "{log}");
 }

@@ -4,6 +4,7 @@ mod sasl;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -55,6 +56,8 @@ pub struct Connection {
     has_served: bool,
     /// The timeout for each response.
     timeout: Duration,
+    /// The end of the broker's latest `throttle_time_ms`; `None` once it has been waited for.
+    throttled_until: Option<Instant>,
     correlation_id: i32,
     /// The version range that the broker supports, by API key.
     served: BTreeMap<i16, (i16, i16)>,
@@ -86,6 +89,7 @@ impl Connection {
             login_due: Some(Instant::now()),
             has_served: false,
             timeout: CONNECT_LIMIT,
+            throttled_until: None,
             correlation_id: 0,
             served: BTreeMap::new(),
         };
@@ -110,6 +114,12 @@ impl Connection {
         set.map_err(|error| self.broken(&error))?;
         self.timeout = patience;
         Ok(())
+    }
+
+    /// Delays the next request by `pause`. The broker reads none for that time (KIP-219), so a
+    /// request that is sent earlier could time out.
+    pub(super) fn throttle(&mut self, pause: Duration) {
+        self.throttled_until = Some(Instant::now() + pause);
     }
 
     fn negotiate_versions(&mut self) -> Result<(), ClientError> {
@@ -149,6 +159,9 @@ impl Connection {
         &mut self,
         call: impl FnOnce(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
+        if let Some(until) = self.throttled_until.take() {
+            thread::sleep(until.saturating_duration_since(Instant::now()));
+        }
         self.authenticate_if_due()?;
         let response = call(self).map_err(|error| self.explain_close(error))?;
         self.has_served = true;

@@ -9,10 +9,7 @@ use crate::login::LoginError;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection could not be established.
-    #[error(
-        "cannot connect to {addr}: {why}. Is a broker running there? Start one with `highwater \
-         start`, or specify another with --bootstrap HOST:PORT."
-    )]
+    #[error("cannot connect to {addr}: {why}. {}", connect_advice(.why))]
     Connect {
         /// The broker's address.
         addr: String,
@@ -23,7 +20,8 @@ pub enum ClientError {
     #[error(
         "the broker at {addr} closes connections immediately. Check that this is its Kafka port, \
          not its MQTT port. {tls_hint} A cluster node serves no clients until a majority of the \
-         nodes is up (all nodes, for a new cluster): check its output and retry."
+         nodes is up (all nodes, for a new cluster): check its output and retry. The output also \
+         shows if a connection limit rejects this client."
     )]
     Closed {
         /// The broker's address.
@@ -226,6 +224,17 @@ impl ClientError {
                 | Self::CoordinatorUnreachable { .. }
         )
     }
+}
+
+/// What to check after a connection attempt that failed with the OS error message `why`.
+fn connect_advice(why: &str) -> &'static str {
+    // The standard library has no error kind for a failed name lookup.
+    if why.starts_with("failed to lookup address") {
+        return "Check the host name. If it is not from --bootstrap, a broker advertises it: check \
+                that broker's --advertised.";
+    }
+    "Is a broker running there? Start one with `highwater start`, or specify another with \
+     --bootstrap HOST:PORT."
 }
 
 /// The broker's error message if there is one, otherwise advice for the error code.

@@ -209,6 +209,7 @@ impl Client {
             let response = self.call_at(&leader, &request, FETCH_MAX);
             let response =
                 response.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
+            self.throttle(&leader, response.throttle_time_ms);
             ClientError::check(format!("fetch {:?}", topic.name), response.error_code, None)?;
             for found in response
                 .responses

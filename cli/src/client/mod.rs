@@ -23,6 +23,7 @@ mod transactions;
 mod users;
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -64,6 +65,8 @@ pub struct Client {
     /// Brokers discovered from metadata; used when no bootstrap broker responds.
     discovered: Vec<String>,
     connections: BTreeMap<String, Connection>,
+    /// Whether the user has been told that a broker throttles this client.
+    has_reported_throttle: bool,
 }
 
 impl Client {
@@ -77,6 +80,7 @@ impl Client {
             login: login.clone(),
             discovered: Vec::new(),
             connections: BTreeMap::new(),
+            has_reported_throttle: false,
         };
         client.first_reachable()?;
         Ok(client)
@@ -154,6 +158,24 @@ impl Client {
             self.connections.remove(addr);
         }
         response
+    }
+
+    /// Honors the `throttle_time_ms` of a response from `addr`, and reports the first one.
+    fn throttle(&mut self, addr: &str, throttle_time_ms: i32) {
+        let connection = self.connections.get_mut(addr);
+        let (Some(connection), 1..) = (connection, throttle_time_ms) else {
+            return;
+        };
+        let pause = Duration::from_millis(throttle_time_ms.unsigned_abs().into());
+        connection.throttle(pause);
+        if !std::mem::replace(&mut self.has_reported_throttle, true) {
+            // Ignore write errors: there is nowhere else to report them.
+            let _ = writeln!(
+                io::stderr(),
+                "The broker at {addr} throttles this client, which exceeds its quota: the next \
+                 request waits {pause:?}. `highwater quota list` shows the quotas."
+            );
+        }
     }
 
     fn connection(&mut self, addr: &str) -> Result<&mut Connection, ClientError> {

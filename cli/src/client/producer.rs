@@ -104,7 +104,15 @@ impl Producer {
                         .topic(name, false)
                         .is_err_and(|it| it.is_unknown_topic());
                     let operation = if is_missing { "create" } else { "write" };
-                    return Err(client.needs(Right::Topic(operation, name), error));
+                    let mut error = client.needs(Right::Topic(operation, name), error);
+                    if let ClientError::Rejected {
+                        message: Some(message),
+                        ..
+                    } = &mut error
+                    {
+                        message.push_str(". Producing to a new topic needs both create and write");
+                    }
+                    return Err(error);
                 }
                 Err(error) => return Err(error),
             }
@@ -281,6 +289,7 @@ impl Producer {
         let response = self.client.call_at(&leader, &request, PRODUCE_MAX);
         let response =
             response.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
+        self.client.throttle(&leader, response.throttle_time_ms);
         let mut responses = response
             .responses
             .into_iter()

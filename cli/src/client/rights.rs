@@ -44,8 +44,9 @@ impl Client {
         {
             *message = Some(format!(
                 "the ACLs do not allow it. Unless a deny rule applies, an administrator can allow \
-                 it with `{}`",
-                self.login.grant_command(operation, &resource)
+                 it with `{}`{}",
+                self.login.grant_command(operation, &resource),
+                self.login.grant_note()
             ));
         }
         error

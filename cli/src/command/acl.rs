@@ -174,6 +174,7 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
 fn create(args: &CreateArgs, permission: Permission) -> Result<(), Failure> {
     let mut acls = BTreeSet::new();
     for resource in &args.resources {
+        resource.check_name().map_err(Failure::usage)?;
         if resource.kind == ResourceType::MqttTopic && resource.name.ends_with(WILDCARD) {
             let note = "* is an ordinary character in an MQTT filter; the wildcards are + and #.";
             writeln!(io::stderr(), "Note: {note}")?;

@@ -189,7 +189,11 @@ impl EntityArgs {
     fn parse(&self) -> Result<QuotaEntity, Failure> {
         let mut components = Vec::new();
         for text in &self.components {
-            let (given, name) = text.split_once(':').unwrap_or_default();
+            let user = text.strip_prefix("user:").unwrap_or(text);
+            let (given, name) = match user.strip_prefix("User:") {
+                Some(name) => ("user", name),
+                None => text.split_once(':').unwrap_or_default(),
+            };
             let is_given = |it: &EntityType| given == prefix(*it) || given == it.name();
             let Some(entity_type) = EntityType::ALL.into_iter().find(is_given) else {
                 let why = format!("{text:?} is not user:NAME, client:ID or ip:ADDRESS");

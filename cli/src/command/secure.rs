@@ -142,6 +142,13 @@ fn init(args: &InitArgs) -> Result<(), Failure> {
         path("broker.toml"),
         shell_word(&dir.path("client.properties")),
     )?;
+    if args.hosts.len() > 1 {
+        writeln!(
+            out,
+            "\nbroker.toml advertises the first host. In a cluster, start each broker with its own \
+             --node-id\nand --advertised HOST:PORT; see \"A cluster\" in docs/security.md."
+        )?;
+    }
     Ok(())
 }
 

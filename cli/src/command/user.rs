@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, value_parser};
 use highwater_sasl::{Credential, Mechanism, ScramHash};
 use serde_json::json;
@@ -80,7 +79,7 @@ pub struct SetArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// The user name.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_parser = user_name)]
     name: String,
     /// The file with the new password [default: a prompt].
     #[arg(long, value_name = "FILE")]
@@ -97,6 +96,7 @@ pub struct DeleteArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// The user name.
+    #[arg(value_parser = user_name)]
     name: String,
     /// Do not ask for confirmation before deleting the user that is logged in.
     #[arg(short, long)]
@@ -115,6 +115,14 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
         UserCommand::List(args) => list(&args),
         UserCommand::Set(args) => set(&args),
         UserCommand::Delete(args) => delete(&args),
+    }
+}
+
+/// Parses `NAME` or `User:NAME`.
+fn user_name(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("expected a user name"),
+        name => Ok(name.to_owned()),
     }
 }
 

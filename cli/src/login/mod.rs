@@ -35,6 +35,19 @@ impl Login {
         format!("highwater acl allow {user} {operation} {resource}")
     }
 
+    /// What to add after [`Login::grant_command`] to explain its placeholder; may be empty.
+    #[must_use]
+    pub fn grant_note(&self) -> &'static str {
+        match &self.sasl {
+            Some(Sasl::Token { .. }) => " (USER is the token's subject)",
+            None if self.tls.as_ref().is_some_and(Tls::has_certificate) => {
+                " (USER comes from the certificate's subject. If the listener does not ask for \
+                 certificates, the client is ANONYMOUS: check its ssl.client.auth)"
+            }
+            _ => "",
+        }
+    }
+
     /// What to check about TLS if a listener closes new connections without giving a reason.
     #[must_use]
     pub fn tls_hint(&self) -> &'static str {

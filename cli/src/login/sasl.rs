@@ -57,7 +57,8 @@ impl Sasl {
             ),
             Self::Token { file } => (
                 format!("with the token in {}", file.display()),
-                "Check the token's expiry, issuer and audience; the broker's log has the reason.",
+                "Check the token's expiry, issuer and audience against the broker's \
+                 sasl.oauthbearer settings.",
             ),
         };
         let why = why

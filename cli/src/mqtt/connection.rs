@@ -295,7 +295,7 @@ impl Connection {
         MqttError::Denied {
             what,
             cause,
-            grant_command,
+            grant: format!("`{grant_command}`{}", self.login.grant_note()),
         }
     }
 

@@ -36,14 +36,14 @@ pub enum MqttError {
     #[error(transparent)]
     Login(#[from] LoginError),
     /// A publish or a subscription is not authorized.
-    #[error("cannot {what}: {}", .cause.for_denial(.grant_command))]
+    #[error("cannot {what}: {}", .cause.for_denial(.grant))]
     Denied {
         /// The attempted operation, such as `subscribe to "a/#"`.
         what: String,
         /// The broker's reason.
         cause: Cause,
-        /// The command that allows the operation.
-        grant_command: String,
+        /// The command that allows the operation, in backticks, with any explanation.
+        grant: String,
     },
     /// CONNACK has an error reason code.
     #[error("the broker at {addr} rejected the connection: {}", .cause.for_connack())]
@@ -153,10 +153,10 @@ impl Cause {
     }
 
     /// The description of a publish or a subscription that is not authorized.
-    fn for_denial(&self, grant_command: &str) -> String {
+    fn for_denial(&self, grant: &str) -> String {
         self.with_advice(Some(&format!(
-            "If no ACL allows it, an administrator can add one with `{grant_command}`. {}",
-            self.advice().unwrap_or_default()
+            "If no ACL allows it, an administrator can add one with {grant}. No ACL allows \
+             publishing to $SYS, $share or an exposed Kafka topic (see `highwater map list`)."
         )))
     }
 
@@ -184,8 +184,8 @@ impl Cause {
                  read. Run the command again."
             }
             ReasonCode::NOT_AUTHORIZED => {
-                "Topics starting with $SYS or $share are reserved for the broker, and exposed \
-                 Kafka topics are read-only (see `highwater map list`)."
+                "The ACLs may not allow it (see `highwater acl --help`). No ACL allows publishing \
+                 to $SYS, $share or an exposed Kafka topic (see `highwater map list`)."
             }
             ReasonCode::TOPIC_NAME_INVALID => {
                 "The broker setting mqtt.max.topic.bytes limits the length of a topic name."

@@ -18,6 +18,7 @@ use crate::limits::disk_space::DiskSpace;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::peer::Peers;
+use crate::publisher::mismatch_log::MismatchLog;
 use crate::publisher::no_effect_log::NoEffectLog;
 use crate::quotas::AddressLimits;
 
@@ -45,6 +46,7 @@ pub struct Broker<R: Runtime> {
     /// Rate limit for the log line about topics rejected at a resource limit.
     pub(crate) capacity_log: LogLimiter,
     pub(crate) no_effect_log: NoEffectLog,
+    pub(crate) mismatch_log: MismatchLog,
     pub(crate) disk_space: DiskSpace,
     pub(crate) page_cache: Arc<PageCacheTrust>,
     /// Names of topics that were deleted in this run.

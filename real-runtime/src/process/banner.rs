@@ -2,12 +2,14 @@
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use highwater_broker::StartReport;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Durability, Layers, Listener, Protocol, SecurityProtocol};
 use highwater_types::Endpoint;
 
+use super::access;
 use super::data_dir::Directory;
 use super::listeners::{Bound, BoundListener, MQTT_PORT};
 use super::members::{self, Members};
@@ -31,6 +33,8 @@ pub(super) struct BannerInfo<'a> {
 /// The banner's content for each broker started by `--nodes`.
 pub(super) struct BrokerInfo {
     pub bound: Bound,
+    /// From [`access::describe`].
+    pub access: String,
     pub cluster_id: String,
     pub report: StartReport,
 }
@@ -84,17 +88,26 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
     if let Some(members) = facts.members {
         cluster(&mut text, members, node);
     }
+    text += &access::describe(node);
     exposure(&mut text, &node.bound);
     recovery(&mut text, "Recovery", &node.report);
     let flag = match node.bound.of(Protocol::Kafka).next().map(|it| it.address) {
         Some(bound) if !facts.default_port || bound.port() != 9092 => {
-            format!(" -b 127.0.0.1:{}", bound.port())
+            format!(" -b {}", local(bound))
         }
         _ => String::new(),
     };
     example_commands(&mut text, &flag, &node.bound);
     let _ = writeln!(text, "Ready in {ready_ms} ms.");
     text
+}
+
+/// The address at which this machine reaches a listener that is bound to `bound`.
+fn local(bound: SocketAddr) -> SocketAddr {
+    match bound.ip().is_unspecified() {
+        true => (Ipv4Addr::LOCALHOST, bound.port()).into(),
+        false => bound,
+    }
 }
 
 /// A listener's security protocol, after its name if that says more.
@@ -184,8 +197,8 @@ fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
     );
     if let Some(first) = bound.of(Protocol::Mqtt).next() {
         let mqtt = match first.address.port() {
-            MQTT_PORT => String::new(),
-            port => format!(" --mqtt 127.0.0.1:{port}"),
+            MQTT_PORT if local(first.address).ip() == Ipv4Addr::LOCALHOST => String::new(),
+            _ => format!(" --mqtt {}", local(first.address)),
         } + options(first);
         let _ = writeln!(
             text,
@@ -243,6 +256,7 @@ pub(super) fn of_several(
         kafka(&mut text, &format!("Broker {number}"), &one.bound);
         mqtt(&mut text, "    MQTT", &one.bound);
     }
+    text += &brokers[0].access;
     exposure(&mut text, &brokers[0].bound);
     let layers = Layers::of_statics(settings);
     let replicas = layers.broker_settings().default_replication_factor;

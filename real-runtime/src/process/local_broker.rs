@@ -212,6 +212,7 @@ async fn serve(
     };
     report(BrokerEvent::Up(Box::new(BrokerInfo {
         bound: node.bound.clone(),
+        access: super::access::describe(&node),
         cluster_id: node
             .server
             .broker()

@@ -3,6 +3,7 @@
 //! [`run`] is synchronous and not generic, so the engine is compiled for the production runtime in
 //! this crate, and a change to the command line does not compile it again.
 
+mod access;
 mod banner;
 mod certificates;
 mod data_dir;

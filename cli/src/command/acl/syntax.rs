@@ -52,6 +52,24 @@ impl Resource {
         })
     }
 
+    /// Rejects a topic name or prefix that no topic can have, because its ACL would never apply.
+    pub(super) fn check_name(&self) -> Result<(), String> {
+        let is_all = self.name == WILDCARD && self.pattern == PatternType::Literal;
+        if self.kind != ResourceType::Topic || is_all {
+            return Ok(());
+        }
+        let is_legal = |letter: &char| letter.is_ascii_alphanumeric() || "._-".contains(*letter);
+        let hint = match self.name.chars().find(|it| !is_legal(it)) {
+            None => return Ok(()),
+            Some('*') => "* is a wildcard only at the end, as in 'topic:shop.*'.",
+            Some(',') => "Give each topic as its own argument, as in topic:a topic:b.",
+            Some('%') => "%u and %c work only in MQTT filters, as in 'mqtt:devices/%u/#'.",
+            Some('/' | '+' | '#') => "For an MQTT topic, write mqtt: instead of topic:.",
+            Some(_) => "A topic name has only ASCII letters, digits, '.', '_' and '-'.",
+        };
+        Err(format!("{self} matches no topic. {hint}"))
+    }
+
     /// Rejects an operation that no request performs on this type of resource.
     pub(super) fn check_operation(&self, operation: Operation) -> Result<(), String> {
         use Operation::*;

@@ -22,6 +22,7 @@ use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::membership::bootstrap::{BootstrapAction, PeerDispatcher, discover_cluster};
 use crate::peer::{Identity, Peers, Secret, serve};
+use crate::publisher::mismatch_log::MismatchLog;
 use crate::publisher::no_effect_log::NoEffectLog;
 use crate::{Broker, BrokerConfig};
 
@@ -174,6 +175,7 @@ impl<R: Runtime> Broker<R> {
             capacity_log: LogLimiter::default(),
             address_limits: Arc::default(),
             no_effect_log: NoEffectLog::default(),
+            mismatch_log: MismatchLog::default(),
             disk_space: DiskSpace::default(),
             page_cache: Arc::default(),
             deleted: Mutex::default(),
@@ -212,6 +214,7 @@ impl<R: Runtime> Broker<R> {
         self.broker_configured();
         self.learn_member_addresses();
         self.log_overridden_settings();
+        self.mismatch_log.check(self);
         self.no_effect_log
             .log_statics(&self.runtime, self.metadata.statics());
         self.open_topics(report).await;

@@ -96,10 +96,17 @@ impl<R: Runtime> Broker<R> {
         let layers = state.layers(self.metadata.broker(), self.metadata.statics());
         for one in layers.overridden() {
             let (key, value) = (one.key, &one.value);
+            let lockout = match key {
+                "max.connections.per.ip" => {
+                    ". If that command cannot connect, restart with \
+                     `-c max.connections.per.ip.overrides=ADDRESS:10` and run it from that address"
+                }
+                _ => "",
+            };
             warn!(
                 self.runtime,
                 "the dynamic setting {key}={value} overrides the value that this broker was \
-                 started with: run `highwater config set --delete {key}` to remove it"
+                 started with: run `highwater config set --delete {key}` to remove it{lockout}"
             );
         }
     }

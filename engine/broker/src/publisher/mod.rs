@@ -1,6 +1,7 @@
 //! The metadata publisher: applies committed changes to this broker's partitions, in commit order.
 
 pub(crate) mod change_log;
+pub(crate) mod mismatch_log;
 pub(crate) mod no_effect_log;
 pub(crate) mod topics;
 
@@ -28,6 +29,7 @@ impl<R: Runtime> Broker<R> {
                     break;
                 }
                 broker.apply(&commits).await;
+                broker.mismatch_log.check(&broker);
             }
             drop(changes);
             // Wakes the heartbeat task, which reports the progress. The controller responds to

@@ -43,6 +43,12 @@ pub(crate) struct Admission {
 enum Rejection {
     #[error("its limit is {0} open connections (max.connections.per.ip and its overrides)")]
     TooMany(u32),
+    #[error(
+        "its limit is 0 (max.connections.per.ip and its overrides). If no administrator can \
+         connect, restart with `-c max.connections.per.ip.overrides=ADDRESS:10`, which dynamic \
+         settings cannot lower to 0, and change them from that address"
+    )]
+    Blocked,
     #[error("it exceeds its connection_creation_rate")]
     TooFast,
 }
@@ -94,6 +100,9 @@ impl Table {
         rate: Option<Rate>,
         now: Duration,
     ) -> Result<Duration, Rejection> {
+        if max == 0 {
+            return Err(Rejection::Blocked);
+        }
         if self.open.get(&ip).copied().unwrap_or(0) >= max {
             return Err(Rejection::TooMany(max));
         }

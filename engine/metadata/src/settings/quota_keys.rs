@@ -86,14 +86,21 @@ pub struct QuotaSettings {
     pub follower_rate: Option<u64>,
     connections_per_ip_max: u32,
     connections_per_ip_overrides: BTreeMap<IpAddr, u32>,
+    /// The overrides that the broker was started with, even if a dynamic value replaces them.
+    static_overrides: BTreeMap<IpAddr, u32>,
 }
 
 impl QuotaSettings {
-    /// How many connections `ip` may have open.
+    /// How many connections `ip` may have open. Dynamic values cannot lower a static override to
+    /// 0, so an operator who is locked out can get back in with a restart.
     #[must_use]
     pub fn connections_max(&self, ip: IpAddr) -> u32 {
-        let own = self.connections_per_ip_overrides.get(&ip.to_canonical());
-        own.copied().unwrap_or(self.connections_per_ip_max)
+        let ip = ip.to_canonical();
+        let own = self.connections_per_ip_overrides.get(&ip);
+        match own.copied().unwrap_or(self.connections_per_ip_max) {
+            0 => self.static_overrides.get(&ip).copied().unwrap_or(0),
+            max => max,
+        }
     }
 }
 
@@ -150,13 +157,16 @@ impl Layers<'_> {
         let optional = |name| self.broker_value(name).map(|_| count(name));
         let windows = (count("quota.window.num") - 1).max(1);
         let overrides = self.broker_value(PER_IP_OVERRIDES);
-        let overrides = parse_connection_counts(&overrides.expect("it has a default").value);
+        let counts = |list: &str| {
+            parse_connection_counts(list).expect("values are checked when they are set")
+        };
         QuotaSettings {
             burst: Duration::from_secs(windows * count("quota.window.size.seconds")),
             leader_rate: optional("leader.replication.throttled.rate"),
             follower_rate: optional("follower.replication.throttled.rate"),
             connections_per_ip_max: count(PER_IP) as u32,
-            connections_per_ip_overrides: overrides.expect("values are checked when they are set"),
+            connections_per_ip_overrides: counts(&overrides.expect("it has a default").value),
+            static_overrides: counts(self.statics.value(PER_IP_OVERRIDES).unwrap_or_default()),
         }
     }
 

@@ -1,0 +1,47 @@
+//! The banner's lines about who can log in and whether ACLs are enforced.
+
+use std::fmt::Write as _;
+
+use highwater_metadata::settings::Protocol;
+
+use super::node::Node;
+
+/// Says whether `node` enforces ACLs, and warns where its settings probably defeat their purpose.
+pub(super) fn describe(node: &Node) -> String {
+    let broker = node.server.broker();
+    let (state, settings) = (broker.metadata().state(), broker.settings());
+    let security = &settings.security;
+    let listeners = || node.bound.listeners.iter().map(|it| &it.listener);
+    let status = match (security.has_authorizer, security.allows_unprotected) {
+        (true, false) => "enforced",
+        (true, true) => "enforced, but a resource that no ACL names is open to everyone",
+        (false, _) => "not enforced: every client may do everything",
+    };
+    let mut text = format!("  ACLs     {status}\n");
+    if !security.has_authorizer && state.acls().iter().next().is_some() {
+        text += "  INSECURE: the cluster has ACLs, but this broker ignores them. Set \
+                 authorizer.enable=true.\n";
+    }
+    if !security.has_authorizer && listeners().any(|it| it.authenticates()) {
+        text += "  INSECURE: clients log in, but every user can change every password. Set \
+                 authorizer.enable=true and super.users.\n";
+    }
+    let users = state.users().unwrap_or(&security.initial_users);
+    if users.names().next().is_some() {
+        return text;
+    }
+    for listener in listeners().filter(|it| it.security.has_sasl()) {
+        let mut mechanisms = listener.mechanisms.iter();
+        let accepts_tokens = listener.protocol == Protocol::Kafka
+            && mechanisms.any(|it| it.eq_ignore_ascii_case("OAUTHBEARER"));
+        if !accepts_tokens {
+            let _ = writeln!(
+                text,
+                "  No one can log in on listener {}: there are no users. See `highwater user set`, \
+                 or sasl.initial.users for a new cluster.",
+                listener.name
+            );
+        }
+    }
+    text
+}
