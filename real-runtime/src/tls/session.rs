@@ -57,7 +57,7 @@ pub(super) struct Session {
     failure: Option<NetError>,
 }
 
-/// What processing records has produced and nobody has taken.
+/// The output of processed records that the connection has not consumed.
 #[derive(Default)]
 struct Output {
     plaintext: BytesMut,

@@ -179,7 +179,7 @@ impl Layers<'_> {
             .expect("values are checked when they are set")
     }
 
-    /// Rejects connection limits with which nobody could connect, not even to undo them.
+    /// Rejects connection limits that admit no client, not even one to undo them.
     pub(super) fn find_lockout(&self) -> Option<SettingError> {
         let settings = self.quota_settings();
         let mut overrides = settings.connections_per_ip_overrides.values();
