@@ -76,7 +76,10 @@ pub fn read(path: &Path) -> Result<Vec<Entry>, FileError> {
     let table = DeTable::parse(&text).map_err(|error| FileError::NotToml {
         place: place(error.span().map_or(0, |span| span.start)),
         why: error.message().to_owned(),
-        hint: hint(path, &text, error.span().map_or(0, |span| span.start)),
+        hint: match error.message().contains("dotted key") {
+            true => QUOTE_HINT,
+            false => hint(path, &text, error.span().map_or(0, |span| span.start)),
+        },
     })?;
     let mut entries = Vec::new();
     flatten("", table.get_ref(), &mut |key, at, value| {
@@ -144,6 +147,9 @@ fn hint(path: &Path, text: &str, at: usize) -> &'static str {
         ""
     }
 }
+
+const QUOTE_HINT: &str = ". If the name of one setting continues that of another, put it in \
+    quotes, such as `\"max.connections.per.ip\" = 100`.";
 
 const PROPERTIES_HINT: &str = ". The .properties format is not supported. Use Kafka's setting \
     names in TOML, with strings in quotes, such as `log.dirs = \"/data\"` and `num.partitions = \
@@ -277,6 +283,9 @@ mod tests {
         let (_dir, path) = file("log.dirs = \"/var\nnum.partitions = 3\n");
         let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(!text.contains(".properties"), "{text}");
+        let (_dir, path) = file("max.connections = 9\nmax.connections.per.ip = 3\n");
+        let text = read(&path).expect_err("invalid TOML").to_string();
+        assert!(text.contains("put it in quotes"), "{text}");
     }
 
     #[test]

@@ -124,7 +124,13 @@ fn default_file() -> String {
         let value = key.default.unwrap_or_default();
         let plain = value.parse::<i64>().is_ok() || matches!(value, "true" | "false");
         let quote = if plain { "" } else { "\"" };
-        let _ = writeln!(text, "#{} = {quote}{value}{quote}", key.name);
+        // In TOML, a bare dotted key cannot continue a key that has a value.
+        let continues = |other: &Key| key.name.starts_with(&format!("{}.", other.name));
+        let name = match effective_broker_keys().any(continues) {
+            true => format!("\"{}\"", key.name),
+            false => key.name.to_owned(),
+        };
+        let _ = writeln!(text, "#{name} = {quote}{value}{quote}");
     }
     text
 }
