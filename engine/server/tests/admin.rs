@@ -2,19 +2,15 @@
 //!
 //! The expected codes were compared with Apache Kafka 4.3.1.
 
-#[path = "admin/compression.rs"]
 mod compression;
 #[allow(dead_code, reason = "each test file uses its part")]
-#[path = "admin/configs.rs"]
 mod configs;
-#[path = "admin/edge_cases.rs"]
 mod edge_cases;
-#[path = "admin/kafka_settings.rs"]
 mod kafka_settings;
-mod support;
 
 use std::time::Duration;
 
+use crate::support::{self, Client, batch_of, name, start, start_with};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::alter_configs_request as replace;
 use highwater_protocol_kafka::message::messages::create_partitions_request::{
@@ -34,7 +30,6 @@ use highwater_protocol_kafka::message::messages::incremental_alter_configs_reque
 use highwater_protocol_kafka::message::messages::metadata_request::MetadataRequestTopic;
 use highwater_protocol_kafka::message::messages::*;
 use highwater_sim_disk::{Tear, TestRuntime};
-use support::{Client, batch_of, name, start, start_with};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

@@ -2,20 +2,17 @@
 //!
 //! Acknowledged changes survive every restart, and every topic that Metadata lists accepts writes.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod support;
-
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::support::{Client, batch_of, name, start};
 use highwater_protocol_kafka::message::messages::create_partitions_request::CreatePartitionsTopic;
 use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
 use highwater_protocol_kafka::message::messages::*;
 use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime};
-use support::{Client, batch_of, name, start};
 
 const TOPICS: u64 = 4;
 const CLIENTS: usize = 5;

@@ -1,19 +1,16 @@
 //! Clients that use more than their share of the broker's CPU, memory or time.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod support;
-
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::support::{self, Client, TestBroker, batch_of, start, start_with};
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::messages::{ApiKey, ProduceResponse};
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_runtime::{Net, Runtime, Writer};
 use highwater_sim_disk::TestRuntime;
-use support::{Client, TestBroker, batch_of, start, start_with};
 
 const INVALID_REQUEST: i16 = 42;
 

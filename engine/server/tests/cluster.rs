@@ -1,42 +1,22 @@
 //! Tests of in-memory clusters, mostly of three brokers: replication, failover and membership.
 
-#[path = "cluster/compaction.rs"]
 mod compaction;
-#[path = "cluster/connection_limits.rs"]
 mod connection_limits;
-#[path = "cluster/corrupt_tail.rs"]
 mod corrupt_tail;
-#[path = "cluster/deposed.rs"]
 mod deposed;
-#[path = "cluster/error_responses.rs"]
 mod error_responses;
-#[path = "cluster/fenced.rs"]
 mod fenced;
-#[path = "cluster/forwarded.rs"]
 mod forwarded;
-#[path = "cluster/grown.rs"]
 mod grown;
-#[path = "cluster/majority.rs"]
 mod majority;
-#[path = "cluster/members.rs"]
 mod members;
-#[path = "cluster/misplaced.rs"]
 mod misplaced;
-#[path = "cluster/restored_directory.rs"]
 mod restored_directory;
-#[path = "cluster/scrub.rs"]
 mod scrub;
-#[path = "cluster/sequence_gaps.rs"]
 mod sequence_gaps;
-#[allow(dead_code, reason = "other tests use the rest")]
-mod support;
-#[path = "cluster/throttles.rs"]
 mod throttles;
-#[path = "cluster/unknown_outcome.rs"]
 mod unknown_outcome;
-#[path = "cluster/unreadable.rs"]
 mod unreadable;
-#[path = "cluster/voters.rs"]
 mod voters;
 
 use std::sync::Arc;
@@ -59,7 +39,7 @@ use highwater_runtime::{Disk, File, Net, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
-use support::{Client, TestBroker, batch_of, name, values};
+use crate::support::{self, Client, TestBroker, batch_of, name, values};
 
 /// Virtual time within which a cluster must reach an expected state.
 const LIMIT: Duration = Duration::from_secs(30);

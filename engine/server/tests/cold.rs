@@ -1,13 +1,11 @@
 //! Reads that miss the page cache: other clients are served meanwhile, and the reader gets an error
 //! if the device fails the read.
 
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{Client, batch_of, start, values};
 use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
-use support::{Client, batch_of, start, values};
 
 const DEVICE: Duration = Duration::from_millis(100);
 

@@ -1,10 +1,8 @@
 //! Client-visible behaviour while the disk is full or failing, and after it recovers.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{self, Client, batch_of, name, start};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
 use highwater_protocol_kafka::message::messages::delete_records_request::{
@@ -16,7 +14,6 @@ use highwater_protocol_kafka::message::messages::offset_commit_request::{
 use highwater_protocol_kafka::message::messages::*;
 use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime};
-use support::{Client, batch_of, name, start};
 
 const NONE: i16 = 0;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;

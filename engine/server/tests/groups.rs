@@ -1,12 +1,10 @@
 //! Groups and transactions on a single-node broker, and the state that survives a crash.
 
-#[expect(dead_code, reason = "other tests use the rest of it")]
-mod support;
-#[path = "groups/transactions.rs"]
 mod transactions;
 
 use std::time::Duration;
 
+use crate::support::{self, Client, name, start, start_with};
 use bytes::Bytes;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
@@ -28,7 +26,6 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime};
-use support::{Client, name, start, start_with};
 
 const SYNC: Duration = Duration::from_millis(5);
 

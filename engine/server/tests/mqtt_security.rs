@@ -1,14 +1,9 @@
 //! Tests of MQTT login, ACLs and session ownership, on in-memory brokers.
 
-#[path = "mqtt_security/acls.rs"]
 mod acls;
-#[path = "mqtt_security/client.rs"]
 mod client;
-#[path = "mqtt_security/login.rs"]
 mod login;
-#[path = "mqtt_security/sessions.rs"]
 mod sessions;
-#[path = "mqtt_security/shared.rs"]
 mod shared;
 
 use std::net::SocketAddr;

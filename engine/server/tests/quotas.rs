@@ -1,14 +1,13 @@
 //! Client quotas on virtual time, with a burst of one second.
 
-#[path = "quotas/mqtt.rs"]
 mod mqtt;
-#[allow(dead_code, reason = "each test file uses its part")]
-mod support;
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::support::quotas::{alter_quotas, entry, set_quota};
+use crate::support::{Client, TestBroker, batch_of, name, start_with, values};
 use highwater_protocol_kafka::batch::WireBatch;
 use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
 use highwater_protocol_kafka::message::messages::{
@@ -17,8 +16,6 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_sim_disk::TestRuntime;
-use support::quotas::{alter_quotas, entry, set_quota};
-use support::{Client, TestBroker, batch_of, name, start_with, values};
 
 const PRODUCE: &str = "producer_byte_rate";
 const CONSUME: &str = "consumer_byte_rate";

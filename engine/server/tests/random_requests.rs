@@ -1,11 +1,9 @@
 //! Random well-formed requests of every API: none may crash the broker, block other clients, or
 //! write data that the next startup cannot read.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{Client, batch_of, start_with};
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::batch::{self, Codec};
 use highwater_protocol_kafka::message::guard::sample::{Sample, put_header};
@@ -20,7 +18,6 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_sim_disk::{Tear, TestRuntime};
 use kafka_protocol::protocol::{Decodable, Encodable};
-use support::{Client, batch_of, start_with};
 
 /// The number of seeds. Each sends `REQUESTS` requests before a restart and again after it.
 const SEEDS: u64 = 10;

@@ -1,15 +1,12 @@
 //! Logins and ACLs of Kafka clients. `tests/clients/run-acls` compares error codes with Kafka's.
 
-#[path = "security/every_api.rs"]
 mod every_api;
-#[path = "security/logins.rs"]
 mod logins;
-#[allow(dead_code, reason = "other tests use the rest")]
-mod support;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::{self, Client, TestBroker, batch_of, start_with};
 use highwater_metadata::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use highwater_protocol_kafka::message::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -18,7 +15,6 @@ use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_runtime::Runtime;
 use highwater_sasl::{Credential, ScramHash, plain_message};
 use highwater_sim_disk::TestRuntime;
-use support::{Client, TestBroker, batch_of, start_with};
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const PASSWORD: &[u8] = b"correct horse";

@@ -1,16 +1,14 @@
 //! Produce and Fetch on a single-node broker, and the data that survives a power loss.
 
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{self, Client, batch_of, start, start_with, values};
 use bytes::Bytes;
 use highwater_protocol_kafka::message::messages::{
     ApiKey, InitProducerIdRequest, InitProducerIdResponse,
 };
 use highwater_runtime::{Disk, File, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
-use support::{Client, batch_of, start, start_with, values};
 
 const SYNC: Duration = Duration::from_millis(5);
 

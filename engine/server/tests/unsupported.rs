@@ -1,9 +1,7 @@
 //! What the broker rejects because it lacks a feature is logged with the client's name, within a
 //! rate limit.
 
-#[allow(dead_code, reason = "each test file uses its part")]
-mod support;
-
+use crate::support::{Client, batch_of, name, packed, start};
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_topics_request::{
@@ -21,7 +19,6 @@ use highwater_runtime::log::Level;
 use highwater_runtime::{LogEvent, LogLimiter, Runtime};
 use highwater_sim_disk::TestRuntime;
 use kafka_protocol::protocol::Encodable;
-use support::{Client, batch_of, name, packed, start};
 
 const SHARE_FETCH: i16 = ApiKey::ShareFetch as i16;
 

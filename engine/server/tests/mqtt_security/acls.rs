@@ -6,8 +6,8 @@ use highwater_protocol_mqtt::{
     Ack, Connect, Packet, Properties, Property, Publish, ReasonCode, Version,
 };
 
-use crate::client::{clean, encoded, message, stored, with_will};
-use crate::{SASL_PORT, on, on_both};
+use super::client::{clean, encoded, message, stored, with_will};
+use super::{SASL_PORT, on, on_both};
 
 #[test]
 fn a_denied_publish_is_not_stored_and_its_acknowledgement_keeps_its_place() {

@@ -11,7 +11,7 @@ use highwater_runtime::task::timeout;
 use highwater_runtime::{Net, Reader, Runtime, Writer};
 use highwater_sim_disk::TestRuntime;
 
-use crate::{PASSWORD, SASL_PORT, World};
+use super::{PASSWORD, SASL_PORT, World};
 
 /// After this long without a packet, [`Client::next`] returns "nothing".
 const SILENCE: Duration = Duration::from_secs(4);

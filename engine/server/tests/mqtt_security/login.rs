@@ -5,8 +5,8 @@ use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Property, Reason, ReasonCode, Version};
 use highwater_sasl::{ScramClient, ScramHash};
 
-use crate::client::{Client, clean, encoded, message, stored, with_will};
-use crate::{
+use super::client::{Client, clean, encoded, message, stored, with_will};
+use super::{
     CERTIFICATE_PORT, OPEN_PORT, OPEN_WEBSOCKET_PORT, PASSWORD, SASL_PORT, SASL_WEBSOCKET_PORT,
     SCRAM_ONLY_PORT, World, on,
 };

@@ -5,8 +5,8 @@ use highwater_metadata::acl::Operation::All;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Property};
 use highwater_protocol_peer::{AdminCall, Reply, SessionDescription};
 
-use crate::client::{clean, encoded, stored, with_will};
-use crate::{OPEN_PORT, SASL_PORT, World, on, on_both};
+use super::client::{clean, encoded, stored, with_will};
+use super::{OPEN_PORT, SASL_PORT, World, on, on_both};
 
 impl World {
     pub async fn session(&self, client_id: &str) -> SessionDescription {

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use highwater_metadata::acl::Operation::Read;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Unsubscribe, UnsubscribeFilters};
 
-use crate::client::{Client, clean, stored};
-use crate::{World, on_both};
+use super::client::{Client, clean, stored};
+use super::{World, on_both};
 
 const FILTER: &str = "$share/g/#";
 

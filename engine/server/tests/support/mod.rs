@@ -1,6 +1,5 @@
 //! An in-memory broker and a Kafka client for tests.
 
-#[allow(dead_code, reason = "not every test file needs it")]
 pub mod quotas;
 
 use std::sync::Arc;
@@ -307,7 +306,6 @@ pub fn batch_of(values: &[&str]) -> WireBatch {
 }
 
 /// Encodes `batch` with zstd compression.
-#[allow(dead_code, reason = "not every test file needs it")]
 pub fn packed(batch: &WireBatch) -> Bytes {
     batch::write(batch, Codec::Zstd).freeze()
 }

@@ -1,0 +1,17 @@
+//! The tests of a whole broker. They are one binary, because each binary compiles the whole generic
+//! engine again.
+
+mod admin;
+mod admin_random;
+mod client_limits;
+mod cluster;
+mod cold;
+mod failing_disk;
+mod groups;
+mod mqtt_security;
+mod quotas;
+mod random_requests;
+mod security;
+mod serving;
+mod support;
+mod unsupported;
