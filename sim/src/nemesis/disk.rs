@@ -103,7 +103,9 @@ async fn make_unreadable(workload: &Workload, node: &Node, files: Files, down: D
     workload.note_checkpoint_corrupt(node.number());
     let trims = |dir: &str| {
         let place = TopicPartition::parse(dir);
-        place.is_some_and(|place| workload.plan.topic(place).deletes_records)
+        // `mqtt.messages` also exists in runs whose only MQTT clients are not in `Plan::mqtt`.
+        let mut topics = workload.plan.all_topics();
+        place.is_some_and(|place| topics.any(|(at, it)| at == place.topic && it.deletes_records))
     };
     let spoil = || {
         let spoilt = corruption::make_unreadable(&node.disk().reboot(), files, &trims);
