@@ -57,7 +57,7 @@ fn a_sasl_listener_needs_the_password_and_logs_none() {
             (SASL_PORT, Some("alice"), Some(PASSWORD), ["00", "00"]),
             (SASL_PORT, Some("alice"), Some(wrong), ["86", "86"]),
             (SASL_PORT, Some("alice"), None, ["86", "86"]),
-            (SASL_PORT, Some("nobody"), Some(PASSWORD), ["86", "86"]),
+            (SASL_PORT, Some("absent"), Some(PASSWORD), ["86", "86"]),
             (SASL_PORT, None, None, ["87", "87"]),
             (SCRAM_ONLY_PORT, Some("alice"), Some(PASSWORD), ["8c", "87"]),
         ] {

@@ -21,11 +21,11 @@ async fn join(world: &World, node: usize, connect: Connect<'_>) -> Client {
 fn a_message_waits_for_a_member_that_may_read_it() {
     on_both(async |world| {
         world.deny("bob", Read, "secret").await;
-        world.deny("*", Read, "nobody").await;
+        world.deny("*", Read, "absent").await;
         let mut alice = join(world, 1, stored("alice", "a")).await;
         let mut bob = join(world, 2, clean("bob", "b")).await;
         world
-            .publish(&["secret", "nobody", "secret"], 1, false)
+            .publish(&["secret", "absent", "secret"], 1, false)
             .await;
         assert_eq!(alice.rest().await, ["secret"; 2]);
         alice.disconnect().await;

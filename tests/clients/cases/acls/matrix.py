@@ -257,10 +257,10 @@ def security(m):
     m.ask("DescribeAcls", (1, 3), acl_filter("topic.read"))
     # The same ACL as an existing one, and a filter that matches nothing.
     m.ask("CreateAcls", (1, 3), {"Creations": list(rights_of("topic.read"))})
-    m.ask("DeleteAcls", (1, 3), {"Filters": [acl_filter("nobody")]})
-    m.ask("DescribeUserScramCredentials", (0,), {"Users": each(["nothing", "nobody"])})
+    m.ask("DeleteAcls", (1, 3), {"Filters": [acl_filter("absent")]})
+    m.ask("DescribeUserScramCredentials", (0,), {"Users": each(["nothing", "absent"])})
     m.ask("AlterUserScramCredentials", (0,), {"Upsertions": [upsertion("spare")],
-                                              "Deletions": each(["nobody"], Mechanism=1)})
+                                              "Deletions": each(["absent"], Mechanism=1)})
     m.ask("DescribeClientQuotas", (0, 1), {})
     m.ask("AlterClientQuotas", (0, 1), {"ValidateOnly": True, "Entries": [
         {"Entity": [{"EntityType": "user", "EntityName": "spare"}], "Ops": [{"Key": "producer_byte_rate", "Value": 1e6}]}]})

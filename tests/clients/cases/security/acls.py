@@ -36,7 +36,7 @@ class Acls:
 
     def await_metadata(self):
         """Waits until every broker has applied all earlier changes of the metadata, which it does in order."""
-        self.allow("nobody", "READ", f"topic:{fresh('marker')}")
+        self.allow("absent", "READ", f"topic:{fresh('marker')}")
 
     def change(self, api, bindings):
         _throttle, _count, code = self.ask(self.addresses[0], api, wire.array(bindings)).take("iih")

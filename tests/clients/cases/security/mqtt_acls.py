@@ -46,7 +46,7 @@ def publish_code(client, topic, qos=1, retain=False):
 
 
 @case("mqtt acls")
-def a_denied_publish_is_reported_and_reaches_nobody(world):
+def a_denied_publish_is_reported_and_reaches_no_subscriber(world):
     allow_markers(world)
     world.acls.allow("alice", "WRITE", "mqtt:a/#")
     world.acls.allow("alice", "READ", "mqtt:b")

@@ -60,7 +60,7 @@ def a_password_or_a_certificate_identifies_the_user(world):
     for version in (mqtt.MQTTv311, mqtt.MQTTv5):
         for listener in ("MQTT_TLS", "MQTT_WSS"):
             # paho translates the return codes of MQTT 3.1.1 to reason codes.
-            equal([paho(world, listener, version, login) for login in (ALICE, ("alice", "wrong"), ("nobody", "x"), None)],
+            equal([paho(world, listener, version, login) for login in (ALICE, ("alice", "wrong"), ("absent", "x"), None)],
                   [0, BAD_LOGIN, BAD_LOGIN, NOT_AUTHORIZED], f"CONNACKs on {listener} in version {version}")
         # A listener without SASL ignores the user name.
         equal(paho(world, "MQTT_MUTUAL", version, ("bob", "x"), world.authority.issue("alice")), 0, "CONNACK")
@@ -126,6 +126,6 @@ def enhanced_authentication_logs_in_and_authenticates_again(world):
         for login in (("alice", "wrong"), ("bob",)):
             name, reason = again(connect(mechanism, "alice")[0], mechanism, *login)
             assert name == "DISCONNECT" and reason in (BAD_LOGIN, NOT_AUTHORIZED), f"as {login}: {name} {reason}"
-        for login in (("alice", "wrong"), ("nobody",)):
+        for login in (("alice", "wrong"), ("absent",)):
             equal(connect(mechanism, *login)[1], ("CONNACK", BAD_LOGIN), f"{mechanism} as {login}")
     equal(opened(world).connect("other", authentication_method="GSSAPI"), BAD_METHOD, "an unknown method")

@@ -78,7 +78,7 @@ impl KafkaTenant {
     ) -> Result<bool, ClientError> {
         let (window, node) = (self.checker.window_on_all(), connection.node);
         let (api, needs, code) = if chance(&mut self.rng, 500) {
-            let filter = admin::filter(0).with_principal_filter(Some(text("User:nobody")));
+            let filter = admin::filter(0).with_principal_filter(Some(text("User:absent")));
             let request = DeleteAclsRequest::default().with_filters(vec![filter]);
             let response = connection.call(&request).await?;
             let code = only("DeleteAcls", &response.filter_results)?.error_code;
