@@ -84,6 +84,11 @@ impl<R: Runtime> Security<R> {
         Authorizer::new(self.metadata.state(), self.settings.allows_unprotected)
     }
 
+    /// Changes whenever a decision may: see [`Metadata::version`]. Takes no lock.
+    pub fn version(&self) -> u64 {
+        self.metadata.version()
+    }
+
     /// The cause of `decision`, as a clause for an operator.
     pub fn explain(&self, decision: Decision<'_>) -> String {
         match decision {

@@ -7,11 +7,12 @@ use highwater_protocol_peer::{ADMIN_API_KEY, AccessQuery, AdminCall, PeerRejecti
 use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
+use crate::client::Caller;
 
 /// Returns the response to `frame` if it is one of these requests.
 pub(crate) async fn handle<R: Runtime>(
     frontend: &KafkaFrontend<R>,
-    caller: &Identity,
+    caller: &Caller,
     frame: &Bytes,
 ) -> Option<Vec<Bytes>> {
     let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
@@ -20,7 +21,7 @@ pub(crate) async fn handle<R: Runtime>(
         Ok(call) if let Some(operation) = missing_right(frontend, caller, &call) => {
             Reply::Denied(operation as u8)
         }
-        Ok(AdminCall::Authorize(query)) => decide(&frontend.security, caller, &query)
+        Ok(AdminCall::Authorize(query)) => decide(&frontend.security, &caller.identity, &query)
             .unwrap_or_else(|| {
                 let why = "the host, the resource type or the operation is invalid";
                 Reply::Rejected(PeerRejection::Impossible(why.to_owned()))
@@ -34,11 +35,13 @@ pub(crate) async fn handle<R: Runtime>(
 /// The operation on the cluster that `call` needs, if `caller` may not perform it.
 fn missing_right<R: Runtime>(
     frontend: &KafkaFrontend<R>,
-    caller: &Identity,
+    caller: &Caller,
     call: &AdminCall,
 ) -> Option<Operation> {
     let operation = match call {
-        AdminCall::Authorize(query) if query.user == caller.user() && query.host.is_none() => {
+        AdminCall::Authorize(query)
+            if query.user == caller.identity.user() && query.host.is_none() =>
+        {
             return None;
         }
         AdminCall::Authorize(_)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
 
+use crate::authorization::AllowedCache;
 use crate::handlers::versions::is_valid_software_name;
 use crate::throttles::Throttles;
 
@@ -20,6 +21,7 @@ pub(crate) struct Caller {
     /// The name of the listener that the client is connected to.
     pub(crate) listener: Arc<str>,
     pub(crate) identity: Identity,
+    pub(crate) allowed: AllowedCache,
     /// The monotonic time from which only a new login is accepted; `None` for never.
     pub(crate) login_end: Option<Duration>,
     /// Unknown for a forwarded request.

@@ -79,6 +79,7 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
         }
     };
     let caller = Caller {
+        allowed: Default::default(),
         peer,
         listener: Arc::clone(&listener.name),
         identity,

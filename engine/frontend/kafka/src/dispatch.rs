@@ -45,7 +45,7 @@ pub(crate) async fn dispatch<R: Runtime>(
             return Reply::Now(vec![encode_api_versions_too_new(correlation_id)]);
         }
         Err(error) => {
-            let response = Box::pin(admin::handle(frontend, &caller.identity, &frame)).await;
+            let response = Box::pin(admin::handle(frontend, caller, &frame)).await;
             return response.map_or_else(
                 || {
                     frontend.log_rejected(caller.peer, &caller.software, &frame, &error);

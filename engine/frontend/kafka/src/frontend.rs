@@ -8,7 +8,6 @@ use bytes::Bytes;
 use highwater_broker::coordinator::Coordinators;
 use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
 use highwater_coordinator::groups::Event;
-use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Call;
@@ -88,10 +87,13 @@ impl<R: Runtime> KafkaFrontend<R> {
         broker.accept(runtime, listener, serve).await;
     }
 
-    /// The rights of the client with `identity`.
-    pub(crate) fn access<'a>(&'a self, identity: &'a Identity) -> Access<'a> {
-        let policy = &*self.security;
-        Access { identity, policy }
+    /// The rights of `caller`.
+    pub(crate) fn access<'a>(&'a self, caller: &'a Caller) -> Access<'a> {
+        Access {
+            identity: &caller.identity,
+            policy: &*self.security,
+            allowed: &caller.allowed,
+        }
     }
 
     /// The context of the request of `caller` that has `header`.
@@ -103,7 +105,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         Context {
             peer: caller.peer,
             listener: &caller.listener,
-            access: self.access(&caller.identity),
+            access: self.access(caller),
             login_end: caller.login_end,
             header,
             software: &caller.software,

@@ -4,6 +4,7 @@
 //! request names several resources that are decided one by one, the handler asks [`Access`].
 //! A forwarded request passes both again on the broker that executes it.
 
+mod allowed;
 mod denials;
 mod rules;
 
@@ -15,6 +16,7 @@ use highwater_runtime::Runtime;
 
 use crate::error_code::ResponseError;
 use crate::handlers::topics::ApiError;
+pub(crate) use allowed::AllowedCache;
 pub(crate) use rules::denial;
 
 /// The authorized-operations field if the client did not request it.
@@ -23,6 +25,8 @@ pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 /// [`Security`] without its type parameter, which the request context does not have.
 pub(crate) trait Policy {
     fn authorizer(&self) -> Authorizer;
+
+    fn version(&self) -> u64;
 
     fn enforce(
         &self,
@@ -36,6 +40,10 @@ pub(crate) trait Policy {
 impl<R: Runtime> Policy for Security<R> {
     fn authorizer(&self) -> Authorizer {
         Security::authorizer(self)
+    }
+
+    fn version(&self) -> u64 {
+        Security::version(self)
     }
 
     fn enforce(
@@ -54,6 +62,7 @@ impl<R: Runtime> Policy for Security<R> {
 pub(crate) struct Access<'a> {
     pub(crate) identity: &'a Identity,
     pub(crate) policy: &'a dyn Policy,
+    pub(crate) allowed: &'a AllowedCache,
 }
 
 impl Access<'_> {
@@ -166,15 +175,21 @@ impl Access<'_> {
         if self.is_exempt() {
             return Ok(());
         }
+        let (who, version, action) = (
+            self.identity,
+            self.policy.version(),
+            (operation, kind, name),
+        );
+        if self.allowed.contains(version, who, action) {
+            return Ok(());
+        }
         let authorizer = self.policy.authorizer();
-        let decision = authorizer.decide(self.identity, operation, kind, name);
+        let decision = authorizer.decide(who, operation, kind, name);
+        if self.policy.enforce(who, operation, (kind, name), decision) {
+            self.allowed.insert(version, who, action);
+            return Ok(());
+        }
         match kind {
-            _ if self
-                .policy
-                .enforce(self.identity, operation, (kind, name), decision) =>
-            {
-                Ok(())
-            }
             ResourceType::Topic => Err(ResponseError::TopicAuthorizationFailed),
             ResourceType::Group => Err(ResponseError::GroupAuthorizationFailed),
             ResourceType::TransactionalId => Err(ResponseError::TransactionalIdAuthorizationFailed),

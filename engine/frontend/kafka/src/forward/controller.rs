@@ -125,6 +125,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             .runtime()
             .planted_bug("bug.forwarded-request-unchecked");
         let caller = Caller {
+            allowed: Default::default(),
             peer,
             listener: listener.as_str().into(),
             identity,
