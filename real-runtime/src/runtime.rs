@@ -5,6 +5,7 @@ use std::fs::File;
 use std::future::Future;
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -212,6 +213,8 @@ impl Runtime for RealRuntime {
     }
 
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) {
+        // Boxed, so that tokio's task code is compiled once and not for each type of task.
+        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
         tokio::task::spawn_local(task);
     }
 

@@ -150,8 +150,12 @@ impl Drop for Sleep {
 
 /// Spawns `task` on the caller's machine.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
+    spawn_boxed(Box::pin(task));
+}
+
+/// Not generic, so that madsim's task code is compiled once and not for each type of task.
+fn spawn_boxed(task: Pin<Box<dyn Future<Output = ()>>>) {
     if OBSERVER.with_borrow(Option::is_some) {
-        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
         drop(madsim::task::spawn_local(observed(task)));
     } else {
         drop(madsim::task::spawn_local(task));
