@@ -40,7 +40,7 @@ fn records_are_deleted_up_to_an_offset() {
         stdout_of(&with(&["2", "--yes"])),
         "deleted 2 records of t-0 before offset 2; the log start offset is now 2\n"
     );
-    let consumed = || stdout_of(&["consume", "t", "-b", &b, "-o", "start", "-e"]);
+    let consumed = || stdout_of(&["consume", "t", "-b", &b, "--offset", "start", "-e"]);
     assert_eq!(consumed(), "2\n3\n4\n");
     stdout_of(&with(&["end", "--yes"]));
     assert_eq!(consumed(), "");
@@ -222,10 +222,22 @@ fn flag_names_of_kafkas_tools_are_accepted() {
 }
 
 #[test]
+fn a_position_given_with_o_is_rejected_with_the_right_option() {
+    for place in ["start", "beginning", "7", "-10", "@-1h"] {
+        let (code, message) = failure_of(&["consume", "t", "-o", place]);
+        assert_eq!(code, Some(2));
+        let advice = format!("use `--offset {place}`");
+        assert!(message.contains(&advice), "{message}");
+    }
+    let (_, message) = failure_of(&["consume", "t", "-o", "yaml"]);
+    assert!(message.contains("lines, table, jsonl, json"), "{message}");
+}
+
+#[test]
 fn an_offset_past_the_end_is_rejected_with_and_without_exit() {
     let (_dir, _broker, b) = started();
     for more in [&["-e"][..], &[]] {
-        let args = [&["consume", "t", "-b", &b, "-o", "99"][..], more].concat();
+        let args = [&["consume", "t", "-b", &b, "--offset", "99"][..], more].concat();
         let (code, message) = failure_of(&args);
         assert_eq!(code, Some(1), "{message}");
         assert!(message.contains("offset range is [0, 5)"), "{message}");

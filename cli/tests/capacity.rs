@@ -167,7 +167,7 @@ impl Limited {
     }
 
     fn check_records(&mut self) {
-        let read = self.ok("consume t -o start -e");
+        let read = self.ok("consume t --offset start -e");
         let mut read: Vec<&str> = read.lines().collect();
         read.sort_unstable();
         self.acknowledged.sort_unstable();
@@ -260,7 +260,7 @@ fn a_flood_of_connections_does_not_disturb_connected_clients() {
         command.spawn().expect("the binary starts")
     };
     let mut producer = spawn("produce t -p 0 --delivery-timeout 30");
-    let mut consumer = spawn("consume t -p 0 -o 1 -n 301");
+    let mut consumer = spawn("consume t -p 0 --offset 1 -n 301");
     let mut input = producer.stdin.take().expect("it is a pipe");
     let mut output = BufReader::new(consumer.stdout.take().expect("it is a pipe")).lines();
     let mut round_trip = |number: usize| {
@@ -311,7 +311,7 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
         // The first commit creates `__consumer_offsets`.
         it.ok("group reset g --topic t --to end");
         it.ok("topic delete-records old -p 0 --before 1 --yes");
-        assert_eq!(it.ok("consume old -o start -e"), "b\n");
+        assert_eq!(it.ok("consume old --offset start -e"), "b\n");
         it.ok("topic delete old --yes");
         it.ok("topic alter expiring -c retention.ms=1");
         await_log(&it, "deleted because of retention.ms");

@@ -34,7 +34,7 @@ fn produce(addr: &str, topic: &str, lines: &str) {
 }
 
 fn consume(addr: &str, topic: &str) -> String {
-    stdout_of(&["consume", topic, "-b", addr, "-o", "start", "-e"])
+    stdout_of(&["consume", topic, "-b", addr, "--offset", "start", "-e"])
 }
 
 /// Waits until `holds` returns true.
@@ -295,7 +295,7 @@ fn errors_name_the_lost_quorum_as_their_cause() {
     assert_eq!(code, Some(5), "{message}");
     assert!(message.contains("highwater: no controller: "), "{message}");
 
-    let (code, message) = failure_of(&["consume", "t", "-b", &all, "-o", "start", "-e"]);
+    let (code, message) = failure_of(&["consume", "t", "-b", &all, "--offset", "start", "-e"]);
     assert_eq!(code, Some(3), "{message}");
     let leader = format!("the leader of t-0, broker {second} at ");
     assert!(message.contains(&leader), "{message}");

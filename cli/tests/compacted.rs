@@ -52,18 +52,22 @@ fn a_compacted_topic_is_consumed_from_every_position() {
     }
     let consume = |more: &str| stdout(&format!("consume t -e -f %v, {more}"));
     let began = Instant::now();
-    while consume("-o start") != "3,8,9,10," {
-        assert!(began.elapsed() < CLEAN_LIMIT, "{}", consume("-o start"));
+    while consume("--offset start") != "3,8,9,10," {
+        assert!(
+            began.elapsed() < CLEAN_LIMIT,
+            "{}",
+            consume("--offset start")
+        );
         thread::sleep(Duration::from_millis(50));
     }
     for offset in 0..=11 {
         let left = [3, 8, 9, 10].into_iter().filter(|at| *at >= offset);
         let expected: String = left.map(|at| format!("{at},")).collect();
-        assert_eq!(consume(&format!("-o {offset}")), expected);
-        assert_eq!(consume(&format!("-o {offset} --committed")), expected);
+        assert_eq!(consume(&format!("--offset {offset}")), expected);
+        assert_eq!(consume(&format!("--offset {offset} --committed")), expected);
     }
-    assert_eq!(consume("-o -4"), "3,8,9,10,");
-    assert_eq!(consume("-o @-1h -n 2"), "3,8,");
+    assert_eq!(consume("--offset -4"), "3,8,9,10,");
+    assert_eq!(consume("--offset @-1h -n 2"), "3,8,");
     assert_eq!(
         stdout("topic delete t --dry-run"),
         "would delete topic \"t\" with 1 partition and up to 11 records\n"

@@ -46,7 +46,7 @@ fn a_log_that_ends_in_a_placeholder_is_consumed_and_verified_despite_a_merged_fi
         dump.contains("placeholder") && dump.contains("3)  0 records")
     });
 
-    let consumed = stdout_of(&["consume", "t", "-o", "start", "--exit", "-b", &b]);
+    let consumed = stdout_of(&["consume", "t", "--offset", "start", "--exit", "-b", &b]);
     assert_eq!(consumed, "2\n");
     broker.stop();
     // A power loss can restore the file.

@@ -14,7 +14,15 @@ fn produce(broker: &Broker, topic: &str, more: &[&str], input: &str) -> Value {
 }
 
 fn consume(broker: &Broker, topic: &str, more: &[&str]) -> String {
-    let mut args = vec!["consume", topic, "-b", &broker.addr, "-o", "start", "-e"];
+    let mut args = vec![
+        "consume",
+        topic,
+        "-b",
+        &broker.addr,
+        "--offset",
+        "start",
+        "-e",
+    ];
     args.extend(more);
     stdout_of(&args)
 }
@@ -145,20 +153,20 @@ fn consume_starts_at_the_requested_offset() {
             "t",
             "-b",
             &broker.addr,
-            "-o",
+            "--offset",
             place,
             "-e",
             "-f",
             "%v",
         ];
-        assert_eq!(stdout_of(&args), expected, "-o {place}");
+        assert_eq!(stdout_of(&args), expected, "--offset {place}");
     }
     let args = [
         "consume",
         "t",
         "-b",
         &broker.addr,
-        "-o",
+        "--offset",
         "start",
         "-n",
         "2",
@@ -166,7 +174,8 @@ fn consume_starts_at_the_requested_offset() {
         "%p/%o=%v ",
     ];
     assert_eq!(stdout_of(&args), "0/0=0 0/1=1 ");
-    let (code, message) = harness::failure_of(&["consume", "t", "-b", &broker.addr, "-o", "99"]);
+    let (code, message) =
+        harness::failure_of(&["consume", "t", "-b", &broker.addr, "--offset", "99"]);
     assert_eq!(code, Some(1));
     assert!(
         message.contains("OFFSET_OUT_OF_RANGE") && message.contains("[0, 5)"),

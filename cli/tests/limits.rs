@@ -89,6 +89,6 @@ fn hitting_the_file_size_limit_loses_no_acknowledged_record() {
     let broker = Broker::start(dir.path(), &[]);
     let b = broker.addr.as_str();
     assert!(produce(&large, b, "60"), "the limit is gone");
-    let read = stdout_of(&["consume", "t", "-o", "start", "-e", "-b", b]);
+    let read = stdout_of(&["consume", "t", "--offset", "start", "-e", "-b", b]);
     assert_eq!(read, format!("before\nafter\n{large}\n"));
 }

@@ -64,7 +64,7 @@ impl Cluster {
 
     fn consume(&self, args: &str) -> String {
         let addr = &self.broker.addr;
-        let args = format!("consume mqtt.messages -b {addr} -o start -e {args}");
+        let args = format!("consume mqtt.messages -b {addr} --offset start -e {args}");
         stdout_of(&words(&args))
     }
 }

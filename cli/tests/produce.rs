@@ -11,7 +11,15 @@ use harness::{Broker, highwater, run_with_input, stdout_of};
 use serde_json::Value;
 
 fn consumed(broker: &Broker, topic: &str) -> String {
-    stdout_of(&["consume", topic, "-b", &broker.addr, "-o", "start", "-e"])
+    stdout_of(&[
+        "consume",
+        topic,
+        "-b",
+        &broker.addr,
+        "--offset",
+        "start",
+        "-e",
+    ])
 }
 
 /// Returns the exit code, standard output and standard error of `produce`.
@@ -72,7 +80,7 @@ fn a_broker_restart_neither_loses_nor_duplicates_records() {
 
 /// Returns the records of `t`, or an empty string if no broker responds.
 fn consumed_or_nothing(addr: &str) -> String {
-    let output = harness::run(&["consume", "t", "-b", addr, "-o", "start", "-e"]);
+    let output = harness::run(&["consume", "t", "-b", addr, "--offset", "start", "-e"]);
     String::from_utf8(output.stdout).expect("it writes text")
 }
 

@@ -98,7 +98,7 @@ fn produce_and_consume_say_once_that_they_are_throttled() {
     let set = "quota set User:ANONYMOUS --produce 100kB --consume 100kB";
     stdout_of(&words(set, &broker));
     let input = format!("{}\n", "x".repeat(200_000));
-    for (command, input) in [("produce t", &*input), ("consume t -o start -e", "")] {
+    for (command, input) in [("produce t", &*input), ("consume t --offset start -e", "")] {
         let output = harness::run_with_input(&words(command, &broker), input);
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{command}: {message}");

@@ -108,7 +108,7 @@ impl Secured {
         let mut producer = producer.spawn().expect("it starts");
         let mut input = producer.stdin.take().expect("it is a pipe");
         writeln!(input, "first").expect("it reads");
-        self.ok(ADMIN, &format!("consume {topic} -o start -n 1"));
+        self.ok(ADMIN, &format!("consume {topic} --offset start -n 1"));
         between();
         thread::sleep(Duration::from_millis(2_600));
         writeln!(input, "second").expect("it reads");
@@ -225,7 +225,7 @@ fn the_acl_that_a_denial_suggests_is_all_that_the_command_needs() {
     node.ok(ADMIN, "pub a/b retained --retain");
     for (line, right) in [
         ("produce t", "write topic:t"),
-        ("consume t -o start -e", "read topic:t"),
+        ("consume t --offset start -e", "read topic:t"),
         ("topic create new", "create topic:new"),
         ("topic alter t -p 2", "alter topic:t"),
         (
@@ -371,14 +371,20 @@ fn commands_log_in_at_every_broker_of_a_cluster() {
     for partition in 0..3 {
         node.ok(ADMIN, &format!("produce t -p {partition}"));
     }
-    assert_eq!(node.ok(ADMIN, "consume t -o start -e"), "hello\n".repeat(3));
+    assert_eq!(
+        node.ok(ADMIN, "consume t --offset start -e"),
+        "hello\n".repeat(3)
+    );
 }
 
 #[test]
 fn a_long_running_command_reauthenticates_on_its_connection() {
     let node = Secured::start("127.0.0.1:0", REAUTH);
     succeeded(&["produce"], node.produce_slowly("t", ADMIN, || ()));
-    assert_eq!(node.ok(ADMIN, "consume t -o start -e"), "first\nsecond\n");
+    assert_eq!(
+        node.ok(ADMIN, "consume t --offset start -e"),
+        "first\nsecond\n"
+    );
 }
 
 #[test]
@@ -411,7 +417,7 @@ fn the_token_file_is_read_for_every_login() {
     let output = node.produce_slowly("t", login, || node.write("token", &token(-3_600)));
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(message.contains("Check the token's expiry"), "{message}");
-    assert_eq!(node.ok(ADMIN, "consume t -o start -e"), "first\n");
+    assert_eq!(node.ok(ADMIN, "consume t --offset start -e"), "first\n");
 }
 
 #[test]

@@ -180,7 +180,7 @@ fn three_nodes_advertise_each_listener_and_replicate_over_tls() {
     let consumed = stdout_of(&[
         "consume",
         "t",
-        "-o",
+        "--offset",
         "start",
         "-n",
         "1",

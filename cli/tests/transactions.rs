@@ -103,12 +103,15 @@ fn committed_skips_aborted_records_and_ends_at_the_last_stable_offset() {
     let fixture = Fixture::start(&[]);
     let open = interleave(&fixture);
     let consume = |more: &str| fixture.stdout(&format!("consume t -e -f %v, {more}"));
-    assert_eq!(consume("-o start"), "a1,x1,a2,x2,x3,open,plain,");
-    assert_eq!(consume("-o start --committed"), "a1,a2,x3,");
-    assert_eq!(consume("-p 0 -o 4 --committed"), "x3,");
-    assert_eq!(consume("-p 0 -o 9 --committed"), "");
+    assert_eq!(consume("--offset start"), "a1,x1,a2,x2,x3,open,plain,");
+    assert_eq!(consume("--offset start --committed"), "a1,a2,x3,");
+    assert_eq!(consume("-p 0 --offset 4 --committed"), "x3,");
+    assert_eq!(consume("-p 0 --offset 9 --committed"), "");
     assert_eq!(open.end(true), 0);
-    assert_eq!(consume("-o start --committed"), "a1,a2,x3,open,plain,");
+    assert_eq!(
+        consume("--offset start --committed"),
+        "a1,a2,x3,open,plain,"
+    );
 }
 
 #[test]
@@ -116,10 +119,10 @@ fn a_count_before_the_end_counts_records_and_not_offsets() {
     let fixture = Fixture::start(&[]);
     let _open = interleave(&fixture);
     let consume = |more: &str| fixture.stdout(&format!("consume t -e -f %v, {more}"));
-    assert_eq!(consume("-o -4"), "x2,x3,open,plain,");
-    assert_eq!(consume("-o -1 --committed"), "x3,");
-    assert_eq!(consume("-o -2 --committed"), "a2,x3,");
-    assert_eq!(consume("-o -99 --committed"), "a1,a2,x3,");
+    assert_eq!(consume("--offset -4"), "x2,x3,open,plain,");
+    assert_eq!(consume("--offset -1 --committed"), "x3,");
+    assert_eq!(consume("--offset -2 --committed"), "a2,x3,");
+    assert_eq!(consume("--offset -99 --committed"), "a1,a2,x3,");
 }
 
 #[test]
@@ -187,7 +190,7 @@ fn abort_by_id_fences_the_producer_and_unblocks_consumers() {
         fixture.stdout("txn abort a --yes"),
         format!("aborted {plan}; fenced producer {}\n", open.producer_id)
     );
-    let consumed = fixture.stdout("consume t -o start -e --committed");
+    let consumed = fixture.stdout("consume t --offset start -e --committed");
     assert_eq!(consumed, "a1\na2\nx3\nplain\n");
     assert_eq!(open.end(true), PRODUCER_FENCED);
     let again = fixture.failure(1, "txn abort a --yes");
@@ -224,7 +227,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
     }]);
     assert_eq!(hanging, expected);
     let abort = "txn abort --topic t -p 0 --start-offset 8";
-    let consume = "consume t -o start -e --committed";
+    let consume = "consume t --offset start -e --committed";
     assert!(fixture.failure(2, abort).contains("--yes"));
     fixture.stdout(&format!("{abort} --dry-run"));
     assert_eq!(fixture.stdout(consume), "a1\na2\nx3\n");

@@ -2,10 +2,11 @@
 
 mod reader;
 mod sink;
+mod style;
 
 use std::io::{self, Write};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 
 use super::Bootstrap;
 use super::failure::Failure;
@@ -14,20 +15,19 @@ use super::place::{self, StartPosition};
 use crate::client::{Isolation, OffsetSpec};
 use reader::{Range, Reader};
 use sink::Sink;
+use style::{Style, StyleParser};
 
 const EXAMPLES: &str = "\
 Examples:
-  highwater consume greetings -o start             everything, then wait for more
-  highwater consume greetings -o -10 -e            the last 10 of each partition, then stop
-  highwater consume orders -o @2026-11-30T10:00 -f '%D %p/%o %k: %v\\n'
-  highwater consume orders -o @-1h                 the last hour, then wait for more
-  highwater consume orders -o start --output jsonl -e    one JSON object per line
-  highwater consume orders -o start --committed    skip aborted transactions, wait for open ones
+  highwater consume greetings --offset start            everything, then wait for more
+  highwater consume greetings --offset -10 -e           the last 10 of each partition, then stop
+  highwater consume orders --offset @-1h                the last hour, then wait for more
+  highwater consume orders --offset start -o jsonl -e   one JSON object per line
+  highwater consume orders --offset start --committed   skip aborted transactions
+  highwater consume orders --offset @2026-11-30T10:00 -f '%D %p/%o %k: %v\\n'
 
--o sets the start position: start, end, OFFSET, -COUNT (records before the end) or @TIME. TIME is
-RFC 3339 in UTC, a relative time such as -1h (units s, m, h, d), or milliseconds since 1970. As in
-other commands, -o also accepts an output format (lines, table, jsonl or json), so it may be given
-twice.";
+--offset accepts start, end, OFFSET, -COUNT (records before the end) or @TIME. TIME is RFC 3339 in
+UTC, a relative time such as -1h, or milliseconds since 1970.";
 
 /// Arguments of `consume`.
 #[derive(Args)]
@@ -38,12 +38,12 @@ pub struct ConsumeArgs {
     /// The topic.
     topic: String,
     /// Start position [default: end].
-    #[arg(short, long = "offset", value_name = "WHERE")]
-    #[arg(allow_hyphen_values = true, value_parser = parse_o)]
-    o: Vec<OffsetOrStyle>,
-    /// Output format [default: lines].
-    #[arg(long, value_enum)]
-    output: Option<Style>,
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
+    offset: Option<StartPosition>,
+    /// Output format.
+    #[arg(short, long, default_value = "lines", value_parser = StyleParser)]
+    #[arg(allow_negative_numbers = true)]
+    output: Style,
     /// Consume only these partitions; may be repeated.
     #[arg(short, long = "partition", value_name = "PARTITION")]
     partitions: Vec<i32>,
@@ -61,38 +61,12 @@ pub struct ConsumeArgs {
     /// in milliseconds, %D date, %K key length, %V value length.
     #[arg(short, long)]
     format: Option<String>,
-    /// Same as `-o start`, for users of Kafka's console consumer.
+    /// Same as `--offset start`, for users of Kafka's console consumer.
     #[arg(long, hide = true)]
     from_beginning: bool,
     /// Accepted only to explain that `consume` does not join a group.
     #[arg(long, hide = true)]
     group: Option<String>,
-}
-
-/// One value of `-o`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum OffsetOrStyle {
-    Place(StartPosition),
-    Style(Style),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Style {
-    /// One record value per line.
-    Lines,
-    /// A human-readable table.
-    Table,
-    /// One JSON object per line; `produce -i jsonl` reads it back.
-    Jsonl,
-    /// One JSON array.
-    Json,
-}
-
-fn parse_o(text: &str) -> Result<OffsetOrStyle, String> {
-    match Style::from_str(text, false) {
-        Ok(style) => Ok(OffsetOrStyle::Style(style)),
-        Err(_) => place::parse(text).map(OffsetOrStyle::Place),
-    }
 }
 
 /// Runs `consume`.
@@ -103,19 +77,14 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     if let Some(group) = &args.group {
         return Err(Failure::usage(format!(
             "`consume` does not join a consumer group: it reads every partition from the position \
-             given by -o and commits no offsets. Use `highwater group describe {group}` to see the \
-             group's offsets, and `highwater group reset` to change them."
+             given by --offset and commits no offsets. Use `highwater group describe {group}` to \
+             see the group's offsets, and `highwater group reset` to change them."
         )));
     }
-    let style = args.output.or_else(|| args.style());
-    let place = args.o.iter().rev().find_map(|o| match o {
-        OffsetOrStyle::Place(place) => Some(*place),
-        OffsetOrStyle::Style(_) => None,
-    });
     let start = args
         .from_beginning
         .then_some(StartPosition::Named(OffsetSpec::Start));
-    let place = place.or(start);
+    let place = args.offset.or(start);
     let format = args.format.as_deref().map(Format::parse).transpose()?;
     let (isolation, end) = if args.committed {
         (Isolation::ReadCommitted, OffsetSpec::LastStable)
@@ -151,7 +120,7 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         }
     }
     let ends = args.exit.then_some(ends);
-    let sink = Sink::new(style.unwrap_or(Style::Lines), format, &args.topic);
+    let sink = Sink::new(args.output, format, &args.topic);
     let count = args.count.unwrap_or(u64::MAX);
     copy(&mut reader, Range { positions, ends }, count, sink)
 }
@@ -171,27 +140,4 @@ fn copy(reader: &mut Reader, mut range: Range, count: u64, mut sink: Sink) -> Re
         sink.flush()?;
     }
     Ok(sink.end()?)
-}
-
-impl ConsumeArgs {
-    /// The last output style given with `-o`.
-    fn style(&self) -> Option<Style> {
-        self.o.iter().rev().find_map(|o| match o {
-            OffsetOrStyle::Style(style) => Some(*style),
-            OffsetOrStyle::Place(_) => None,
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_two_meanings_of_o_do_not_overlap() {
-        let start = StartPosition::Named(OffsetSpec::Start);
-        assert_eq!(parse_o("start"), Ok(OffsetOrStyle::Place(start)));
-        assert_eq!(parse_o("jsonl"), Ok(OffsetOrStyle::Style(Style::Jsonl)));
-        assert!(parse_o("yaml").is_err());
-    }
 }

@@ -60,7 +60,7 @@ const EXAMPLES: &str = "\
 Examples:
   highwater start                                  run a broker, data in ./highwater-data
   echo hello | highwater produce greetings         write one record to topic greetings
-  highwater consume greetings -o start             read it, and wait for more
+  highwater consume greetings --offset start       read it, and wait for more
   highwater sub 'sensors/#'                        subscribe with MQTT, and wait for messages
   highwater pub sensors/a 21.5                     publish one MQTT message
 
@@ -203,5 +203,41 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
             writeln!(io::stdout(), "highwater {}", env!("CARGO_PKG_VERSION"))?;
             Ok(())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    /// Calls `check` with the name of every command and each of its arguments.
+    fn for_each_argument(command: &clap::Command, check: &mut dyn FnMut(&str, &clap::Arg)) {
+        for arg in command.get_arguments() {
+            check(command.get_bin_name().unwrap_or_default(), arg);
+        }
+        for subcommand in command.get_subcommands() {
+            for_each_argument(subcommand, check);
+        }
+    }
+
+    #[test]
+    fn o_is_the_output_format_in_every_command() {
+        let mut root = Cli::command();
+        root.build();
+        let mut count = 0;
+        for_each_argument(&root, &mut |command, arg| {
+            let aliases = arg.get_all_short_aliases().unwrap_or_default();
+            let is_o = arg.get_short() == Some('o') || aliases.contains(&'o');
+            assert_eq!(is_o, arg.get_long() == Some("output"), "{command} {arg}");
+            if is_o {
+                let formats = arg.get_possible_values();
+                let has_json = formats.iter().any(|it| it.get_name().starts_with("json"));
+                assert!(has_json, "{command} {arg}");
+                count += 1;
+            }
+        });
+        assert!(count > 20, "only {count} commands have -o");
     }
 }

@@ -22,7 +22,7 @@ use tally::{Resume, Tallies};
 const EXAMPLES: &str = r#"Examples:
   echo hello | highwater produce greetings
   echo 21.5 | highwater produce sensors -k kitchen -H unit=C
-  highwater consume orders -o start -o jsonl -e | highwater produce copy -i jsonl
+  highwater consume orders --offset start -o jsonl -e | highwater produce copy -i jsonl
 
 jsonl input has the format of `consume -o jsonl`. Every field is optional. topic and offset are
 ignored, and so is partition unless --same-partition is given. Bytes that are not UTF-8 go in

@@ -30,7 +30,7 @@ Examples:
   highwater pub firmware/v2 --file image.bin       the whole file as one message
 
 Each message is stored in the Kafka topic mqtt.messages, with the MQTT topic as its key:
-  highwater consume mqtt.messages -o start -o jsonl
+  highwater consume mqtt.messages --offset start -o jsonl
 
 The exit code is 0 only if the broker acknowledged every message; with QoS 0, a PINGRESP confirms
 them. The command does not reconnect. On failure, the error reports how many lines were
@@ -122,8 +122,8 @@ pub fn run(args: &PublishArgs) -> Result<(), Failure> {
         if unknown > 0 {
             let _ = write!(
                 failure.message,
-                "\nThe outcome of {} is unknown: check with `highwater consume mqtt.messages -o \
-                 start -e`.",
+                "\nThe outcome of {} is unknown: check with `highwater consume mqtt.messages \
+                 --offset start -e`.",
                 output::count(unknown, "unacknowledged message")
             );
         }

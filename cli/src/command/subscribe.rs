@@ -24,7 +24,7 @@ Examples:
   highwater sub '#' --idle-timeout 2 -o jsonl      with all properties; stop after 2 idle seconds
 
 A subscription receives the retained messages, then every new message. To read older messages, use
-`highwater consume mqtt.messages -o start`. Kafka records produced to that topic are delivered
+`highwater consume mqtt.messages --offset start`. Kafka records produced to that topic are delivered
 too, with their key as the MQTT topic:
   echo 21.5 | highwater produce mqtt.messages -k sensors/a
 

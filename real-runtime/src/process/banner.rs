@@ -193,7 +193,7 @@ fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
     let _ = writeln!(
         text,
         "Try:  echo hello | highwater produce greetings{flag}   then   \
-         highwater consume greetings -o start{flag}"
+         highwater consume greetings --offset start{flag}"
     );
     if let Some(first) = bound.of(Protocol::Mqtt).next() {
         let mqtt = match first.address.port() {
@@ -203,7 +203,7 @@ fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
         let _ = writeln!(
             text,
             "      highwater pub sensors/a 21.5{mqtt}   then   \
-             highwater consume mqtt.messages -o start{flag}"
+             highwater consume mqtt.messages --offset start{flag}"
         );
     }
 }

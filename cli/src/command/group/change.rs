@@ -21,9 +21,9 @@ Examples:
   highwater group reset billing --topic orders --to @-1h
   highwater group reset billing --topic orders -p 0 --to 1000
 
-The group's consumers must be stopped. Like `consume -o`, --to accepts start, end, OFFSET, -COUNT
-(before the end) or @TIME. An offset that is out of range is clamped to the partition's start or
-end.";
+The group's consumers must be stopped. Like `consume --offset`, --to accepts start, end, OFFSET,
+-COUNT (before the end) or @TIME. An offset that is out of range is clamped to the partition's start
+or end.";
 
 pub(super) const DELETE_EXAMPLES: &str = "\
 Examples:

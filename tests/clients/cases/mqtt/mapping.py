@@ -25,7 +25,7 @@ def highwater(world, *arguments, code=0):
 
 def stored(world, topic):
     """The keys and partitions of the records in `topic`."""
-    lines = highwater(world, "consume", topic, "-o", "start", "-e", "-f", r"%k %p\n").splitlines()
+    lines = highwater(world, "consume", topic, "--offset", "start", "-e", "-f", r"%k %p\n").splitlines()
     return [tuple(line.split()) for line in lines if not line.startswith("$marker")]
 
 
