@@ -1,4 +1,4 @@
-//! Snapshots of the `--help` output of every command.
+//! Snapshots of the `--help` output of every command, the manual pages and shell completion.
 
 mod harness;
 
@@ -72,6 +72,8 @@ const COMMANDS: &[&[&str]] = &[
     &["config", "check"],
     &["config", "get"],
     &["config", "set"],
+    &["completions"],
+    &["man"],
 ];
 
 #[test]
@@ -121,4 +123,50 @@ fn help_and_version_are_commands_too() {
         stdout_of(&["topic", "list", "--help"])
     );
     assert_eq!(stdout_of(&["version"]), stdout_of(&["--version"]));
+}
+
+#[test]
+fn every_command_has_a_manual_page_with_examples_and_exit_codes() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let pages = dir.path().join("man1");
+    stdout_of(&["man", &harness::text(&pages)]);
+    for command in COMMANDS {
+        let name = [&["highwater"], *command].concat().join("-");
+        let page = std::fs::read_to_string(pages.join(format!("{name}.1"))).expect(&name);
+        for part in [
+            ".SH SYNOPSIS\n",
+            ".SH EXAMPLES\n.nf\n",
+            ".SH \"EXIT STATUS\"\n",
+        ] {
+            assert_eq!(page.matches(part).count(), 1, "{name}: {part}");
+        }
+    }
+    let (code, message) = harness::failure_of(&["man", "/dev/null/man1"]);
+    assert_eq!(code, Some(1));
+    assert!(message.contains("/dev/null/man1"), "{message}");
+}
+
+#[test]
+fn bash_completes_commands_options_and_values() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let script = dir.path().join("highwater.bash");
+    std::fs::write(&script, stdout_of(&["completions", "bash"])).expect("the file is writable");
+    let complete = r#"source "$0"; COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1))
+        _highwater highwater "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#;
+    for (line, expected) in [
+        ("highwater top", "topic\n"),
+        ("highwater topic delete-", "delete-records\n"),
+        ("highwater topic delete-records --dry", "--dry-run\n"),
+        ("highwater consume t --off", "--offset\n"),
+        ("highwater consume t -o js", "jsonl json\n"),
+    ] {
+        let mut bash = std::process::Command::new("bash");
+        bash.args(["-c", complete])
+            .arg(&script)
+            .args(line.split(' '));
+        let output = bash.output().expect("bash starts");
+        assert_eq!(harness::succeeded(&[line], output), expected, "{line}");
+    }
+    assert!(stdout_of(&["completions", "zsh"]).starts_with("#compdef highwater"));
+    assert!(stdout_of(&["completions", "fish"]).contains("complete -c highwater"));
 }

@@ -7,6 +7,7 @@ pub mod acl;
 mod bootstrap;
 mod byte_rate;
 pub mod cluster;
+mod completions;
 pub mod config;
 mod confirm;
 pub mod consume;
@@ -18,6 +19,7 @@ pub mod jsonl;
 mod lines;
 pub mod log;
 mod login_args;
+mod man;
 pub mod map;
 mod mqtt_args;
 pub mod output;
@@ -124,6 +126,10 @@ enum Command {
     /// Show, check and change broker settings.
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Print the completion script for bash, zsh or fish.
+    Completions(completions::CompletionsArgs),
+    /// Write the manual pages to a directory.
+    Man(man::ManArgs),
     /// Print the version.
     Version,
 }
@@ -199,6 +205,8 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Acl(command) => acl::run(command),
         Command::Log(command) => log::run(command),
         Command::Config(command) => config::run(command),
+        Command::Completions(args) => completions::run(&args),
+        Command::Man(args) => man::run(&args),
         Command::Version => {
             writeln!(io::stdout(), "highwater {}", env!("CARGO_PKG_VERSION"))?;
             Ok(())
