@@ -9,6 +9,7 @@ mod login;
 mod mqtt;
 mod sealed;
 mod settings_file;
+mod units;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::process::ExitCode;

@@ -10,6 +10,8 @@ use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{SettingError, SettingsLimits, broker_key, shown_value};
 use toml::de::{DeTable, DeValue};
 
+use crate::units::setting::to_plain;
+
 /// One setting of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -51,6 +53,16 @@ pub enum FileError {
         key: String,
         /// A description of the value's type.
         found: &'static str,
+    },
+    /// A duration or a size that does not fit its setting.
+    #[error("{place}: invalid value for {key}: {why}")]
+    BadUnit {
+        /// File and line, or the flag.
+        place: String,
+        /// The key.
+        key: String,
+        /// What to write instead.
+        why: String,
     },
     /// An unknown key or an invalid value.
     #[error("{place}: {error}")]
@@ -141,7 +153,13 @@ fn hint(path: &Path, text: &str, at: usize) -> &'static str {
         .split_once('=')
         .is_some_and(|(_, value)| !value.trim().is_empty() && !value.contains(['"', '\'', '[']));
     let is_properties = path.extension().is_some_and(|end| end == "properties");
-    if is_properties || plain {
+    let has_unit = line.split_once('=').is_some_and(|(key, value)| {
+        let value = value.split('#').next().unwrap_or_default();
+        to_plain(key, value).is_ok_and(|plain| plain != value)
+    });
+    if has_unit && !is_properties {
+        UNIT_HINT
+    } else if is_properties || plain {
         PROPERTIES_HINT
     } else {
         ""
@@ -150,6 +168,8 @@ fn hint(path: &Path, text: &str, at: usize) -> &'static str {
 
 const QUOTE_HINT: &str = ". If the name of one setting continues that of another, put it in \
     quotes, such as `\"max.connections.per.ip\" = 100`.";
+
+const UNIT_HINT: &str = ". Put a value with a unit in quotes, such as `\"7d\"`.";
 
 const PROPERTIES_HINT: &str = ". The .properties format is not supported. Use Kafka's setting \
     names in TOML, with strings in quotes, such as `log.dirs = \"/data\"` and `num.partitions = \
@@ -188,14 +208,26 @@ pub fn read_located(path: &Path) -> Result<Vec<LocatedSetting>, FileError> {
     Ok(read(path)?.into_iter().map(place).collect())
 }
 
-/// Validates and merges `levels` of settings; a later level overrides an earlier one.
+/// Validates and merges `levels` of settings; a later level overrides an earlier one. Values with
+/// a unit are converted to plain numbers.
 ///
 /// # Errors
 /// Every invalid setting, with its origin.
 pub fn check(levels: &[Vec<LocatedSetting>]) -> Result<StaticSettings, Vec<FileError>> {
     let limits = SettingsLimits::default();
     let mut errors = Vec::new();
-    for (place, key, value) in levels.iter().flatten() {
+    let mut levels = levels.to_vec();
+    for (place, key, value) in levels.iter_mut().flatten() {
+        match to_plain(key, value) {
+            Ok(plain) => *value = plain,
+            // An unknown key is reported below.
+            Err(_) if broker_key(key.trim()).is_err() => {}
+            Err(error) => {
+                let (place, key, why) = (place.clone(), key.clone(), error.to_string());
+                errors.push(FileError::BadUnit { place, key, why });
+                continue;
+            }
+        }
         let checked = broker_key(key.trim()).and_then(|key| key.check_static(value, limits));
         if let Err(error) = checked {
             errors.push(FileError::Invalid {
@@ -286,6 +318,13 @@ mod tests {
         let (_dir, path) = file("max.connections = 9\nmax.connections.per.ip = 3\n");
         let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(text.contains("put it in quotes"), "{text}");
+    }
+
+    #[test]
+    fn a_value_with_a_unit_needs_quotes() {
+        let (_dir, path) = file("log.retention.ms = 7d\n");
+        let text = read(&path).expect_err("invalid TOML").to_string();
+        assert!(text.contains("a value with a unit in quotes"), "{text}");
     }
 
     #[test]

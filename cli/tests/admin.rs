@@ -3,6 +3,7 @@
 mod harness;
 
 use harness::{Broker, failure_of, run, run_with_input, stdout_of};
+use serde_json::Value;
 
 fn started() -> (tempfile::TempDir, Broker, String) {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -271,4 +272,74 @@ fn a_new_data_directory_passes_verification() {
     assert!(!message.contains("--data-dir"), "{message}");
     let empty = harness::text(dir.path());
     assert_eq!(run(&["log", "verify", &empty]).status.code(), Some(1));
+}
+
+/// Runs a command, whose words are separated by spaces, against the broker at `b`.
+fn ok(b: &str, line: &str) -> String {
+    stdout_of(&words(b, line))
+}
+
+fn words<'a>(b: &'a str, line: &'a str) -> Vec<&'a str> {
+    line.split(' ').chain(["-b", b]).collect()
+}
+
+fn json_of(b: &str, line: &str) -> Value {
+    serde_json::from_str(&ok(b, &format!("{line} -o json"))).expect("it is JSON")
+}
+
+/// The cells after the first in the table row that starts with `name`.
+fn row<'a>(table: &'a str, name: &str) -> Vec<&'a str> {
+    let mut rows = table.lines().map(str::split_whitespace);
+    let found = rows.find_map(|mut cells| (cells.next() == Some(name)).then(|| cells.collect()));
+    found.unwrap_or_else(|| panic!("no row {name} in {table}"))
+}
+
+#[test]
+fn settings_accept_units_everywhere_and_tables_show_them() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("highwater.toml");
+    std::fs::write(&file, "log.retention.hours = \"2d\"\n").expect("the file is writable");
+    let file = harness::text(&file);
+    let flags = ["--config", &file, "-c", "log.segment.bytes=64MiB"];
+    let broker = Broker::start(dir.path(), &flags);
+    let b = broker.addr.as_str();
+    ok(b, "config set log.roll.ms=1h30m");
+    for (key, plain, readable) in [
+        ("log.retention.hours", "48", "2d"),
+        ("log.segment.bytes", "67108864", "64MiB"),
+        ("log.roll.ms", "5400000", "1h30m"),
+    ] {
+        let get = format!("config get {key}");
+        assert_eq!(json_of(b, &get)[0]["value"], plain);
+        assert_eq!(row(&ok(b, &get), key)[0], readable);
+    }
+    ok(b, "topic create t -c retention.ms=7d");
+    ok(b, "topic alter t -c retention.bytes=1.5GiB");
+    let table = ok(b, "topic describe t");
+    assert_eq!(row(&table, "retention.ms")[0], "7d");
+    assert_eq!(row(&table, "retention.bytes")[0], "1536MiB");
+    ok(b, "cluster status --wait 1m");
+}
+
+#[test]
+fn a_wrong_unit_is_a_usage_error() {
+    for (line, advice) in [
+        ("topic create t -c retention.ms=1GiB", "expected a duration"),
+        ("topic alter t -c retention.bytes=1G", "write GiB"),
+        (
+            "config set log.retention.hours=90m",
+            "whole number of hours",
+        ),
+        (
+            "start --ephemeral -c log.retention.bytes=7d",
+            "expected a size",
+        ),
+        ("start --ephemeral -c log.segment.bytes=4GiB", "2147483647"),
+        ("sub a --keep-alive 1d", "the maximum is 65535 seconds"),
+        ("sub a --idle-timeout 0s", "must not be zero"),
+    ] {
+        let (code, message) = failure_of(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, Some(2), "{line}: {message}");
+        assert!(message.contains(advice), "{line}: {message}");
+    }
 }

@@ -16,6 +16,7 @@ use super::failure::Failure;
 use super::output::{self, Output};
 use super::topic::key_value;
 use crate::settings_file;
+use crate::units::setting::to_readable;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -110,7 +111,8 @@ fn default(args: &DefaultArgs) -> Result<(), Failure> {
 /// The default settings file. Every key is commented out, so the file changes nothing as printed.
 fn default_file() -> String {
     let mut text = "# Settings of a Highwater broker: `highwater start --config FILE`.\n\
-                    # Every line shows a default; remove the `#` to change it.\n"
+                    # Every line shows a default; remove the `#` to change it.\n\
+                    # Durations and sizes may have a unit, in quotes: \"7d\", \"1GiB\".\n"
         .to_owned();
     for key in effective_broker_keys() {
         let (doc, bounds) = (
@@ -160,7 +162,7 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         .collect();
     let rows: Vec<_> = values
         .iter()
-        .map(|(key, value)| vec![key.to_string(), value.to_string()])
+        .map(|(key, value)| vec![key.to_string(), to_readable(key, value)])
         .collect();
     if rows.is_empty() && args.output == Output::Table {
         writeln!(

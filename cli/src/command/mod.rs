@@ -5,7 +5,6 @@
 
 pub mod acl;
 mod bootstrap;
-mod byte_rate;
 pub mod cluster;
 mod completions;
 pub mod config;

@@ -10,6 +10,7 @@ use super::failure::Failure;
 use super::login_args::LoginArgs;
 use crate::login::Sasl;
 use crate::mqtt::Connection;
+use crate::units;
 
 /// How to connect to the broker.
 #[derive(Args)]
@@ -29,7 +30,7 @@ pub(super) struct MqttArgs {
     #[arg(long, value_name = "ID", value_parser = string)]
     client_id: Option<String>,
     /// The keep alive interval; 0 disables it.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u16>, default_value = "60s")]
     keep_alive: u16,
     #[command(flatten)]
     login: LoginArgs,

@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::client::OffsetSpec;
+use crate::units;
 use highwater_real_runtime::time;
 
 /// Minimum digits of a timestamp in milliseconds. A shorter number would fall in the first 11 days
@@ -57,24 +58,7 @@ fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
     let Some(ago) = text.strip_prefix('-') else {
         return time::parse(text);
     };
-    Some(now_ms.checked_sub(parse_duration_ms(ago)?)?.max(0))
-}
-
-/// Parses a number with a unit (s, m, h or d), such as `5m`, into milliseconds.
-#[must_use]
-pub fn parse_duration_ms(text: &str) -> Option<i64> {
-    let unit_ms = match text.chars().last()? {
-        's' => 1000,
-        'm' => 60_000,
-        'h' => 3_600_000,
-        'd' => 86_400_000,
-        _ => return None,
-    };
-    let count: i64 = text[..text.len() - 1]
-        .parse()
-        .ok()
-        .filter(|count| *count >= 0)?;
-    count.checked_mul(unit_ms)
+    Some(now_ms.checked_sub(units::duration_ms(ago).ok()?)?.max(0))
 }
 
 /// The wall-clock time, in milliseconds since 1970.

@@ -16,6 +16,7 @@ use super::lines::{self, Lines};
 use super::output::{self, Output};
 use super::topic::key_value;
 use crate::client::{Acks, Client, ClientError, Producer};
+use crate::units;
 use input::Input;
 use tally::{Resume, Tallies};
 
@@ -73,7 +74,7 @@ pub struct ProduceArgs {
     acks: AcksArg,
     /// How long to retry a batch while its leader is unavailable. At least one broker must be
     /// reachable at startup.
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, default_value = "2m")]
     delivery_timeout: u64,
     /// Output format of the summary.
     #[arg(short, long, value_enum, default_value = "table")]

@@ -20,6 +20,7 @@ use super::mqtt_args::{self, MqttArgs};
 use super::output::{self, Output};
 use crate::login::reason;
 use crate::mqtt::Publisher;
+use crate::units;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -72,7 +73,7 @@ pub struct PublishArgs {
     #[arg(value_parser = OsStringValueParser::new().try_map(binary_data))]
     correlation_data: Option<OsString>,
     /// The message expiry interval, after which subscribers no longer receive the message.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u32>)]
     expiry: Option<u32>,
     /// Output format of the summary.
     #[arg(short, long, value_enum, default_value = "table")]

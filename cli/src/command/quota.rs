@@ -8,10 +8,10 @@ use highwater_metadata::quotas::{EntityType, QuotaEntity, QuotaKey};
 use serde_json::{Map, Value, json};
 
 use super::Bootstrap;
-use super::byte_rate::ByteRate;
 use super::failure::Failure;
 use super::output::{self, Output};
 use crate::client::QuotaValues;
+use crate::units::ByteRate;
 
 const EXAMPLES: &str = "\
 Examples:

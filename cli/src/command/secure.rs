@@ -13,6 +13,7 @@ use rustls::pki_types::ServerName;
 
 use super::failure::Failure;
 use crate::login::{random_bytes, shell_word};
+use crate::units::{self, Unit, UnitError};
 use authority::{Authority, Subject};
 use files::{Directory, NewFile};
 use settings::Settings;
@@ -89,8 +90,13 @@ pub struct CertArgs {
     #[arg(long)]
     renew: bool,
     /// The validity in days.
-    #[arg(long, default_value_t = DAYS_DEFAULT, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = DAYS_DEFAULT, value_parser = days)]
     days: u16,
+}
+
+fn days(text: &str) -> Result<u16, UnitError> {
+    let days = units::positive(Unit::Days.parse(text, u16::MAX.into())?)?;
+    Ok(u16::try_from(days).expect("the maximum was checked"))
 }
 
 /// Runs a secure command.

@@ -11,6 +11,7 @@ use super::Bootstrap;
 use super::each::{describe_each, each};
 use super::failure::Failure;
 use super::output::{self, Output};
+use crate::units::duration_text;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -165,7 +166,10 @@ fn expiry_text(session: &SessionDescription) -> String {
     match (expires_ms(session), session.expiry_s) {
         (Some(at), _) => rfc3339(at),
         (None, u32::MAX) => "never".to_owned(),
-        (None, seconds) => format!("{seconds} s after a disconnect"),
+        (None, seconds) => format!(
+            "{} after a disconnect",
+            duration_text(i64::from(seconds) * 1_000)
+        ),
     }
 }
 

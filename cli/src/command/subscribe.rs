@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use clap::{Args, ValueEnum, value_parser};
+use clap::{Args, ValueEnum};
 use highwater_protocol_mqtt::{
     Ack, Packet, Properties, Property, Publish, QoS, ReasonCode, SubAck, Subscribe,
     SubscribeFilters, SubscriptionOptions,
@@ -15,13 +15,14 @@ use super::failure::{Failure, exit};
 use super::mqtt_args::{self, MqttArgs};
 use super::{jsonl, output};
 use crate::mqtt::{Cause, Connection, MqttError};
+use crate::units;
 
 const EXAMPLES: &str = "\
 Examples:
   highwater sub 'sensors/#'                        everything under sensors, until interrupted
   highwater sub 'sensors/+/temperature' alerts     two filters; + matches one level
   highwater sub sensors/a -n 1 -o payload          the retained or the next payload, then stop
-  highwater sub '#' --idle-timeout 2 -o jsonl      with all properties; stop after 2 idle seconds
+  highwater sub '#' --idle-timeout 2s -o jsonl     with all properties; stop after 2 idle seconds
 
 A subscription receives the retained messages, then every new message. To read older messages, use
 `highwater consume mqtt.messages --offset start`. Kafka records produced to that topic are delivered
@@ -50,8 +51,9 @@ pub struct SubscribeArgs {
     #[arg(short = 'n', long)]
     count: Option<u64>,
     /// Stop after this long without a message. The exit code is 5 if --count was not reached.
-    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..))]
-    idle_timeout: Option<u32>,
+    #[arg(long, value_name = "DURATION")]
+    #[arg(value_parser = |text: &str| units::seconds(text).and_then(units::positive))]
+    idle_timeout: Option<u64>,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "lines")]
     output: Style,
@@ -114,7 +116,7 @@ impl Subscriber<'_> {
     /// Handles packets until the count or the idle timeout is reached.
     fn receive_all(&mut self) -> Result<(), Failure> {
         let mut buffer = BytesMut::new();
-        let idle_timeout = self.args.idle_timeout.map(u64::from);
+        let idle_timeout = self.args.idle_timeout;
         while self.idle_since.is_none() || !self.has_reached_count() {
             if !self.connection.has_packet() {
                 self.out.flush()?;
@@ -149,7 +151,7 @@ impl Subscriber<'_> {
                 "received {} of {}, then none for {}. Check the filters, or raise --idle-timeout.",
                 self.received_count,
                 output::count(count, "message"),
-                output::count(seconds.into(), "second")
+                output::count(seconds, "second")
             ),
         })
     }

@@ -12,13 +12,14 @@ use super::each::describe_each;
 use super::failure::Failure;
 use super::output::{self, Output};
 use crate::client::{Client, Config, ConfigResource, OffsetSpec};
+use crate::units::setting::{to_plain, to_readable};
 use highwater_types::TopicId;
 
 const EXAMPLES: &str = "\
 Examples:
   highwater topic list
-  highwater topic create orders -p 8 -c retention.ms=86400000
-  highwater topic alter orders -c retention.ms=3600000";
+  highwater topic create orders -p 8 -c retention.ms=7d
+  highwater topic alter orders -c retention.ms=1h -c retention.bytes=10GiB";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -108,6 +109,16 @@ pub struct DescribeArgs {
 pub(super) fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.trim().to_owned(), value.to_owned()))
+}
+
+/// Parses the `KEY=VALUE` of a setting, and converts a value with a unit to a plain number.
+///
+/// # Errors
+/// When there is no `=`, or the unit does not fit the setting.
+pub(super) fn setting(text: &str) -> Result<(String, String), String> {
+    let (key, value) = key_value(text)?;
+    let value = to_plain(&key, &value).map_err(|error| error.to_string())?;
+    Ok((key, value))
 }
 
 /// Runs a topic command.
@@ -260,7 +271,7 @@ fn setting_rows(configs: &[Config]) -> Vec<Vec<String>> {
     }
     let is_shown = |config: &&Config| config.source != "default" || shown.contains(&&*config.name);
     let row = |config: &Config| {
-        let value = config.value.clone().unwrap_or_default();
+        let value = to_readable(&config.name, config.value.as_deref().unwrap_or_default());
         vec![config.name.clone(), value, config.source.to_owned()]
     };
     configs.iter().filter(is_shown).map(row).collect()

@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::output::{self, Output};
 use super::place;
 use crate::client::{Client, Transaction, TransactionFilter};
+use crate::units::{duration_ms, duration_text};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -99,10 +100,6 @@ enum State {
     PrepareEpochFence,
     CompleteCommit,
     CompleteAbort,
-}
-
-fn duration_ms(text: &str) -> Result<i64, &'static str> {
-    place::parse_duration_ms(text).ok_or("expected a number and a unit (s, m, h, d), such as 5m")
 }
 
 /// Runs a transaction command.
@@ -214,36 +211,4 @@ fn to_json(one: &Transaction) -> Value {
 /// How long the transaction has been open, by this machine's clock; `None` if it is not open.
 fn open_ms(one: &Transaction) -> Option<i64> {
     Some((place::now_ms() - one.start_ms?).max(0))
-}
-
-/// Formats a duration with at most two units: `250ms`, `42s`, `5m3s`, `2h`.
-fn duration_text(ms: i64) -> String {
-    let units = [
-        ("d", 86_400_000),
-        ("h", 3_600_000),
-        ("m", 60_000),
-        ("s", 1000),
-    ];
-    let Some(first) = units.iter().position(|(_, unit_ms)| ms >= *unit_ms) else {
-        return format!("{ms}ms");
-    };
-    let (mut text, mut rest) = (String::new(), ms);
-    for (unit, unit_ms) in units.iter().skip(first).take(2) {
-        if rest >= *unit_ms {
-            text.push_str(&format!("{}{unit}", rest / unit_ms));
-        }
-        rest %= unit_ms;
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_duration_has_at_most_two_units() {
-        let shown = [0, 999, 42_500, 303_000, 7_205_000, 90_061_000].map(duration_text);
-        assert_eq!(shown, ["0ms", "999ms", "42s", "5m3s", "2h", "1d1h"]);
-    }
 }

@@ -10,6 +10,7 @@ use super::super::output;
 use super::view::{BrokerState, View};
 use super::{ChangeOptions, PartitionChange, abbreviated_list, check_all};
 use crate::client::{Client, ConfigResource, Election};
+use crate::units;
 
 pub(super) const DRAIN_EXAMPLES: &str = "\
 Examples:
@@ -44,7 +45,7 @@ pub struct DrainArgs {
     /// The broker id.
     broker: i32,
     /// How long to wait for other brokers to take over leadership.
-    #[arg(long, value_name = "SECONDS", default_value = "60")]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, default_value = "60s")]
     timeout: u64,
 }
 
@@ -56,7 +57,7 @@ pub struct UndrainArgs {
     /// The broker id.
     broker: i32,
     /// How long to wait for the broker's replicas to join the ISR.
-    #[arg(long, value_name = "SECONDS", default_value = "60")]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, default_value = "60s")]
     timeout: u64,
 }
 

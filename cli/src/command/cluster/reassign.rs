@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use super::super::byte_rate::ByteRate;
 use super::super::confirm::confirmed;
 use super::super::failure::{Failure, exit};
 use super::super::output;
@@ -15,6 +14,7 @@ use super::view::original_replica_count;
 use super::which::{self, PartitionSelector};
 use super::{ChangeOptions, PartitionChange, check_all, throttle};
 use crate::client::Client;
+use crate::units::{self, ByteRate};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -54,9 +54,9 @@ pub struct ReassignArgs {
     /// Do not ask for confirmation before reducing the replication factor.
     #[arg(short, long)]
     yes: bool,
-    /// Wait up to this long for the reassignment to complete [default: 3600].
-    #[arg(long, value_name = "SECONDS", num_args = 0..=1)]
-    #[arg(default_missing_value = "3600")]
+    /// Wait up to this long for the reassignment to complete [default: 1h].
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, num_args = 0..=1)]
+    #[arg(default_missing_value = "1h")]
     wait: Option<u64>,
     /// Copy at most this many bytes per second to and from each broker, such as 50MiB.
     #[arg(

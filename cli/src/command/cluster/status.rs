@@ -36,7 +36,7 @@ pub struct StatusArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// Wait up to this long until all nodes are up and every partition has a leader and a full ISR.
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "DURATION", value_parser = crate::units::seconds::<u64>)]
     wait: Option<u64>,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]

@@ -1,9 +1,9 @@
 //! The replication throttle of `highwater cluster reassign --throttle`.
 
-use super::super::byte_rate::ByteRate;
 use super::super::failure::Failure;
 use super::PartitionChange;
 use crate::client::{Client, ConfigResource, Topic};
+use crate::units::ByteRate;
 
 const RATES: [&str; 2] = [
     "leader.replication.throttled.rate",

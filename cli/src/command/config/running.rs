@@ -9,8 +9,9 @@ use serde_json::json;
 use super::super::Bootstrap;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
-use super::super::topic::key_value;
+use super::super::topic::setting;
 use crate::client::{Config, ConfigResource};
+use crate::units::setting::to_readable;
 
 pub(super) const GET_EXAMPLES: &str = "\
 Examples:
@@ -21,7 +22,7 @@ Examples:
 pub(super) const SET_EXAMPLES: &str = "\
 Examples:
   highwater config set num.partitions=3
-  highwater config set log.retention.hours=24 log.segment.bytes=67108864
+  highwater config set log.retention.ms=1d log.segment.bytes=64MiB
   highwater config set --delete num.partitions
 
 `highwater config default` shows which settings can be changed at runtime. Put the others in the
@@ -50,7 +51,7 @@ pub struct SetArgs {
     #[command(flatten)]
     bootstrap: Bootstrap,
     /// The settings to change.
-    #[arg(value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     /// Remove a dynamic override; may be repeated.
     #[arg(long, value_name = "KEY")]
@@ -83,7 +84,7 @@ pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
     let json = |config: &Config| json!({"name": config.name, "value": config.value, "source": config.source});
     let json = configs.iter().map(json).collect();
     let row = |config: Config| {
-        let value = config.value.unwrap_or_else(|| "-".to_owned());
+        let value = to_readable(&config.name, config.value.as_deref().unwrap_or("-"));
         vec![config.name, value, config.source.to_owned()]
     };
     let rows: Vec<_> = configs.into_iter().map(row).collect();

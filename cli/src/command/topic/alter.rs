@@ -8,12 +8,12 @@ use highwater_metadata::settings::topic_key;
 use super::super::Bootstrap;
 use super::super::failure::Failure;
 use super::super::output;
-use super::key_value;
+use super::setting;
 use crate::client::ConfigResource;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  highwater topic alter orders -c retention.ms=3600000
+  highwater topic alter orders -c retention.ms=1h -c retention.bytes=10GiB
   highwater topic alter orders --delete retention.ms
   highwater topic alter orders --partitions 8
 
@@ -28,7 +28,7 @@ pub struct AlterArgs {
     /// The topic.
     topic: String,
     /// Set a topic setting; may be repeated.
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = setting)]
     configs: Vec<(String, String)>,
     /// Remove a topic-level override; may be repeated.
     #[arg(long, value_name = "KEY")]

@@ -9,13 +9,13 @@ use super::super::confirm::confirmed;
 use super::super::each::each;
 use super::super::failure::Failure;
 use super::super::output;
-use super::{key_value, may_have_policy};
+use super::{may_have_policy, setting};
 use crate::client::{Client, ClientError, NewTopic, OffsetSpec};
 
 pub(super) const CREATE_EXAMPLES: &str = "\
 Examples:
   highwater topic create orders
-  highwater topic create orders -p 8 -c retention.ms=86400000
+  highwater topic create orders -p 8 -c retention.ms=7d
   highwater topic create prices --compact
   highwater topic create orders --if-not-exists --dry-run";
 
@@ -40,7 +40,7 @@ pub struct CreateArgs {
     #[arg(short, long, alias = "replication-factor")]
     replicas: Option<i16>,
     /// A topic setting; may be repeated.
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = setting)]
     configs: Vec<(String, String)>,
     /// Retain the latest record of each key; short for -c cleanup.policy=compact.
     #[arg(long)]

@@ -19,6 +19,7 @@ cluster-wide dynamic value, the config file or command line, the default. Set a 
 (`--config FILE`, TOML), with `-c KEY=VALUE` or, if the table marks it as dynamic, at runtime with any Kafka tool
 (`kafka-configs.sh --alter --entity-type brokers`). Set a topic setting when you create the
 topic or with `kafka-configs.sh --alter --entity-type topics`; changes take effect immediately.
+The config file and the `highwater` commands also accept [durations and sizes](cli.md#durations-and-sizes) such as `7d` and `1GiB`.
 ";
 
 const COMPATIBILITY: &str = "
