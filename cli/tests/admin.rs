@@ -343,3 +343,29 @@ fn a_wrong_unit_is_a_usage_error() {
         assert!(message.contains(advice), "{line}: {message}");
     }
 }
+
+#[test]
+fn topics_show_their_sizes_and_groups_their_lag() {
+    let (_dir, _broker, b) = started();
+    ok(&b, "topic create wide -p 3");
+    let input = format!("{}\n", "x".repeat(1023)).repeat(100);
+    run_with_input(&words(&b, "produce wide -p 1"), &input);
+    let described = &json_of(&b, "topic describe wide")[0];
+    let size = |index: usize| described["partitions"][index]["size_bytes"].as_u64();
+    let total = described["size_bytes"].as_u64();
+    assert!(
+        (102_300..120_000).contains(&size(1).expect("known")),
+        "{described}"
+    );
+    assert_eq!(total, (0..3).map(size).sum());
+    assert_eq!(json_of(&b, "topic list")[1]["size_bytes"].as_u64(), total);
+    assert_eq!(row(&ok(&b, "topic list"), "wide")[3], "KiB");
+    assert_eq!(row(&ok(&b, "topic describe wide"), "1")[7], "KiB");
+
+    ok(&b, "group reset both --topic t --to 2");
+    ok(&b, "group reset both --topic wide --to start");
+    ok(&b, "group reset done --topic t --to end");
+    let groups = json_of(&b, "group list");
+    assert_eq!([&groups[0]["lag"], &groups[1]["lag"]], [103, 0]);
+    assert_eq!(row(&ok(&b, "group list"), "both").last(), Some(&"103"));
+}

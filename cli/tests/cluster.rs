@@ -299,6 +299,15 @@ fn errors_name_the_lost_quorum_as_their_cause() {
     assert_eq!(code, Some(3), "{message}");
     let leader = format!("the leader of t-0, broker {second} at ");
     assert!(message.contains(&leader), "{message}");
+    let listed = json_of(&["topic", "list", "-b", &all]);
+    assert_eq!(listed[0].get("size_bytes"), Some(&Value::Null), "{listed}");
+    let listed = run(&["group", "list", "-b", &all]);
+    let message = String::from_utf8_lossy(&listed.stderr);
+    let missing = format!("The groups of broker {second} are missing");
+    assert!(
+        listed.status.success() && message.contains(&missing),
+        "{message}"
+    );
     // At least one of these groups had its coordinator on that broker.
     let is_told = (0..30).any(|number| {
         let group = format!("g{number}");

@@ -269,6 +269,23 @@ fn the_acl_that_a_denial_suggests_is_all_that_the_command_needs() {
 }
 
 #[test]
+fn sizes_and_lag_are_unknown_without_the_rights() {
+    let node = Secured::start("127.0.0.1:0", "").with_ann();
+    node.ok(ADMIN, "topic create t hidden");
+    node.ok(ADMIN, "group reset g --topic hidden --to start");
+    node.ok(ADMIN, "acl allow ann describe topic:t group:g");
+    for (line, field) in [("topic list", "size_bytes"), ("group list", "lag")] {
+        let first = |login| {
+            let listed = node.ok(login, &format!("{line} -o json"));
+            serde_json::from_str::<Value>(&listed).expect("it is JSON")[0].take()
+        };
+        assert_eq!(first(ANN).get(field), Some(&Value::Null), "{line}");
+        assert!(first(ADMIN)[field].is_number(), "{line}");
+    }
+    assert!(node.ok(ANN, "topic list").contains(" ? "));
+}
+
+#[test]
 fn acls_of_both_protocols_are_listed_tested_and_deleted() {
     let node = Secured::start("127.0.0.1:0", "");
     node.ok(ADMIN, "acl allow ann read topic:shop.* group:billing");

@@ -1,6 +1,6 @@
 //! The Metadata request: brokers, topics, partitions and their leaders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
@@ -136,6 +136,24 @@ impl Cluster {
                 code: 5,
                 message: None,
             })
+    }
+
+    /// Groups `partitions` by the address of their leader, and then by topic. Omits those that are
+    /// unknown or have no leader.
+    pub(super) fn by_leader<'a>(
+        &self,
+        partitions: &BTreeSet<(&'a str, i32)>,
+    ) -> BTreeMap<&str, BTreeMap<&'a str, Vec<i32>>> {
+        let mut leaders: BTreeMap<_, BTreeMap<_, Vec<_>>> = BTreeMap::new();
+        for &(name, index) in partitions {
+            let topic = self.topics.get(name);
+            let partition = topic.and_then(|topic| topic.partition(index).ok());
+            if let Some(addr) = partition.and_then(|it| self.brokers.get(&it.leader)) {
+                let led = leaders.entry(addr.as_str()).or_default();
+                led.entry(name).or_default().push(index);
+            }
+        }
+        leaders
     }
 
     /// Turns a failed connection to the leader of a partition into an error that names the

@@ -183,6 +183,12 @@ impl ClientError {
         }
     }
 
+    /// Whether the broker responded, with an error code.
+    #[must_use]
+    pub fn is_rejection(&self) -> bool {
+        matches!(self, Self::Rejected { .. })
+    }
+
     /// Whether the ACLs do not allow the request.
     #[must_use]
     pub fn is_denied(&self) -> bool {

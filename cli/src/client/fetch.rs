@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::fetched::{Aborted, Fetched};
 use super::{Client, ClientError, Cluster, RETRY_PAUSE, Right, Topic};
 
-const LIST_OFFSETS_MAX: i16 = 7;
+pub(super) const LIST_OFFSETS_MAX: i16 = 7;
 /// Later versions identify topics by id.
 const FETCH_MAX: i16 = 12;
 

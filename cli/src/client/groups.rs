@@ -7,31 +7,19 @@ use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetCommitRequest,
-    OffsetFetchRequest, TopicName,
+    DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetCommitRequest, OffsetFetchRequest,
+    TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::coordinator::{Coordinator, CoordinatorKey};
+use super::coordinator::CoordinatorKey;
 use super::{Client, ClientError, Right};
 
-const LIST_GROUPS_MAX: i16 = 5;
 const DESCRIBE_GROUPS_MAX: i16 = 5;
 const DELETE_GROUPS_MAX: i16 = 2;
 const OFFSET_COMMIT_MAX: i16 = 8;
 /// Later versions batch several groups.
 const OFFSET_FETCH_MAX: i16 = 7;
-
-/// One entry of a ListGroups response.
-#[derive(Clone, Debug)]
-pub struct Group {
-    /// The group id.
-    pub name: String,
-    /// The group state; empty if the broker is too old to report it.
-    pub state: String,
-    /// The protocol type; `consumer` for consumer groups.
-    pub protocol: String,
-}
 
 /// One group, with its members and offsets.
 #[derive(Clone, Debug)]
@@ -64,31 +52,6 @@ pub struct GroupMember {
 }
 
 impl Client {
-    /// Lists the groups of all brokers.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub fn groups(&mut self) -> Result<Vec<Group>, ClientError> {
-        let mut groups = Vec::new();
-        for (broker, addr) in self.cluster()?.brokers {
-            let one = Coordinator {
-                subject: "some groups".to_owned(),
-                broker,
-                addr,
-            };
-            let response =
-                self.call_coordinator(&one, &ListGroupsRequest::default(), LIST_GROUPS_MAX)?;
-            ClientError::check("list the groups", response.error_code, None)?;
-            groups.extend(response.groups.into_iter().map(|group| Group {
-                name: group.group_id.to_string(),
-                state: group.group_state.to_string(),
-                protocol: group.protocol_type.to_string(),
-            }));
-        }
-        groups.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(groups)
-    }
-
     /// Describes the group `name`. A group that does not exist has the state `Dead`.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use super::Bootstrap;
 use super::each::describe_each;
 use super::failure::Failure;
 use super::output::{self, Output};
-use crate::client::{Client, ClientError, GroupDetail, OffsetSpec};
+use crate::client::{Client, ClientError, Group, GroupDetail, OffsetSpec};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,7 +23,11 @@ const LIST_EXAMPLES: &str = "\
 Examples:
   highwater group list
   highwater group list --bootstrap broker.example:9092
-  highwater group list -o json | jq -r '.[].name'";
+  highwater group list -o json | jq -r '.[] | select(.lag > 1000) | .name'
+
+LAG is the number of offsets from the committed offsets to the ends, in the topics that you may
+describe. It is - if the group has no committed offset there, and ? if the lag of a partition is
+unknown, as when its leader is unavailable. In JSON both are null.";
 
 const DESCRIBE_EXAMPLES: &str = "\
 Examples:
@@ -35,7 +39,7 @@ Examples:
 #[derive(Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub enum GroupCommand {
-    /// List the consumer groups.
+    /// List the consumer groups with their lag.
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
     /// Show members, committed offsets and lag of groups.
@@ -86,15 +90,32 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
 }
 
 fn list(args: &ListArgs) -> Result<(), Failure> {
-    let groups = args.bootstrap.connect()?.groups()?;
-    let json = |group: &crate::client::Group| json!({"name": group.name, "state": group.state, "protocol": group.protocol});
-    let json = groups.iter().map(json).collect();
-    let rows: Vec<_> = groups
-        .into_iter()
-        .map(|group| vec![group.name, group.state, group.protocol])
-        .collect();
-    output::print(args.output, &json, &["name", "state", "protocol"], &rows)?;
-    Ok(())
+    let list = args.bootstrap.connect()?.groups()?;
+    for (broker, error) in &list.failures {
+        output::note(&format!(
+            "The groups of broker {broker} are missing from the list: {error}"
+        ));
+    }
+    let json = |group: &Group| {
+        json!({
+            "name": group.name,
+            "state": group.state,
+            "protocol": group.protocol,
+            "lag": group.lag,
+        })
+    };
+    let json = list.groups.iter().map(json).collect();
+    let row = |group: Group| {
+        let lag = match (group.lag, group.committed) {
+            (Some(lag), _) => lag.to_string(),
+            (None, Some(committed)) if committed.is_empty() => "-".to_owned(),
+            (None, _) => "?".to_owned(),
+        };
+        vec![group.name, group.state, group.protocol, lag]
+    };
+    let rows: Vec<_> = list.groups.into_iter().map(row).collect();
+    let header = ["name", "state", "protocol", "lag"];
+    Ok(output::print(args.output, &json, &header, &rows)?)
 }
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
-pub use highwater_real_runtime::text::count;
+pub use highwater_real_runtime::text::{count, size};
 use serde_json::Value;
 
 /// The output format of a command.
@@ -40,6 +40,11 @@ pub fn print_json(json: &Value) -> io::Result<()> {
     let mut out = io::stdout().lock();
     serde_json::to_writer_pretty(&mut out, json)?;
     writeln!(out)
+}
+
+/// Writes a line to standard error. Write errors are ignored: there is nowhere else to report them.
+pub fn note(text: &str) {
+    let _ = writeln!(io::stderr(), "{text}");
 }
 
 /// Renders a table. Each column is as wide as its widest cell, with two spaces between columns.

@@ -25,7 +25,10 @@ const LIST_EXAMPLES: &str = "\
 Examples:
   highwater topic list
   highwater topic list --internal
-  highwater topic list -o json | jq -r '.[].name'";
+  highwater topic list -o json | jq -r '.[].name'
+
+SIZE is the size of the leaders' logs; every further replica takes about as much again. It is ? if
+a leader is unavailable, or without the right to describe the cluster.";
 
 const DESCRIBE_EXAMPLES: &str = "\
 Examples:
@@ -35,7 +38,8 @@ Examples:
 
 The table shows the durability setting, the retention or compaction settings that the topic's
 cleanup.policy uses, and any setting that is not at its default. Use -o json to see all settings.
-While a transaction is open, the column STABLE shows the last stable offset.";
+While a transaction is open, the column STABLE shows the last stable offset. SIZE is the size of
+the leader's log, and needs the right to describe the cluster. An unknown value is shown as ?.";
 
 /// The settings that are shown even at their defaults, for each value of `cleanup.policy`.
 const POLICY_SETTINGS: [(&str, &[&str]); 2] = [
@@ -137,13 +141,15 @@ pub fn run(command: TopicCommand) -> Result<(), Failure> {
 }
 
 fn list(args: &ListArgs) -> Result<(), Failure> {
-    let cluster = args.bootstrap.connect()?.cluster()?;
-    let topics = cluster
+    let mut client = args.bootstrap.connect()?;
+    let mut cluster = client.cluster()?;
+    cluster
         .topics
-        .values()
-        .filter(|topic| args.internal || !topic.internal);
+        .retain(|_, topic| args.internal || !topic.internal);
+    let sizes = client.sizes(&cluster);
     let (mut rows, mut json) = (Vec::new(), Vec::new());
-    for topic in topics {
+    for topic in cluster.topics.values() {
+        let size = sizes.of_topic(topic);
         let replicas = topic
             .partitions
             .first()
@@ -152,6 +158,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
             topic.name.clone(),
             topic.partitions.len().to_string(),
             replicas.to_string(),
+            shown_size(size),
             shown_id(topic.id),
         ]);
         json.push(json!({
@@ -159,13 +166,14 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
             "id": shown_id(topic.id),
             "partitions": topic.partitions.len(),
             "replicas": replicas,
+            "size_bytes": size,
             "internal": topic.internal,
         }));
     }
     output::print(
         args.output,
         &json.into(),
-        &["name", "partitions", "replicas", "id"],
+        &["name", "partitions", "replicas", "size", "id"],
         &rows,
     )?;
     Ok(())
@@ -183,6 +191,10 @@ fn shown_id(id: uuid::Uuid) -> String {
     TopicId::from_uuid(id).kafka_text()
 }
 
+fn shown_size(bytes: Option<u64>) -> String {
+    bytes.map_or("?".to_owned(), output::size)
+}
+
 fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, String), Failure> {
     let (cluster, topic) = client.topic(name, false)?;
     let starts = client.known_offsets(&cluster, &topic, OffsetSpec::Start)?;
@@ -193,9 +205,11 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         *stable = ends.get(index).map_or(*stable, |end| *end.min(stable));
     }
     let configs = client.configs(ConfigResource::Topic(name))?;
+    let sizes = client.sizes(&cluster);
     let (mut rows, mut partitions) = (Vec::new(), Vec::new());
     for partition in &topic.partitions {
         let (start, end) = (starts.get(&partition.index), ends.get(&partition.index));
+        let size = sizes.of_partition(&topic, partition.index);
         let shown = |offset: Option<&i64>| offset.map_or("?".to_owned(), i64::to_string);
         rows.push(vec![
             partition.index.to_string(),
@@ -206,6 +220,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
             shown(start),
             shown(end),
             shown(stable.get(&partition.index)),
+            shown_size(size),
         ]);
         partitions.push(json!({
             "partition": partition.index,
@@ -216,6 +231,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
             "start_offset": start,
             "end_offset": end,
             "last_stable_offset": stable.get(&partition.index),
+            "size_bytes": size,
         }));
     }
     let settings: Vec<_> = configs
@@ -226,6 +242,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         "name": topic.name,
         "id": shown_id(topic.id),
         "internal": topic.internal,
+        "size_bytes": sizes.of_topic(&topic),
         "partitions": partitions,
         "configs": settings,
     });
@@ -237,12 +254,18 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         "isr",
         "start",
         "end",
+        "stable",
+        "size",
     ];
-    // A table omits the cells that have no header.
-    if stable.iter().any(|(index, at)| Some(at) < ends.get(index)) {
-        header.push("stable");
+    if stable.iter().all(|(index, at)| Some(at) >= ends.get(index)) {
+        let column = header.len() - 2;
+        header.remove(column);
+        for row in &mut rows {
+            row.remove(column);
+        }
     }
-    let mut text = format!("{}  id {}\n", topic.name, shown_id(topic.id));
+    let size = shown_size(sizes.of_topic(&topic));
+    let mut text = format!("{}  id {}  size {size}\n", topic.name, shown_id(topic.id));
     text.push_str(&output::table(&header, &rows));
     let rows = setting_rows(&configs);
     if !rows.is_empty() {

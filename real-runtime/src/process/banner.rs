@@ -14,7 +14,7 @@ use super::data_dir::Directory;
 use super::listeners::{Bound, BoundListener, MQTT_PORT};
 use super::members::{self, Members};
 use super::node::Node;
-use crate::text;
+use crate::text::{self, size};
 
 /// Maximum number of partitions listed by name; more would bury the rest of the banner.
 const NAMED_MAX: usize = 20;
@@ -348,29 +348,5 @@ fn recovery(text: &mut String, title: &str, report: &StartReport) {
         .filter(|more| *more > 0)
     {
         let _ = writeln!(text, "  and {more} more partitions ARE OFFLINE");
-    }
-}
-
-/// Formats a byte count: `17 bytes`, `1.5 MiB`.
-fn size(bytes: u64) -> String {
-    let (shift, unit) = match bytes {
-        0..1024 => return format!("{bytes} bytes"),
-        1024..1_048_576 => (10, "KiB"),
-        1_048_576..1_073_741_824 => (20, "MiB"),
-        _ => (30, "GiB"),
-    };
-    let tenths = (bytes % (1 << shift) * 10) >> shift;
-    format!("{}.{tenths} {unit}", bytes >> shift)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_use_binary_units() {
-        assert_eq!(size(17), "17 bytes");
-        assert_eq!(size(3 * 1024 / 2), "1.5 KiB");
-        assert_eq!(size(1_073_741_824), "1.0 GiB");
     }
 }
