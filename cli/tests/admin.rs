@@ -217,9 +217,6 @@ fn flag_names_of_kafkas_tools_are_accepted() {
     let read = ["consume", "t", "-b", &b, "-e"];
     let read = |more: &[&'static str]| [&read[..], more].concat();
     assert_eq!(stdout_of(&read(&["--from-beginning"])), "0\n1\n2\n3\n4\n");
-    let (code, message) = failure_of(&read(&["--group", "g"]));
-    assert_eq!(code, Some(2));
-    assert!(message.contains("highwater group describe g"), "{message}");
 }
 
 #[test]

@@ -9,13 +9,10 @@ use std::net::TcpListener;
 use std::os::fd::FromRawFd;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
-use harness::{Broker, failure_of, run, run_with_input, stdout_of, succeeded};
+use harness::member::Member;
+use harness::{Broker, eventually, failure_of, run, run_with_input, stdout_of, succeeded};
 use serde_json::{Value, json};
-
-/// How long to wait for something that is slow on a loaded machine.
-const LIMIT: Duration = Duration::from_secs(60);
 
 fn three(dir: &Path) -> (Broker, String) {
     let broker = Broker::start(dir, &["--nodes", "3"]);
@@ -35,15 +32,6 @@ fn produce(addr: &str, topic: &str, lines: &str) {
 
 fn consume(addr: &str, topic: &str) -> String {
     stdout_of(&["consume", topic, "-b", addr, "--offset", "start", "-e"])
-}
-
-/// Waits until `holds` returns true.
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < LIMIT, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Returns the leader of partition 0, waiting until there is one.
@@ -323,6 +311,36 @@ fn errors_name_the_lost_quorum_as_their_cause() {
         message.contains("the cluster has no controller"),
         "{message}"
     );
+}
+
+#[test]
+fn a_group_member_follows_its_coordinator_and_leader_through_failovers() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (typed, mut keys) = std::io::pipe().expect("the system gives a pipe");
+    let args = "--nodes 3 -c group.initial.rebalance.delay.ms=0 -c offsets.topic.num.partitions=1";
+    let (log, args) = (Stdio::inherit(), args.split(' ').collect::<Vec<_>>());
+    let broker = Broker::start_at_terminal(dir.path(), "127.0.0.1:0", &args, log, typed.into());
+    let all = broker.all.join(",");
+    let member_reads = |line: &str| {
+        produce(&all, "t", line);
+        eventually("the commit", || {
+            let listed = run(&["group", "list", "-b", &all, "-o", "json"]);
+            serde_json::from_slice::<Value>(&listed.stdout).is_ok_and(|it| it[0]["lag"] == 0)
+        });
+    };
+    produce(&all, "t", "0\n");
+    let member = Member::start(&all);
+    member_reads("1\n");
+    let coordinator = leader(&all, "__consumer_offsets");
+    if leader(&all, "t") != coordinator {
+        let to = coordinator.to_string();
+        stdout_of(&["cluster", "transfer-leader", "t:0", "--to", &to, "-b", &all]);
+    }
+    writeln!(keys, "{coordinator}").expect("stdin is open");
+    eventually("another leader", || leader(&all, "t") != coordinator);
+    member_reads("2\n");
+    assert_eq!(member.stop(libc::SIGTERM), "0\n1\n2\n");
+    assert_eq!(json_of(&["group", "list", "-b", &all])[0]["state"], "Empty");
 }
 
 #[test]

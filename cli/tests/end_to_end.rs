@@ -3,7 +3,8 @@
 
 mod harness;
 
-use harness::{Broker, run, run_with_input, stdout_of, succeeded};
+use harness::member::Member;
+use harness::{Broker, eventually, run, run_with_input, stdout_of, succeeded};
 use serde_json::Value;
 
 fn produce(broker: &Broker, topic: &str, more: &[&str], input: &str) -> Value {
@@ -327,4 +328,146 @@ fn log_commands_explain_mismatched_directories() {
         assert!(message.contains(&named), "{command}: {message}");
     }
     insta::assert_snapshot!(stdout_of(&["log", "scrub", &data]), @"No segment is sealed yet, so nothing was compared; `highwater log verify` checks active segments.");
+}
+
+#[test]
+fn consume_with_exit_says_why_it_printed_nothing() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
+    produce(&broker, "t", &[], "a\n");
+    let stderr = |more: &[&str]| {
+        let output = run(&[&["consume", "t", "-e", "-b", &broker.addr], more].concat());
+        assert!(output.status.success());
+        String::from_utf8(output.stderr).expect("it is text")
+    };
+    assert!(stderr(&[]).contains("starts at the end of the topic"));
+    assert!(stderr(&["--offset", "1"]).contains("Use `--offset start`"));
+    assert_eq!(stderr(&["--offset", "0"]), "");
+}
+
+const NO_JOIN_DELAY: [&str; 2] = ["-c", "group.initial.rebalance.delay.ms=0"];
+
+fn group_of(broker: &Broker) -> Value {
+    let described = run(&["group", "describe", "g", "-b", &broker.addr, "-o", "json"]);
+    let described: Value = serde_json::from_slice(&described.stdout).unwrap_or_default();
+    described[0].clone()
+}
+
+/// Waits until group `g` is stable, and its members own `counts` partitions.
+fn await_assignment(broker: &Broker, counts: &[usize]) {
+    eventually("the assignment", || {
+        let group = group_of(broker);
+        let list = |name: &str| group[name].as_array().cloned().unwrap_or_default();
+        let partitions = list("partitions");
+        let owned = |member: &Value| {
+            partitions
+                .iter()
+                .filter(|it| it["member"] == member["id"])
+                .count()
+        };
+        let mut owned: Vec<usize> = list("members").iter().map(owned).collect();
+        owned.sort_unstable();
+        group["state"] == "Stable" && owned == counts
+    });
+}
+
+#[test]
+fn a_group_resumes_after_the_last_printed_record() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &NO_JOIN_DELAY);
+    let b = broker.addr.as_str();
+    produce(&broker, "t", &[], "0\n1\n2\n3\n4\n");
+    assert_eq!(consume(&broker, "t", &["-g", "g", "-n", "2"]), "0\n1\n");
+    assert_eq!(group_of(&broker)["state"], "Empty");
+    assert_eq!(consume(&broker, "t", &["-g", "g", "-n", "1"]), "2\n");
+    stdout_of(&[
+        "topic",
+        "delete-records",
+        "t",
+        "-p",
+        "0",
+        "--before",
+        "4",
+        "-y",
+        "-b",
+        b,
+    ]);
+    assert_eq!(consume(&broker, "t", &["-g", "g"]), "4\n");
+
+    // A new group starts at the end, and stays there.
+    let (code, message) = harness::failure_of(&["consume", "t", "-g", "new", "-e", "-b", b]);
+    assert_eq!(code, Some(0));
+    assert!(message.contains("no committed offsets"), "{message}");
+    produce(&broker, "t", &[], "5\n");
+    assert_eq!(consume(&broker, "t", &["-g", "new"]), "5\n");
+}
+
+#[test]
+fn members_share_the_partitions_and_print_each_record_once() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &NO_JOIN_DELAY);
+    let b = broker.addr.as_str();
+    stdout_of(&["topic", "create", "t", "-p", "2", "-b", b]);
+    let mut expected = Vec::new();
+    let mut round = |name: &str, partitions: i32| {
+        for index in 0..partitions {
+            let value = format!("{name}{index}");
+            produce(&broker, "t", &["-p", &index.to_string()], &value);
+            expected.push(value);
+        }
+    };
+    let first = Member::start(b);
+    await_assignment(&broker, &[2]);
+    round("a", 2);
+    let second = Member::start(b);
+    await_assignment(&broker, &[1, 1]);
+    stdout_of(&["topic", "alter", "t", "-p", "3", "-b", b]);
+    round("b", 3);
+    await_assignment(&broker, &[1, 2]);
+    let mut printed = first.stop(libc::SIGINT);
+    await_assignment(&broker, &[3]);
+    round("c", 3);
+    eventually("the commits", || {
+        let group = group_of(&broker);
+        (0..3).all(|index| group["partitions"][index]["lag"] == 0)
+    });
+    printed += &second.stop(libc::SIGTERM);
+    let mut printed: Vec<&str> = printed.lines().collect();
+    printed.sort_unstable();
+    assert_eq!(printed, expected);
+    assert_eq!(group_of(&broker)["state"], "Empty");
+}
+
+#[test]
+fn a_member_with_a_full_or_closed_pipe_commits_only_what_it_has_flushed() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &NO_JOIN_DELAY);
+    let b = broker.addr.as_str();
+    produce(
+        &broker,
+        "t",
+        &[],
+        &format!("{}\n", "x".repeat(999)).repeat(3_000),
+    );
+    let committed = || group_of(&broker)["partitions"][0]["committed_offset"].as_u64();
+    let blocked = Member::start(b);
+    eventually("a commit", || committed() > Some(0));
+    // Only a member that sends heartbeats learns of a rebalance and takes part in it.
+    let mut other = harness::highwater(&["consume", "t", "-g", "g", "-n", "0", "-b", b]);
+    assert!(other.status().expect("it starts").success());
+    await_assignment(&broker, &[1]);
+    let flushed = blocked.stop(libc::SIGTERM).matches('\n').count() as u64;
+    assert!(
+        (1..=flushed).contains(&committed().expect("committed")),
+        "{flushed}"
+    );
+    assert_eq!(group_of(&broker)["state"], "Empty");
+
+    let before = committed();
+    let (reader, writer) = std::io::pipe().expect("the system gives a pipe");
+    drop(reader);
+    let mut closed = harness::highwater(&["consume", "t", "-g", "g", "-b", b]);
+    assert!(closed.stdout(writer).status().expect("it starts").success());
+    assert_eq!(committed(), before);
+    assert_eq!(group_of(&broker)["state"], "Empty");
 }

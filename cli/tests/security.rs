@@ -269,6 +269,17 @@ fn the_acl_that_a_denial_suggests_is_all_that_the_command_needs() {
 }
 
 #[test]
+fn a_group_member_needs_to_read_the_group() {
+    let node = Secured::start("127.0.0.1:0", "-c group.initial.rebalance.delay.ms=0").with_ann();
+    node.ok(ADMIN, "produce t");
+    node.ok(ADMIN, "acl allow ann read topic:t");
+    let line = "consume t --group g --offset start -e";
+    node.fails(ANN, line, 4, "`highwater acl allow ann read group:g`");
+    node.ok(ADMIN, "acl allow ann read group:g");
+    assert_eq!(node.ok(ANN, line), "hello\n");
+}
+
+#[test]
 fn sizes_and_lag_are_unknown_without_the_rights() {
     let node = Secured::start("127.0.0.1:0", "").with_ann();
     node.ok(ADMIN, "topic create t hidden");

@@ -4,6 +4,7 @@ import os
 import sys
 
 # These modules register the cases.
+from cases import consume_command  # noqa: F401
 from cases.mqtt import containment, cross, external, failures, features, hostile, limits, mapping, mosquitto, packets  # noqa: F401
 from cases.mqtt import protocol, qos2, reconnecting, scale, session_command, sessions, shared, sys_topics, websocket, wills  # noqa: F401
 from cases.mqtt.world import CASES, SLOW_CASES

@@ -1,5 +1,6 @@
 //! A connection to one broker: version negotiation, requests and responses.
 
+mod cancellable;
 mod sasl;
 
 use std::collections::BTreeMap;

@@ -195,6 +195,19 @@ impl ClientError {
         matches!(self, Self::Rejected { code, .. } if is_denial(*code))
     }
 
+    /// Whether a group member must join again: ILLEGAL_GENERATION (22), UNKNOWN_MEMBER_ID (25),
+    /// REBALANCE_IN_PROGRESS (27) or MEMBER_ID_REQUIRED (79).
+    #[must_use]
+    pub fn needs_rejoin(&self) -> bool {
+        matches!(self, Self::Rejected { code, .. } if [22, 25, 27, 79].contains(code))
+    }
+
+    /// Whether the error is OFFSET_OUT_OF_RANGE.
+    #[must_use]
+    pub fn is_out_of_range(&self) -> bool {
+        matches!(self, Self::Rejected { code: 1, .. })
+    }
+
     /// Whether the error is MESSAGE_TOO_LARGE.
     #[must_use]
     pub fn is_too_large(&self) -> bool {

@@ -12,14 +12,15 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::consumer_protocol::decode_assignment;
 use super::coordinator::CoordinatorKey;
 use super::{Client, ClientError, Right};
 
 const DESCRIBE_GROUPS_MAX: i16 = 5;
 const DELETE_GROUPS_MAX: i16 = 2;
-const OFFSET_COMMIT_MAX: i16 = 8;
+pub(super) const OFFSET_COMMIT_MAX: i16 = 8;
 /// Later versions batch several groups.
-const OFFSET_FETCH_MAX: i16 = 7;
+pub(super) const OFFSET_FETCH_MAX: i16 = 7;
 
 /// One group, with its members and offsets.
 #[derive(Clone, Debug)]
@@ -84,7 +85,7 @@ impl Client {
                     instance: member.group_instance_id.map(|id| id.to_string()),
                     client: member.client_id.to_string(),
                     host: member.client_host.to_string(),
-                    assigned: assigned(&member.member_assignment).unwrap_or_default(),
+                    assigned: decode_assignment(&member.member_assignment).unwrap_or_default(),
                 }));
         }
         let request = OffsetFetchRequest::default()
@@ -143,20 +144,7 @@ impl Client {
         offsets: &BTreeMap<i32, i64>,
     ) -> Result<(), ClientError> {
         let coordinator = self.coordinator(CoordinatorKey::Group(name))?;
-        let partition = |(index, offset): (&i32, &i64)| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(*index)
-                .with_committed_offset(*offset)
-                .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(StrBytes::default()))
-        };
-        let wanted = OffsetCommitRequestTopic::default()
-            .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
-            .with_partitions(offsets.iter().map(partition).collect());
-        let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(StrBytes::from_string(name.to_owned())))
-            .with_generation_id_or_member_epoch(-1)
-            .with_topics(vec![wanted]);
+        let request = commit_request(name, topic, offsets);
         let response = self.call_coordinator(&coordinator, &request, OFFSET_COMMIT_MAX)?;
         for found in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let what = format!(
@@ -173,27 +161,24 @@ impl Client {
     }
 }
 
-/// Decodes a member's assignment; `None` if it is not in the consumer protocol format.
-///
-/// Source: Kafka, `ConsumerProtocolAssignment.json`: version, then arrays of topic and partitions.
-fn assigned(mut bytes: &[u8]) -> Option<Vec<(String, i32)>> {
-    fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = bytes.split_at_checked(len)?;
-        *bytes = rest;
-        Some(taken)
-    }
-    fn int(bytes: &mut &[u8]) -> Option<i32> {
-        Some(i32::from_be_bytes(take(bytes, 4)?.try_into().ok()?))
-    }
-    let mut all = Vec::new();
-    take(&mut bytes, 2)?;
-    for _ in 0..int(&mut bytes)? {
-        let len = i16::from_be_bytes(take(&mut bytes, 2)?.try_into().ok()?);
-        let topic = take(&mut bytes, usize::try_from(len).ok()?)?;
-        let topic = String::from_utf8_lossy(topic).into_owned();
-        for _ in 0..int(&mut bytes)? {
-            all.push((topic.clone(), int(&mut bytes)?));
-        }
-    }
-    Some(all)
+/// An OffsetCommit request from outside the group, for `offsets` by partition of `topic`.
+pub(super) fn commit_request(
+    group: &str,
+    topic: &str,
+    offsets: &BTreeMap<i32, i64>,
+) -> OffsetCommitRequest {
+    let partition = |(index, offset): (&i32, &i64)| {
+        OffsetCommitRequestPartition::default()
+            .with_partition_index(*index)
+            .with_committed_offset(*offset)
+            .with_committed_leader_epoch(-1)
+            .with_committed_metadata(Some(StrBytes::default()))
+    };
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
+        .with_partitions(offsets.iter().map(partition).collect());
+    OffsetCommitRequest::default()
+        .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(vec![topic])
 }

@@ -5,15 +5,18 @@
 
 mod acls;
 mod admin;
+mod assignor;
 mod brokers;
 mod cluster;
 mod connection;
+mod consumer_protocol;
 mod coordinator;
 mod error;
 mod fetch;
 mod fetched;
 mod group_list;
 mod groups;
+mod member;
 mod private_api;
 mod producer;
 mod producer_state;
@@ -44,6 +47,7 @@ pub use fetch::{Isolation, OffsetSpec};
 pub use fetched::Fetched;
 pub use group_list::Group;
 pub use groups::{GroupDetail, GroupMember};
+pub use member::Member;
 pub use producer::{Acks, Producer};
 pub use producer_state::OpenTransaction;
 pub use quotas::QuotaValues;
@@ -87,6 +91,17 @@ impl Client {
         };
         client.first_reachable()?;
         Ok(client)
+    }
+
+    /// Creates a client of the same cluster, with no connections, for use on another thread.
+    fn sibling(&self) -> Self {
+        Self {
+            bootstrap: self.bootstrap.clone(),
+            login: self.login.clone(),
+            discovered: self.discovered.clone(),
+            connections: BTreeMap::new(),
+            has_reported_throttle: false,
+        }
     }
 
     /// Returns the address of the first reachable broker. An existing connection is reused without

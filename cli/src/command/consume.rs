@@ -1,19 +1,27 @@
 //! `highwater consume`: writes the records of a topic to standard output.
 
+mod handoff;
+mod membership;
+mod printer;
 mod reader;
+mod signals;
 mod sink;
 mod style;
 
-use std::io::{self, Write};
+use std::sync::Arc;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 
 use super::Bootstrap;
 use super::failure::Failure;
 use super::format::Format;
+use super::output;
 use super::place::{self, StartPosition};
 use crate::client::{Isolation, OffsetSpec};
-use reader::{Range, Reader};
+use handoff::Handoff;
+use printer::Printer;
+use reader::{Offsets, Range, Reader};
 use sink::Sink;
 use style::{Style, StyleParser};
 
@@ -24,10 +32,15 @@ Examples:
   highwater consume orders --offset @-1h                the last hour, then wait for more
   highwater consume orders --offset start -o jsonl -e   one JSON object per line
   highwater consume orders --offset start --committed   skip aborted transactions
+  highwater consume orders -g audit --offset start -e   what group audit has not read yet
   highwater consume orders --offset @2026-11-30T10:00 -f '%D %p/%o %k: %v\\n'
 
 --offset accepts start, end, OFFSET, -COUNT (records before the end) or @TIME. TIME is RFC 3339 in
-UTC, a relative time such as -1h, or milliseconds since 1970.";
+UTC, a relative time such as -1h, or milliseconds since 1970.
+
+With --group, a record is committed only after it has been flushed to standard output. A record in a
+pipe counts as flushed, so use -n instead of `| head`. On SIGINT, SIGTERM or a closed pipe, the
+command commits, leaves the group and exits with 0.";
 
 /// Arguments of `consume`.
 #[derive(Args)]
@@ -37,9 +50,12 @@ pub struct ConsumeArgs {
     bootstrap: Bootstrap,
     /// The topic.
     topic: String,
-    /// Start position [default: end].
+    /// Start position; with --group, of partitions without a committed offset [default: end].
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
     offset: Option<StartPosition>,
+    /// Join this consumer group: share the partitions with its members, and commit offsets.
+    #[arg(short, long, conflicts_with = "partitions", value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
     /// Output format.
     #[arg(short, long, default_value = "lines", value_parser = StyleParser)]
     #[arg(allow_negative_numbers = true)]
@@ -64,9 +80,6 @@ pub struct ConsumeArgs {
     /// Same as `--offset start`, for users of Kafka's console consumer.
     #[arg(long, hide = true)]
     from_beginning: bool,
-    /// Accepted only to explain that `consume` does not join a group.
-    #[arg(long, hide = true)]
-    group: Option<String>,
 }
 
 /// Runs `consume`.
@@ -74,17 +87,12 @@ pub struct ConsumeArgs {
 /// # Errors
 /// See [`Failure`].
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
-    if let Some(group) = &args.group {
-        return Err(Failure::usage(format!(
-            "`consume` does not join a consumer group: it reads every partition from the position \
-             given by --offset and commits no offsets. Use `highwater group describe {group}` to \
-             see the group's offsets, and `highwater group reset` to change them."
-        )));
-    }
-    let start = args
-        .from_beginning
-        .then_some(StartPosition::Named(OffsetSpec::Start));
-    let place = args.offset.or(start);
+    let default = if args.from_beginning {
+        OffsetSpec::Start
+    } else {
+        OffsetSpec::End
+    };
+    let start = args.offset.unwrap_or(StartPosition::Named(default));
     let format = args.format.as_deref().map(Format::parse).transpose()?;
     let (isolation, end) = if args.committed {
         (Isolation::ReadCommitted, OffsetSpec::LastStable)
@@ -98,36 +106,60 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         args.partitions.clone()
     };
     let ends = reader.offsets(&wanted, end)?;
-    let positions = match place {
-        None | Some(StartPosition::Named(OffsetSpec::End)) => ends.clone(),
-        Some(StartPosition::Named(spec)) => reader.offsets(&wanted, spec)?,
-        Some(StartPosition::BeforeEnd(count)) => reader.before_end(&ends, count)?,
-        Some(StartPosition::At(offset)) => {
-            // Fail before any output is written.
-            reader.check_in_range(&wanted, offset)?;
-            wanted.iter().map(|index| (*index, offset)).collect()
-        }
-    };
     if args.committed && args.exit {
-        let high = reader.offsets(&wanted, OffsetSpec::End)?;
-        // Read again, so that records written since the first request are not taken for held back.
-        for (index, stable) in reader.offsets(&wanted, OffsetSpec::LastStable)? {
-            if high.get(&index).is_some_and(|high| stable < *high) {
-                let topic = &args.topic;
-                let text = format!("{topic}-{index}: a transaction is open at offset {stable}");
-                let _ = writeln!(io::stderr(), "{text}; later records are not shown");
-            }
-        }
+        report_open_transactions(&mut reader, &args.topic, &wanted)?;
     }
-    let ends = args.exit.then_some(ends);
     let sink = Sink::new(args.output, format, &args.topic);
-    let count = args.count.unwrap_or(u64::MAX);
-    copy(&mut reader, Range { positions, ends }, count, sink)
+    let count = args.count.and_then(|count| usize::try_from(count).ok());
+    let count = count.unwrap_or(usize::MAX);
+    if let Some(group) = &args.group {
+        let member = reader.member_of(group);
+        let printer = Printer {
+            reader,
+            handoff: Arc::new(Handoff::new(sink)),
+            start,
+            ends,
+            exits_at_end: args.exit,
+            left: count,
+            written: Offsets::new(),
+        };
+        return membership::run(member, printer);
+    }
+    let positions = reader.start_positions(&wanted, start, &ends)?;
+    let ends = args.exit.then_some(ends);
+    if copy(&mut reader, Range { positions, ends }, count, sink)? == 0 && count > 0 {
+        explain_nothing(start);
+    }
+    Ok(())
 }
 
-/// Writes at most `count` records of `range` to `sink`.
-fn copy(reader: &mut Reader, mut range: Range, count: u64, mut sink: Sink) -> Result<(), Failure> {
-    let mut left = usize::try_from(count).unwrap_or(usize::MAX);
+/// Reports the partitions in which an open transaction holds back records.
+fn report_open_transactions(
+    reader: &mut Reader,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<(), Failure> {
+    let high = reader.offsets(partitions, OffsetSpec::End)?;
+    // Read second, so that records written in between are not taken for held back.
+    for (index, stable) in reader.offsets(partitions, OffsetSpec::LastStable)? {
+        if high.get(&index).is_some_and(|high| stable < *high) {
+            output::note(&format!(
+                "{topic}-{index}: a transaction is open at offset {stable}; later records are not \
+                 shown"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Writes at most `count` records of `range` to `sink`, and returns their number.
+fn copy(
+    reader: &mut Reader,
+    mut range: Range,
+    count: usize,
+    mut sink: Sink,
+) -> Result<usize, Failure> {
+    let mut left = count;
     while left > 0
         && let Some(fetched) = reader.poll(&mut range)?
     {
@@ -139,5 +171,20 @@ fn copy(reader: &mut Reader, mut range: Range, count: u64, mut sink: Sink) -> Re
         }
         sink.flush()?;
     }
-    Ok(sink.end()?)
+    sink.end()?;
+    Ok(count - left)
+}
+
+/// Says why `--exit` ended the command before any record.
+fn explain_nothing(start: StartPosition) {
+    let why = match start {
+        StartPosition::Named(OffsetSpec::Start) => return,
+        StartPosition::Named(OffsetSpec::End) => {
+            "consume starts at the end of the topic by default, and -e stops there"
+        }
+        _ => "there is none between the position of --offset and the end of the topic",
+    };
+    output::note(&format!(
+        "No records: {why}. Use `--offset start` to read from the beginning."
+    ));
 }

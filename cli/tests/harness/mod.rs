@@ -2,6 +2,7 @@
 
 #![allow(dead_code, reason = "each test file uses a part")]
 
+pub mod member;
 pub mod txn_producer;
 
 use std::fs;
@@ -14,6 +15,8 @@ use std::time::{Duration, Instant};
 
 /// How long startup may take on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
+/// How long to wait for something that is slow on a loaded machine.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// How long a broker may take to exit after a signal.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
@@ -72,6 +75,15 @@ pub fn failure_of(args: &[&str]) -> (Option<i32>, String) {
         output.status.code(),
         String::from_utf8(output.stderr).expect("it writes text"),
     )
+}
+
+/// Waits until `holds` returns true.
+pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < WAIT_LIMIT, "timed out waiting for {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// A running broker; it is killed when dropped.

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::super::output;
+use super::super::place::StartPosition;
 use crate::client::{
-    Client, ClientError, Cluster, Fetched, Isolation, OffsetSpec, Right, TIMEOUT, Topic,
+    Client, ClientError, Cluster, Fetched, Isolation, Member, OffsetSpec, Right, TIMEOUT, Topic,
 };
 
 /// The `max_wait_ms` of each Fetch request.
@@ -13,7 +15,7 @@ const WAIT_MS: i32 = 500;
 /// Kafka's OFFSET_OUT_OF_RANGE error code.
 const OUT_OF_RANGE: i16 = 1;
 const CORRUPT: i16 = 2;
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// An offset for each partition.
 pub(super) type Offsets = BTreeMap<i32, i64>;
@@ -35,7 +37,7 @@ pub(super) struct Range {
 }
 
 impl Range {
-    fn end(&self, partition: i32) -> i64 {
+    pub(super) fn end(&self, partition: i32) -> i64 {
         let end = self.ends.as_ref().and_then(|ends| ends.get(&partition));
         end.copied().unwrap_or(i64::MAX)
     }
@@ -54,6 +56,11 @@ impl Reader {
             topic,
             isolation,
         })
+    }
+
+    /// Creates a member of `group` that subscribes to the topic.
+    pub(super) fn member_of(&self, group: &str) -> Member {
+        Member::new(&self.client, group, &self.topic.name)
     }
 
     /// The indexes of the topic's partitions.
@@ -78,10 +85,24 @@ impl Reader {
         if wanted.is_empty() {
             return Ok(None);
         }
+        let mut fetched = self.retry(&mut |reader| reader.fetch(&wanted))?;
+        for found in &mut fetched {
+            let end = range.end(found.partition);
+            found.records.retain(|record| record.offset < end);
+            range.positions.insert(found.partition, found.next_offset);
+        }
+        Ok(Some(fetched))
+    }
+
+    /// Repeats `attempt` with new metadata for a while, if a broker is restarting or a leader has
+    /// changed.
+    pub(super) fn retry<T>(
+        &mut self,
+        attempt: &mut dyn FnMut(&mut Self) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         let mut failing_since = None;
-        let mut fetched = loop {
-            match self.fetch(&wanted) {
-                // The broker may be restarting or the leader may have changed: retry for a while.
+        loop {
+            match attempt(self) {
                 Err(error) if is_transient(&error) => {
                     if failing_since.get_or_insert_with(Instant::now).elapsed() > TIMEOUT {
                         return Err(error);
@@ -91,25 +112,63 @@ impl Reader {
                         (self.cluster, self.topic) = (cluster, topic);
                     }
                 }
-                result => break result?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Resolves `start` in each of `partitions`. `ends` has the end offsets as of the start of the
+    /// command; a partition that was created later is read from its beginning.
+    pub(super) fn start_positions(
+        &mut self,
+        partitions: &[i32],
+        start: StartPosition,
+        ends: &Offsets,
+    ) -> Result<Offsets, ClientError> {
+        let (old, new): (Vec<i32>, Vec<i32>) =
+            partitions.iter().partition(|it| ends.contains_key(it));
+        let ends: Offsets = old.iter().map(|index| (*index, ends[index])).collect();
+        let mut positions = match start {
+            StartPosition::Named(OffsetSpec::End) => ends,
+            StartPosition::Named(spec) => self.offsets(&old, spec)?,
+            StartPosition::BeforeEnd(count) => self.before_end(&ends, count)?,
+            StartPosition::At(offset) => {
+                // Fail before any output is written.
+                self.check_in_range(&old, offset)?;
+                old.iter().map(|index| (*index, offset)).collect()
             }
         };
-        for found in &mut fetched {
-            let end = range.end(found.partition);
-            found.records.retain(|record| record.offset < end);
-            range.positions.insert(found.partition, found.next_offset);
+        positions.extend(self.offsets(&new, OffsetSpec::Start)?);
+        Ok(positions)
+    }
+
+    /// Moves each position that is outside its partition's offset range to the nearest valid
+    /// offset, and reports that.
+    pub(super) fn clamp(&mut self, positions: &mut Offsets) -> Result<(), ClientError> {
+        let partitions: Vec<i32> = positions.keys().copied().collect();
+        let starts = self.offsets(&partitions, OffsetSpec::Start)?;
+        for (index, end) in self.offsets(&partitions, OffsetSpec::End)? {
+            let start = starts.get(&index).copied().unwrap_or(0);
+            if let Some(at) = positions
+                .get_mut(&index)
+                .filter(|at| !(start..=end).contains(at))
+            {
+                let nearest = end.min(*at).max(start);
+                output::note(&format!(
+                    "{}-{index}: offset {at} is outside the range [{start}, {end}); continuing at \
+                     {nearest}",
+                    self.topic.name
+                ));
+                *at = nearest;
+            }
         }
-        Ok(Some(fetched))
+        Ok(())
     }
 
     /// Returns the offsets from which each partition has `count` records before `ends`, or its log
     /// start offset if it has fewer. Markers, aborted records and compacted offsets do not count,
     /// so this reads backwards from the end, in ranges of increasing length.
-    pub(super) fn before_end(
-        &mut self,
-        ends: &Offsets,
-        count: i64,
-    ) -> Result<Offsets, ClientError> {
+    fn before_end(&mut self, ends: &Offsets, count: i64) -> Result<Offsets, ClientError> {
         let partitions: Vec<i32> = ends.keys().copied().collect();
         let starts = self.offsets(&partitions, OffsetSpec::Start)?;
         let start = |partition: &i32| starts.get(partition).copied().unwrap_or(0);
@@ -147,11 +206,7 @@ impl Reader {
     }
 
     /// Rejects an offset that is out of range for any of `partitions`.
-    pub(super) fn check_in_range(
-        &mut self,
-        partitions: &[i32],
-        offset: i64,
-    ) -> Result<(), ClientError> {
+    fn check_in_range(&mut self, partitions: &[i32], offset: i64) -> Result<(), ClientError> {
         let ends = self.offsets(partitions, OffsetSpec::End)?;
         let starts = self.offsets(partitions, OffsetSpec::Start)?;
         for (partition, end) in ends {

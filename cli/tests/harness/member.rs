@@ -1,0 +1,38 @@
+//! A running `consume --group`.
+
+use std::io;
+use std::process::{Child, Stdio};
+
+use super::{eventually, highwater};
+
+/// A member of group `g` that reads topic `t` from the start; it is killed when dropped. Nothing
+/// reads its output until it has exited.
+pub struct Member(Child);
+
+impl Member {
+    pub fn start(bootstrap: &str) -> Self {
+        let mut command = highwater(&["consume", "t", "-g", "g", "--offset", "start"]);
+        command.args(["-b", bootstrap]).stdout(Stdio::piped());
+        Self(command.spawn().expect("the binary starts"))
+    }
+
+    /// Sends `signal`, asserts a clean exit, and returns the standard output.
+    pub fn stop(mut self, signal: libc::c_int) -> String {
+        let pid = libc::pid_t::try_from(self.0.id()).expect("a valid pid");
+        // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
+        assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
+        eventually("the member's exit", || {
+            self.0.try_wait().expect("it is our child").is_some()
+        });
+        assert_eq!(self.0.wait().expect("it has exited").code(), Some(0));
+        io::read_to_string(self.0.stdout.take().expect("it is a pipe")).expect("it writes text")
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        // After a stop, the process has already exited.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
