@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::Bootstrap;
+use super::ListArgs;
 use super::each::describe_each;
 use super::failure::Failure;
-use super::output::{self, Output};
+use super::output;
 use crate::client::{Client, ClientError, Group, GroupDetail, OffsetSpec};
 
 const EXAMPLES: &str = "\
@@ -53,24 +53,11 @@ pub enum GroupCommand {
     Delete(change::DeleteArgs),
 }
 
-/// Arguments of `group list`.
-#[derive(Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
-}
-
 /// Arguments of `group describe`.
 #[derive(Args)]
 pub struct DescribeArgs {
     #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
+    list: ListArgs,
     /// The groups.
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
@@ -119,8 +106,8 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 }
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
-    let mut client = args.bootstrap.connect()?;
-    describe_each(&args.groups, args.output, |name| {
+    let mut client = args.list.bootstrap.connect()?;
+    describe_each(&args.groups, args.list.output, |name| {
         let group = existing(&mut client, name)?;
         let rows = rows(&mut client, &group)?;
         Ok((to_json(&group, &rows), to_text(&group, &rows)))

@@ -10,9 +10,9 @@ use highwater_protocol_mqtt::topic;
 use highwater_record::partition_for_key;
 use serde_json::{Value, json};
 
-use super::Bootstrap;
 use super::failure::{Failure, exit};
-use super::output::{self, Output};
+use super::output;
+use super::{Bootstrap, ListArgs};
 use crate::client::{Client, ConfigResource, TIMEOUT};
 
 const EXAMPLES: &str = "\
@@ -67,16 +67,6 @@ pub enum MapCommand {
     /// Show the rule, Kafka topic and partition of an MQTT topic name.
     #[command(after_help = TEST_EXAMPLES)]
     Test(TestArgs),
-}
-
-/// Arguments of `map list`.
-#[derive(Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
 }
 
 /// Arguments of `map set`.

@@ -181,6 +181,16 @@ impl Bootstrap {
     }
 }
 
+/// The arguments of a command that queries the brokers and prints a table or JSON.
+#[derive(Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: output::Output,
+}
+
 /// Runs the parsed command.
 ///
 /// # Errors

@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use highwater_metadata::quotas::{EntityType, QuotaEntity, QuotaKey};
 use serde_json::{Map, Value, json};
 
-use super::Bootstrap;
 use super::failure::Failure;
-use super::output::{self, Output};
+use super::output;
+use super::{Bootstrap, ListArgs};
 use crate::client::QuotaValues;
 use crate::units::ByteRate;
 
@@ -57,16 +57,6 @@ pub enum QuotaCommand {
     /// Delete quotas.
     #[command(after_help = DELETE_EXAMPLES)]
     Delete(DeleteArgs),
-}
-
-/// Arguments of `quota list`.
-#[derive(Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
 }
 
 /// The owner of the quotas.

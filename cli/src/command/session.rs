@@ -7,10 +7,10 @@ use highwater_protocol_peer::SessionDescription;
 use highwater_real_runtime::time::rfc3339;
 use serde_json::{Value, json};
 
-use super::Bootstrap;
 use super::each::{describe_each, each};
 use super::failure::Failure;
 use super::output::{self, Output};
+use super::{Bootstrap, ListArgs};
 use crate::units::duration_text;
 
 const EXAMPLES: &str = "\
@@ -53,16 +53,6 @@ pub enum SessionCommand {
     /// Delete sessions.
     #[command(after_help = DELETE_EXAMPLES)]
     Delete(DeleteArgs),
-}
-
-/// Arguments of `session list`.
-#[derive(Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
 }
 
 /// Arguments of `session describe`.

@@ -7,11 +7,11 @@ use clap::{Args, Subcommand, value_parser};
 use highwater_sasl::{Credential, Mechanism, ScramHash};
 use serde_json::json;
 
-use super::Bootstrap;
 use super::confirm::confirmed;
 use super::failure::Failure;
 use super::login_args::prompt;
-use super::output::{self, Output};
+use super::output;
+use super::{Bootstrap, ListArgs};
 use crate::client::Client;
 use crate::login::{Sasl, read_secret, shell_word};
 
@@ -61,16 +61,6 @@ pub enum UserCommand {
     /// Delete a user.
     #[command(after_help = DELETE_EXAMPLES)]
     Delete(DeleteArgs),
-}
-
-/// Arguments of `user list`.
-#[derive(Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    bootstrap: Bootstrap,
-    /// Output format.
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: Output,
 }
 
 /// Arguments of `user set`.
