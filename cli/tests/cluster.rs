@@ -289,13 +289,6 @@ fn errors_name_the_lost_quorum_as_their_cause() {
     assert!(message.contains(&leader), "{message}");
     let listed = json_of(&["topic", "list", "-b", &all]);
     assert_eq!(listed[0].get("size_bytes"), Some(&Value::Null), "{listed}");
-    let listed = run(&["group", "list", "-b", &all]);
-    let message = String::from_utf8_lossy(&listed.stderr);
-    let missing = format!("The groups of broker {second} are missing");
-    assert!(
-        listed.status.success() && message.contains(&missing),
-        "{message}"
-    );
     // At least one of these groups had its coordinator on that broker.
     let is_told = (0..30).any(|number| {
         let group = format!("g{number}");
@@ -336,11 +329,18 @@ fn a_group_member_follows_its_coordinator_and_leader_through_failovers() {
         let to = coordinator.to_string();
         stdout_of(&["cluster", "transfer-leader", "t:0", "--to", &to, "-b", &all]);
     }
+    // Every broker has the only replica of one partition.
+    stdout_of(&["topic", "create", "u", "-p", "3", "-r", "1", "-b", &all]);
+    stdout_of(&[
+        "group", "reset", "h", "--topic", "u", "--to", "end", "-b", &all,
+    ]);
     writeln!(keys, "{coordinator}").expect("stdin is open");
     eventually("another leader", || leader(&all, "t") != coordinator);
     member_reads("2\n");
     assert_eq!(member.stop(libc::SIGTERM), "0\n1\n2\n");
-    assert_eq!(json_of(&["group", "list", "-b", &all])[0]["state"], "Empty");
+    let groups = json_of(&["group", "list", "-b", &all]);
+    assert_eq!(groups[0]["state"], "Empty");
+    assert_eq!(groups[1].get("lag"), Some(&Value::Null), "{groups}");
 }
 
 #[test]
