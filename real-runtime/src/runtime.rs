@@ -170,12 +170,13 @@ impl Runtime for RealRuntime {
     }
 
     fn limits(&self) -> Option<ResourceLimits> {
-        let (free_bytes, free_inodes) = self.shared.disk.free_bytes_and_inodes();
+        let [free_bytes, total_bytes, free_inodes] = self.shared.disk.space();
         Some(ResourceLimits {
             open_files_max: BUDGET.files,
             open_files_limit: BUDGET.files_limit,
             connections_max: BUDGET.connections / self.shared.broker_count,
             free_bytes,
+            total_bytes,
             free_inodes,
         })
     }

@@ -13,6 +13,7 @@ use highwater_types::TopicId;
 
 use crate::catalog::{Catalog, PartitionLookupError};
 use crate::cluster::Cluster;
+use crate::counters::BrokerCounters;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
 use crate::limits::request_memory::RequestMemory;
@@ -40,6 +41,7 @@ pub struct Broker<R: Runtime> {
     pub(crate) response_memory: ResponseMemory,
     pub(crate) request_memory: RequestMemory,
     pub(crate) connections: AtomicUsize,
+    pub(crate) counters: BrokerCounters,
     /// Rate limit for the log line about connections rejected at `max.connections`.
     pub(crate) max_connections_log: LogLimiter,
     pub(crate) address_limits: Arc<AddressLimits>,
@@ -97,6 +99,11 @@ impl<R: Runtime> Broker<R> {
     /// The memory held by responses that clients have not read yet, over all front ends.
     pub fn response_memory(&self) -> &ResponseMemory {
         &self.response_memory
+    }
+
+    /// The counters for metrics.
+    pub fn counters(&self) -> &BrokerCounters {
+        &self.counters
     }
 
     /// This broker's node id.

@@ -87,7 +87,12 @@ impl<R: Runtime> LogCleaner<R> {
             Ok(None) => false,
             Ok(Some(report)) => {
                 self.failed.remove(&partition.key());
-                let what = describe(&report, runtime.mono() - began);
+                let (counters, duration) = (&broker.counters.cleaner, runtime.mono() - began);
+                counters.passes.add(1);
+                counters.read_bytes.add(report.bytes.0);
+                counters.written_bytes.add(report.bytes.1);
+                counters.busy_us.add(duration.as_micros() as u64);
+                let what = describe(&report, duration);
                 info!(runtime, topic = %name.topic, partition = name.partition, "compacted {name} {what}");
                 true
             }
@@ -97,6 +102,7 @@ impl<R: Runtime> LogCleaner<R> {
             }
             Err(error) => {
                 runtime.mark("cleaner.pass-failed");
+                broker.counters.cleaner.failures.add(1);
                 let before = self.failed.get(&partition.key()).map(|(_, it)| *it);
                 let backoff = before.map_or(RETRY_BACKOFF, |it| (it * 2).min(RETRY_BACKOFF_MAX));
                 self.failed

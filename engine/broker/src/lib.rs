@@ -21,6 +21,7 @@
 //! | `security` | logins and authorization, for all front ends |
 //! | `limits` | connections, request and response memory, log rate |
 //! | `quotas` | client quotas, connection limits by address |
+//! | `counters` | what the core counts for metrics |
 //! | `scheduler` | periodic work: retention, flush, checkpoints |
 
 mod accepted;
@@ -32,6 +33,7 @@ mod cluster;
 mod config;
 mod controller;
 pub mod coordinator;
+mod counters;
 mod frontend;
 mod lifecycle;
 mod limits;
@@ -51,6 +53,7 @@ pub use broker::Broker;
 pub use catalog::{Catalog, HostedPartition, PartitionLookupError, TopicEntry};
 pub use cluster::ClusterConfig;
 pub use config::BrokerConfig;
+pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use frontend::{Frontend, PeerResponse};
 pub use lifecycle::start::{StartError, StartReport, Startup};
 pub use limits::disk_space::DiskSpace;

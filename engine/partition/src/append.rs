@@ -83,6 +83,9 @@ impl<R: Runtime> Partition<R> {
             batch.set_producer(Producer { epoch, ..producer });
         }
         let appended = self.append_to_log(&mut state, batch, original, now_ms)?;
+        if !appended.duplicate {
+            state.append_counts.count(batch);
+        }
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
         // A duplicate is acknowledged only once its original is committed (kafka rule 51).

@@ -282,6 +282,8 @@ impl<R: Runtime> Partition<R> {
             Ok(new_end) => {
                 self.runtime.mark("replica.truncated");
                 if new_end < end {
+                    let truncated = &state.config.counters.truncated_records;
+                    truncated.add(end.since(new_end));
                     warn!(
                         self.runtime,
                         topic = %self.name().topic,

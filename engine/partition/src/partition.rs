@@ -20,7 +20,7 @@ use crate::ready_set::{ReadySet, Subscribers};
 use crate::role::Role;
 use crate::tail::{TailBudget, TailCache};
 use crate::verification::Verifications;
-use crate::{AckError, Offsets};
+use crate::{AckError, AppendCounts, Offsets, PartitionCounters};
 
 /// The settings of a partition; changed at run time by [`Partition::reconfigure`].
 #[derive(Clone, Debug)]
@@ -44,6 +44,8 @@ pub struct PartitionConfig {
     /// Whether the next startup may trust the page cache, which requires that no log sync has
     /// failed on this broker.
     pub page_cache: Arc<PageCacheTrust>,
+    /// The counters for metrics, shared by all partitions of this broker.
+    pub counters: Arc<PartitionCounters>,
 }
 
 /// Whether a partition is online, offline or deleted.
@@ -133,6 +135,7 @@ pub(crate) struct State<R: Runtime> {
     /// How many of these bytes are committed.
     pub(crate) committed_bytes: u64,
     pub(crate) append_sizes: AppendSizes,
+    pub(crate) append_counts: AppendCounts,
     /// Whether a read found corruption in the active segment.
     pub(crate) is_active_segment_corrupt: bool,
     /// The offset of the last failed read for a follower, so that each such offset is logged once.
@@ -203,6 +206,7 @@ impl<R: Runtime> Partition<R> {
             appended_bytes: 0,
             committed_bytes: 0,
             append_sizes: AppendSizes::default(),
+            append_counts: AppendCounts::default(),
             suspects: BTreeSet::new(),
             broken,
             config,

@@ -84,6 +84,9 @@ impl<R: Runtime> Partition<R> {
             // any sequence from an unknown producer (kafka rule 77).
             state.log.expect_old_producers(ProducerId(i64::MAX));
         }
+        if leads {
+            self.count_leader_change(&state, wanted, same_epoch);
+        }
         match &mut state.role {
             Role::Leading(leader_state) if same_epoch => {
                 let before = leader_state.isr_state().in_sync.clone();

@@ -138,7 +138,10 @@ impl<R: Runtime> Partition<R> {
             let Some(job) = job else { return };
             let result = self.run_job(job).await;
             let mut state = self.lock();
-            state.sync_began = None;
+            if let Some(began) = state.sync_began.take() {
+                let duration = self.runtime.mono().saturating_sub(began);
+                state.config.counters.fsyncs.observe(duration);
+            }
             if state.status == Status::Deleted {
                 continue;
             }
@@ -192,6 +195,7 @@ impl<R: Runtime> Partition<R> {
             return;
         }
         if state.status == Status::Online {
+            state.config.counters.disk_failures.add(1);
             self.log_failure(state, &why);
         }
         state.status = Status::Offline(why.clone());

@@ -49,6 +49,7 @@ fn config() -> PartitionConfig {
         corruption: ReadySet::new(),
         disk_full: Arc::new(AtomicBool::new(false)),
         page_cache: Arc::default(),
+        counters: Arc::default(),
     }
 }
 

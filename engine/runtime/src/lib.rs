@@ -13,6 +13,7 @@ mod disk;
 mod kv;
 mod limits;
 pub mod log;
+pub mod metrics;
 mod net;
 pub mod task;
 

@@ -15,6 +15,8 @@ pub struct ResourceLimits {
     pub connections_max: u64,
     /// Free space for the data directory, in bytes; `u64::MAX` if unknown.
     pub free_bytes: u64,
+    /// The size of the data directory's file system, in bytes; `u64::MAX` if unknown.
+    pub total_bytes: u64,
     /// Free inodes for the data directory; `u64::MAX` if unknown or not counted.
     pub free_inodes: u64,
 }

@@ -3,6 +3,8 @@
 //! The production process and the simulator both run a [`Server`]. This is the only engine crate
 //! that knows every front end, so a new client protocol is added here.
 
+pub mod metrics;
+
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;

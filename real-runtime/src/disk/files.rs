@@ -113,14 +113,16 @@ pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(usable_bytes(&statvfs(path)?))
 }
 
-/// The bytes and the inodes available to this user; `u64::MAX` inodes if they are not counted.
-pub(super) fn free_bytes_and_inodes(path: &Path) -> io::Result<(u64, u64)> {
+/// The free bytes, total bytes and free inodes of the file system of `path`. The inodes are
+/// `u64::MAX` if it does not count them.
+pub(super) fn space(path: &Path) -> io::Result<[u64; 3]> {
     let facts = statvfs(path)?;
     let inodes = match facts.f_files {
         0 => u64::MAX,
         _ => facts.f_favail,
     };
-    Ok((facts.f_bavail * facts.f_frsize, inodes))
+    let bytes = |blocks| blocks * facts.f_frsize;
+    Ok([bytes(facts.f_bavail), bytes(facts.f_blocks), inodes])
 }
 
 /// Fails with ENOSPC if `path` is a partition's first `partition.meta` and few inodes are free.
@@ -132,7 +134,7 @@ pub(super) fn check_inode_reserve(path: &Path) -> io::Result<()> {
 
     let is_new = path.ends_with("partition.meta") && !path.exists();
     match path.parent() {
-        Some(dir) if is_new && free_bytes_and_inodes(dir)?.1 <= RESERVED_INODES => {
+        Some(dir) if is_new && space(dir)?[2] <= RESERVED_INODES => {
             Err(io::Error::from_raw_os_error(libc::ENOSPC))
         }
         Some(_) | None => Ok(()),

@@ -125,9 +125,9 @@ impl RealDisk {
         &self.inner.pool
     }
 
-    /// The free bytes and inodes; `u64::MAX` where unknown.
-    pub(crate) fn free_bytes_and_inodes(&self) -> (u64, u64) {
-        files::free_bytes_and_inodes(&self.inner.root).unwrap_or((u64::MAX, u64::MAX))
+    /// The free bytes, total bytes and free inodes of the file system; `u64::MAX` if unknown.
+    pub(crate) fn space(&self) -> [u64; 3] {
+        files::space(&self.inner.root).unwrap_or([u64::MAX; 3])
     }
 
     /// The thread pool that runs fsyncs of `path`.

@@ -164,6 +164,17 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
             .for_each(|shard| shard.event(event()));
     }
 
+    /// Runs `look` on every machine that is loaded, unless the lease has expired. Unlike
+    /// [`Coordinators::shards`], this opens and closes no shard.
+    pub fn read_loaded(&self, mut look: impl FnMut(&S::Machine)) {
+        if !self.broker.lease_expired() {
+            for shard in self.open_shards() {
+                // A machine that is not loaded has nothing to report.
+                let _ = shard.read(&mut look);
+            }
+        }
+    }
+
     /// Records whether this broker's lease has expired. While it has, every request is rejected and
     /// no timer fires.
     pub fn set_lease_expired(&self, is_expired: bool) {

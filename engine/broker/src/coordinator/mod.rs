@@ -47,6 +47,9 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
+    /// Called after `machine` has handled an event, to take what it has counted for metrics.
+    fn collect_counts(&self, _machine: &mut Self::Machine) {}
+
     /// Makes one attempt at `call` for the coordinator of `epoch`, in bounded time. Returns its
     /// result as an event; after `None` the runtime retries with a backoff.
     fn call<R: Runtime>(

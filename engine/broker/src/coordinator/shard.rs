@@ -231,6 +231,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
             && let Phase::Ready(machine) = &mut state.phase
         {
             machine.handle(self.now(), event, &mut effects);
+            self.service.collect_counts(machine);
             for effect in effects.drain(..) {
                 match effect {
                     Effect::Respond(token, response) => {

@@ -24,7 +24,7 @@ use crate::membership::bootstrap::{BootstrapAction, PeerDispatcher, discover_clu
 use crate::peer::{Identity, Peers, Secret, serve};
 use crate::publisher::mismatch_log::MismatchLog;
 use crate::publisher::no_effect_log::NoEffectLog;
-use crate::{Broker, BrokerConfig};
+use crate::{Broker, BrokerConfig, BrokerCounters};
 
 /// The index store's directory within the data directory.
 const KV_DIR: &str = "index";
@@ -171,6 +171,7 @@ impl<R: Runtime> Broker<R> {
             response_memory: ResponseMemory::default(),
             request_memory: RequestMemory::default(),
             connections: AtomicUsize::new(0),
+            counters: BrokerCounters::default(),
             max_connections_log: LogLimiter::default(),
             capacity_log: LogLimiter::default(),
             address_limits: Arc::default(),
@@ -217,7 +218,11 @@ impl<R: Runtime> Broker<R> {
         self.mismatch_log.check(self);
         self.no_effect_log
             .log_statics(&self.runtime, self.metadata.statics());
+        let (counters, began) = (&self.counters, self.runtime.mono());
         self.open_topics(report).await;
+        let recovery = self.runtime.mono().saturating_sub(began);
+        counters.recovery_us.set(recovery.as_micros() as u64);
+        (counters.recovery_truncated_bytes).set(report.truncated_bytes);
         if self.cluster.is_single_node() {
             self.advance_metadata_past_logs().await;
         }

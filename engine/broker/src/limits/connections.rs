@@ -25,10 +25,12 @@ impl<R: Runtime> Broker<R> {
     ) {
         let share = runtime.limits().map_or(u64::MAX, |it| it.connections_max);
         let handshake_log = Rc::new(LogLimiter::default());
+        let counters = self.counters.of_listener(&listener);
         while !self.stopping.load(Ordering::Acquire) {
             match socket.accept().await {
                 Ok((mut reader, writer, peer)) => {
                     let Some(admission) = self.address_limits.admit(self, peer.ip()) else {
+                        counters.rejected.add(1);
                         continue;
                     };
                     let broker = Arc::clone(self);
@@ -38,8 +40,12 @@ impl<R: Runtime> Broker<R> {
                         // Dropping both halves closes the connection; the client retries later.
                         self.connections.fetch_sub(1, Ordering::AcqRel);
                         self.log_max_connections(max);
+                        counters.rejected.add(1);
                         continue;
                     }
+                    let counters = Arc::clone(&counters);
+                    counters.accepted.add(1);
+                    counters.open.add(1);
                     let (serve, log) = (serve.clone(), Rc::clone(&handshake_log));
                     let (from, own) = ((peer, Arc::clone(&listener)), Arc::clone(self));
                     // Boxed with its inputs, so that they do not add to every idle connection.
@@ -50,10 +56,13 @@ impl<R: Runtime> Broker<R> {
                     runtime.spawn("connection", async move {
                         admission.wait(broker.runtime()).await;
                         let Some((reader, writer, accepted)) = handshake.await else {
+                            counters.failed_handshakes.add(1);
+                            counters.open.sub(1);
                             broker.connections.fetch_sub(1, Ordering::AcqRel);
                             return;
                         };
                         serve(reader, writer, accepted).await;
+                        counters.open.sub(1);
                         broker.connections.fetch_sub(1, Ordering::AcqRel);
                     });
                 }

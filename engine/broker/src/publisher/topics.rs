@@ -371,6 +371,7 @@ impl<R: Runtime> Broker<R> {
             corruption: Arc::clone(&self.cluster.corruption),
             disk_full: Arc::clone(&self.disk_space.critical),
             page_cache: Arc::clone(&self.page_cache),
+            counters: Arc::clone(&self.counters.partitions),
         }
     }
 

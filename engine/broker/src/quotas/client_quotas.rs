@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_metadata::Metadata;
 use highwater_metadata::quotas::{EntityType, QuotaKey, Quotas};
 use highwater_runtime::Runtime;
+use highwater_runtime::metrics::Counter;
 use sha2::{Digest, Sha256};
 
 use super::Rate;
@@ -42,6 +43,8 @@ pub struct ClientQuotas<R: Runtime> {
     /// The latest [`Metadata::quotas_version`] that is known to have no quotas.
     empty_version: AtomicU64,
     table: Mutex<Table>,
+    /// The pauses for `producer_byte_rate` and for `consumer_byte_rate`, in microseconds.
+    throttled_us: [Counter; 2],
 }
 
 #[derive(Default)]
@@ -62,7 +65,19 @@ impl<R: Runtime> ClientQuotas<R> {
             burst: broker.settings().quotas.burst,
             empty_version: AtomicU64::new(0),
             table: Mutex::default(),
+            throttled_us: Default::default(),
         })
+    }
+
+    /// The sum of the pauses that were imposed on connections for `producer_byte_rate`, and that
+    /// for `consumer_byte_rate`.
+    pub fn throttled_time(&self) -> [Duration; 2] {
+        (self.throttled_us.each_ref()).map(|it| Duration::from_micros(it.get()))
+    }
+
+    pub(super) fn count_pause(&self, key: QuotaKey, pause: Duration) {
+        let at = usize::from(key == QuotaKey::ConsumerByteRate);
+        self.throttled_us[at].add(pause.as_micros() as u64);
     }
 
     /// The version of the quotas; `None` if there are known to be none. Takes no lock.

@@ -91,7 +91,13 @@ impl Throttle {
         let (now, mut bucket) = (quotas.runtime.mono(), bucket.lock());
         bucket.take(bytes as u64, now);
         let delay = bucket.delay(now);
+        drop(bucket);
+        // A pause that is extended counts only with its extension.
+        let counted = resume_at.map_or(Duration::ZERO, |at| at.saturating_sub(now));
         *resume_at = (!delay.is_zero()).then(|| now + delay);
+        if let Some(binding) = self.0.as_ref().filter(|_| delay > counted) {
+            quotas.count_pause(binding.key, delay - counted);
+        }
         delay
     }
 

@@ -97,6 +97,8 @@ pub(crate) struct Group {
     pub(crate) appends: usize,
     /// The group's latest durable record, if the log has one.
     pub(crate) durable: Option<GroupValue>,
+    /// The rebalances that this coordinator has started, indexed by their reason.
+    pub(crate) rebalances: [u64; super::RebalanceReason::ALL.len()],
 }
 
 impl Group {
@@ -121,6 +123,7 @@ impl Group {
             staged: StagedOffsets::default(),
             appends: 0,
             durable: None,
+            rebalances: Default::default(),
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::RebalanceReason;
 use crate::groups::group::{Group, GroupState, JoinWait};
 use crate::groups::member::Member;
 use crate::groups::pending::Change;
@@ -19,7 +20,7 @@ impl Group {
     pub(crate) fn join(&mut self, step: &mut Step<'_>, token: Token, join: &Join) {
         if !self.has_room_for(&join.member_id, step.config.group_size_max) {
             step.reject_join(token, GroupError::GroupFull, "");
-            self.drop_member(step, &join.member_id);
+            self.drop_member(step, &join.member_id, RebalanceReason::Rejoin);
             return;
         }
         let names: Vec<&str> = join.protocols.iter().map(|own| &*own.name).collect();
@@ -106,7 +107,7 @@ impl Group {
         }
         member.update(join);
         wait_in_join(step, member, token);
-        self.rebalance_or_complete(step);
+        self.rebalance_or_complete(step, RebalanceReason::Rejoin);
     }
 
     /// Adds a member with the given `id`.
@@ -126,7 +127,7 @@ impl Group {
         member.deadline_ms = step.now.mono_ms + step.config.new_member_join_timeout_ms;
         arm_session_timer(step, &self.id, &mut member);
         self.add(member);
-        self.rebalance_or_complete(step);
+        self.rebalance_or_complete(step, RebalanceReason::Join);
     }
 
     /// Handles a static member that rejoins without its member id: assigns a new id and fences the
@@ -165,12 +166,12 @@ impl Group {
         self.members.insert(Arc::clone(&id), member);
         if !keeps {
             // In CompletingRebalance the leader may already have the old id: rebalance again.
-            return self.rebalance_or_complete(step);
+            return self.rebalance_or_complete(step, RebalanceReason::Rejoin);
         }
         if self.elected_protocol() != self.protocol_name {
             let member = self.members.get_mut(&id).expect("it was just reinserted");
             wait_in_join(step, member, token);
-            return self.rebalance_or_complete(step);
+            return self.rebalance_or_complete(step, RebalanceReason::Rejoin);
         }
         let mut answer = self.join_response(&id);
         if join.may_skip_assignment {
@@ -221,10 +222,11 @@ impl Group {
 
     /// After a membership change, starts a rebalance, or completes the running one if all members
     /// have joined.
-    pub(crate) fn rebalance_or_complete(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn rebalance_or_complete(&mut self, step: &mut Step<'_>, reason: RebalanceReason) {
         if self.state == GroupState::PreparingRebalance {
             self.maybe_complete_join(step);
         } else {
+            self.rebalances[reason as usize] += 1;
             self.prepare_rebalance(step);
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::RebalanceReason;
 use crate::groups::group::{Group, GroupState};
 use crate::groups::join::{arm_session_timer, fail_waiting_requests};
 use crate::groups::pending::Change;
@@ -118,7 +119,7 @@ impl Group {
     pub(crate) fn assignment_failed(&mut self, step: &mut Step<'_>, generation: i32) {
         if self.generation == generation && self.assignment_pending.is_some() {
             self.abandon_assignment(step, GroupError::NotWritten);
-            self.rebalance_or_complete(step);
+            self.rebalance_or_complete(step, RebalanceReason::WriteFailure);
         }
     }
 
@@ -196,7 +197,7 @@ impl Group {
             results.push(leaving.map(|_| ()));
         }
         if member_left {
-            self.rebalance_or_complete(step);
+            self.rebalance_or_complete(step, RebalanceReason::Leave);
         } else if promise_returned {
             self.maybe_complete_join(step);
         }
@@ -216,10 +217,10 @@ impl Group {
     }
 
     /// Removes the member `id` if it exists.
-    pub(crate) fn drop_member(&mut self, step: &mut Step<'_>, id: &str) {
+    pub(crate) fn drop_member(&mut self, step: &mut Step<'_>, id: &str, reason: RebalanceReason) {
         if let Some(mut member) = self.remove(id) {
             fail_waiting_requests(step, &mut member, GroupError::UnknownMember);
-            self.rebalance_or_complete(step);
+            self.rebalance_or_complete(step, reason);
         }
     }
 
@@ -246,7 +247,7 @@ impl Group {
         if member.deadline_ms > now_ms {
             return arm_session_timer(step, &self.id, member);
         }
-        self.drop_member(step, id);
+        self.drop_member(step, id, RebalanceReason::Timeout);
     }
 
     /// Handles the SyncGroup timeout of `generation`: removes the members that have not sent one.
@@ -267,7 +268,7 @@ impl Group {
             self.remove(id);
         }
         if !owing.is_empty() {
-            self.rebalance_or_complete(step);
+            self.rebalance_or_complete(step, RebalanceReason::Timeout);
         }
     }
 }

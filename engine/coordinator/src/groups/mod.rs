@@ -14,6 +14,7 @@ mod group;
 mod join;
 mod member;
 mod membership;
+mod metrics;
 mod offsets;
 mod pending;
 mod record;
@@ -34,6 +35,7 @@ pub use event::{
     Commit, CommitOffset, DeleteOffsets, Event, Heartbeat, Identity, Join, Leave, Protocol, Sync,
 };
 pub use group::GroupState;
+pub use metrics::{GroupSample, RebalanceReason};
 pub use record::{Committed, GroupValue, Key, MemberValue};
 pub use replay::Replay;
 

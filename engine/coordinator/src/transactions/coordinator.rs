@@ -77,6 +77,18 @@ pub struct TransactionCoordinator {
     /// The changes in flight, in log order.
     writes: BTreeMap<AppendId, Write>,
     next_append: u64,
+    outcomes: Outcomes,
+}
+
+/// Counts transactions by their durable decision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Outcomes {
+    /// Committed by the producer.
+    pub committed: u64,
+    /// Aborted by the producer, or by its successor's InitProducerId.
+    pub aborted: u64,
+    /// Aborted by the coordinator after the transaction timeout.
+    pub timed_out: u64,
 }
 
 /// One transactional id.
@@ -101,6 +113,8 @@ struct Write {
     next: Option<TransactionMetadata>,
     /// The request that is granted once the change is durable.
     grants: Option<Token>,
+    /// Whether a deadline caused the change, and not a request.
+    is_timeout: bool,
 }
 
 impl Machine for TransactionCoordinator {
@@ -157,6 +171,20 @@ impl TransactionCoordinator {
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &TransactionMetadata)> {
         let entries = self.entries.iter();
         entries.filter_map(|(id, entry)| Some((id, entry.state.as_ref()?)))
+    }
+
+    /// Adds the transactions that were decided since the last call to `sum`.
+    pub fn move_outcomes_to(&mut self, sum: &mut Outcomes) {
+        let outcomes = std::mem::take(&mut self.outcomes);
+        sum.committed += outcomes.committed;
+        sum.aborted += outcomes.aborted;
+        sum.timed_out += outcomes.timed_out;
+    }
+
+    /// Whether a transaction was decided since the last [`Self::move_outcomes_to`].
+    #[must_use]
+    pub fn has_outcomes(&self) -> bool {
+        self.outcomes != Outcomes::default()
     }
 
     /// Does whatever `id` can do now: acts on its deadline, decides its waiting requests in order,
@@ -231,6 +259,8 @@ impl TransactionCoordinator {
         let next = is_open.then(|| state.fenced(Some(state.producer)));
         entry.due_ms = Some(now.mono_ms + RETRY_MS);
         self.write(now, id, entry, (next, None), effects);
+        let write = self.writes.last_entry().expect("it was just added");
+        write.into_mut().is_timeout = true;
     }
 
     /// Appends the state `next`, which `grants` a request once it is durable.
@@ -246,7 +276,15 @@ impl TransactionCoordinator {
             .for_each(|next| next.updated_ms = now.wall_ms);
         let append = self.append(metadata::record(id, next.as_ref()), effects);
         let id = Arc::clone(id);
-        self.writes.insert(append, Write { id, next, grants });
+        self.writes.insert(
+            append,
+            Write {
+                id,
+                next,
+                grants,
+                is_timeout: false,
+            },
+        );
         entry.is_writing = true;
     }
 
@@ -258,7 +296,12 @@ impl TransactionCoordinator {
     }
 
     fn durable(&mut self, now: Now, write: Write, effects: &mut Vec<Effect>) {
-        let Write { id, next, grants } = write;
+        let Write {
+            id,
+            next,
+            grants,
+            is_timeout,
+        } = write;
         let entry = self
             .entries
             .get_mut(&id)
@@ -271,6 +314,14 @@ impl TransactionCoordinator {
                 .as_ref()
                 .is_some_and(|it| it.state == TransactionState::Ongoing)
         };
+        if let Some(next) = next.as_ref().filter(|_| is_open(&entry.state)) {
+            match next.state.is_commit() {
+                Some(true) => self.outcomes.committed += 1,
+                Some(false) if is_timeout => self.outcomes.timed_out += 1,
+                Some(false) => self.outcomes.aborted += 1,
+                None => {}
+            }
+        }
         // More partitions do not extend the timeout.
         if !(is_open(&entry.state) && is_open(&next)) {
             entry.due_ms = next.as_ref().map(|next| due_ms(next, &self.config, now, 0));
@@ -380,6 +431,7 @@ impl Loader<TransactionCoordinator> for Replay {
             timers,
             writes: BTreeMap::new(),
             next_append: 0,
+            outcomes: Outcomes::default(),
         }
     }
 }

@@ -13,6 +13,8 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-pub use coordinator::{Config, Effect, Event, Replay, TransactionCoordinator, WriteMarker};
+pub use coordinator::{
+    Config, Effect, Event, Outcomes, Replay, TransactionCoordinator, WriteMarker,
+};
 pub use metadata::{PartitionKey, TransactionMetadata, TransactionState};
 pub use request::{Granted, Request, TransactionError};

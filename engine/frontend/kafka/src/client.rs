@@ -9,6 +9,7 @@ use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
 
 use crate::authorization::AllowedCache;
 use crate::handlers::versions::is_valid_software_name;
+use crate::metrics::CoreCounters;
 use crate::throttles::Throttles;
 
 /// Maximum length in bytes of a logged client id, software name or software version.
@@ -28,6 +29,7 @@ pub(crate) struct Caller {
     pub(crate) software: ClientSoftware,
     /// Unused for a forwarded request.
     pub(crate) throttles: Throttles,
+    pub(crate) counters: Arc<CoreCounters>,
 }
 
 /// The sender of a request, for log events.

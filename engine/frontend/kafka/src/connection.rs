@@ -31,6 +31,7 @@ use highwater_sasl::Mechanism;
 use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware};
 use crate::dispatch::{Reply, dispatch};
+use crate::metrics::{CoreCounters, api_key};
 use crate::sasl::{Exchange, has_key};
 use crate::throttles::Throttles;
 
@@ -58,9 +59,12 @@ enum QueuedResponse {
     Waiting(Pending),
 }
 
+/// The API key of a request, and when the connection began to handle it.
+type Received = (i16, Duration);
+
 /// Serves one connection until either side closes it.
 pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
-    frontend: Arc<KafkaFrontend<R>>,
+    (frontend, counters): (Arc<KafkaFrontend<R>>, Arc<CoreCounters>),
     reader: I,
     writer: O,
     accepted: Accepted,
@@ -86,6 +90,7 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
         login_end: None,
         software: ClientSoftware::default(),
         throttles: Throttles::default(),
+        counters,
     };
     let connection = Connection {
         frontend,
@@ -109,7 +114,7 @@ struct Connection<R: Runtime, I: Reader, O: Writer> {
     /// The mechanism of the SASL login; `None` on other listeners.
     mechanism: Option<Mechanism>,
     input: Input,
-    responses: VecDeque<QueuedResponse>,
+    responses: VecDeque<(QueuedResponse, Received)>,
 }
 
 /// Received bytes that have not been consumed as a frame yet.
@@ -177,8 +182,8 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         }
         let room = self.responses.len() < PENDING_RESPONSES_MAX;
         let waiting = match self.responses.front_mut() {
-            Some(QueuedResponse::Waiting(pending)) => Some(pending),
-            Some(QueuedResponse::Ready(_)) => {
+            Some((QueuedResponse::Waiting(pending), _)) => Some(pending),
+            Some((QueuedResponse::Ready(_), _)) => {
                 unreachable!("ready responses at the front were sent")
             }
             None => None,
@@ -233,7 +238,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             if pause.is_zero() {
                 return Ok(());
             }
-            if let Some(QueuedResponse::Waiting(pending)) = self.responses.front_mut() {
+            if let Some((QueuedResponse::Waiting(pending), _)) = self.responses.front_mut() {
                 if let Some(reply) = timeout(runtime, pause, pending).await {
                     self.complete_front(reply)?;
                     self.send_ready().await?;
@@ -254,7 +259,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
 
     /// Waits for every outstanding response and sends it.
     async fn send_all(&mut self) -> Result<(), Closed> {
-        while let Some(front) = self.responses.front_mut() {
+        while let Some((front, _)) = self.responses.front_mut() {
             if let QueuedResponse::Waiting(pending) = front {
                 let reply = pending.await;
                 self.complete_front(reply)?;
@@ -279,6 +284,8 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
                 return self.send_all().await.and(Err(Closed));
             }
         }
+        self.caller.counters.count_request(&frame);
+        let received = (api_key(&frame), self.frontend.broker.runtime().mono());
         let is_fetch = has_key(&frame, ApiKey::Fetch);
         let reply = dispatch(&self.frontend, &mut self.caller, frame);
         let reply = if is_fetch {
@@ -291,36 +298,49 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         } else {
             reply.await
         };
-        match reply {
-            Reply::Now(parts) => self.responses.push_back(QueuedResponse::Ready(parts)),
-            Reply::Later(pending) => self.responses.push_back(QueuedResponse::Waiting(pending)),
-            Reply::NoResponse => {}
-            Reply::Close => return Err(Closed),
+        if let Some(response) = self.to_queued(reply, received)? {
+            self.responses.push_back((response, received));
         }
         Ok(())
     }
 
+    /// Counts the error of `reply`, and returns what to queue for it.
+    fn to_queued(
+        &self,
+        reply: Reply,
+        (key, _): Received,
+    ) -> Result<Option<QueuedResponse>, Closed> {
+        match reply {
+            Reply::Now(parts, error) => {
+                self.caller.counters.count_error(key, error);
+                Ok(Some(QueuedResponse::Ready(parts)))
+            }
+            Reply::Later(pending) => Ok(Some(QueuedResponse::Waiting(pending))),
+            Reply::NoResponse => Ok(None),
+            Reply::Close => Err(Closed),
+        }
+    }
+
     /// Replaces the pending response at the front of the queue with `reply`.
     fn complete_front(&mut self, reply: Reply) -> Result<(), Closed> {
-        let front = self.responses.front_mut().expect("a response is pending");
-        match reply {
-            Reply::Now(parts) => *front = QueuedResponse::Ready(parts),
-            Reply::Later(pending) => *front = QueuedResponse::Waiting(pending),
-            Reply::NoResponse => {
-                self.responses.pop_front();
-            }
-            Reply::Close => return Err(Closed),
+        let (_, received) = self.responses.front().expect("a response is pending");
+        match self.to_queued(reply, *received)? {
+            Some(response) => self.responses[0].0 = response,
+            None => drop(self.responses.pop_front()),
         }
         Ok(())
     }
 
     /// Sends all ready responses at the front of the queue in one write.
     async fn send_ready(&mut self) -> Result<(), Closed> {
-        let mut parts = Vec::new();
-        while let Some(QueuedResponse::Ready(_)) = self.responses.front() {
-            let Some(QueuedResponse::Ready(ready)) = self.responses.pop_front() else {
+        let (mut parts, mut now) = (Vec::new(), None);
+        while let Some((QueuedResponse::Ready(_), _)) = self.responses.front() {
+            let Some((QueuedResponse::Ready(ready), (key, began))) = self.responses.pop_front()
+            else {
                 unreachable!("the front was just checked")
             };
+            let now = now.get_or_insert_with(|| self.frontend.broker.runtime().mono());
+            (self.caller.counters).observe_latency(key, now.saturating_sub(began));
             parts.extend(ready);
         }
         if parts.is_empty() {

@@ -11,6 +11,7 @@ use highwater_runtime::Runtime;
 
 use crate::authorization::Access;
 use crate::client::{Client, ClientSoftware};
+use crate::metrics::CoreCounters;
 use crate::throttles::Throttles;
 use crate::unsupported::{Feature, UnsupportedLog};
 
@@ -30,6 +31,8 @@ pub(crate) struct Context<'a> {
     pub(crate) software: &'a ClientSoftware,
     /// The quota state of the client's connection.
     pub(crate) throttles: &'a Throttles,
+    /// The counters of the connection's core.
+    pub(crate) counters: &'a CoreCounters,
     /// The front end's log of missing features.
     pub(crate) unsupported: &'a UnsupportedLog,
 }

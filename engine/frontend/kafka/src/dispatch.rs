@@ -16,13 +16,15 @@ use crate::authorization::denial;
 use crate::client::Caller;
 use crate::context::Context;
 use crate::error_code::ResponseError;
+use crate::metrics::FirstError;
 use crate::throttles::with_throttle_time;
 use crate::{KafkaFrontend, admin, handlers, sasl};
 
 /// The action that the connection takes after a request has been handled.
 pub(crate) enum Reply {
-    /// Send these parts.
-    Now(Vec<Bytes>),
+    /// Send these parts. The number is the first error code in them, for metrics; 0 if there is
+    /// none, or another broker has counted it.
+    Now(Vec<Bytes>, i16),
     /// Send the result of this future, in request order. The connection may read the next request
     /// meanwhile.
     Later(Pin<Box<dyn Future<Output = Reply>>>),
@@ -42,7 +44,8 @@ pub(crate) async fn dispatch<R: Runtime>(
     let (header, request) = match decode_request(&frame) {
         Ok(decoded) => decoded,
         Err(MessageError::ApiVersionsTooNew { correlation_id, .. }) => {
-            return Reply::Now(vec![encode_api_versions_too_new(correlation_id)]);
+            let response = encode_api_versions_too_new(correlation_id);
+            return Reply::Now(vec![response], ResponseError::UnsupportedVersion.code());
         }
         Err(error) => {
             let response = Box::pin(admin::handle(frontend, caller, &frame)).await;
@@ -51,7 +54,7 @@ pub(crate) async fn dispatch<R: Runtime>(
                     frontend.log_rejected(caller.peer, &caller.software, &frame, &error);
                     Reply::Close
                 },
-                Reply::Now,
+                |parts| Reply::Now(parts, 0),
             );
         }
     };
@@ -372,10 +375,10 @@ async fn handle_request<R: Runtime>(
 pub(crate) fn encoded<R: Runtime>(
     broker: &Broker<R>,
     header: &RequestHeader,
-    response: &impl highwater_protocol_kafka::message::Response,
+    response: &impl FirstError,
 ) -> Reply {
     match encode_response(header.correlation_id, header.key, header.version, response) {
-        Ok(frame) => Reply::Now(vec![frame]),
+        Ok(frame) => Reply::Now(vec![frame], response.first_error()),
         Err(error) => {
             crate::dispatch::log_bug(broker, &error);
             Reply::Close

@@ -22,6 +22,7 @@ use crate::context::Context;
 use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
 use crate::groups::Groups;
+use crate::metrics::KafkaCounters;
 use crate::scratch::ScratchPool;
 use crate::sequence_gaps::SequenceGaps;
 use crate::transactions::{self, Transactions};
@@ -47,6 +48,7 @@ pub struct KafkaFrontend<R: Runtime> {
     /// Limits the log events about connections that are closed because of an invalid request.
     invalid_request_log: LogLimiter,
     pub(crate) unsupported: UnsupportedLog,
+    counters: KafkaCounters,
 }
 
 impl<R: Runtime> KafkaFrontend<R> {
@@ -70,7 +72,13 @@ impl<R: Runtime> KafkaFrontend<R> {
             sessions: Mutex::new(SessionCache::new(slots)),
             invalid_request_log: LogLimiter::default(),
             unsupported: UnsupportedLog::default(),
+            counters: KafkaCounters::default(),
         })
+    }
+
+    /// The counters for metrics.
+    pub fn counters(&self) -> &KafkaCounters {
+        &self.counters
     }
 
     /// Serves the connections of `listener` until the broker stops. `runtime` must belong to the
@@ -80,9 +88,10 @@ impl<R: Runtime> KafkaFrontend<R> {
         runtime: R,
         listener: (Arc<settings::Listener>, L),
     ) {
-        let broker = Arc::clone(&self.broker);
+        let (broker, counters) = (Arc::clone(&self.broker), self.counters.add_core());
         let serve = move |reader, writer, accepted| {
-            connection::serve(Arc::clone(&self), reader, writer, accepted)
+            let shared = (Arc::clone(&self), Arc::clone(&counters));
+            connection::serve(shared, reader, writer, accepted)
         };
         broker.accept(runtime, listener, serve).await;
     }
@@ -110,6 +119,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             header,
             software: &caller.software,
             throttles: &caller.throttles,
+            counters: &caller.counters,
             unsupported: &self.unsupported,
         }
     }

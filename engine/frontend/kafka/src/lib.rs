@@ -19,6 +19,7 @@ mod frontend;
 mod groups;
 mod handlers;
 mod leader_hints;
+mod metrics;
 mod sasl;
 mod scratch;
 mod sequence_gaps;
@@ -27,3 +28,4 @@ mod transactions;
 mod unsupported;
 
 pub use frontend::KafkaFrontend;
+pub use metrics::{ApiTotals, KafkaCounters, RecordTotals, TransactionTotals};

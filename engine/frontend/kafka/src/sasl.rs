@@ -19,7 +19,7 @@ use highwater_protocol_kafka::message::messages::{
     ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
 use highwater_protocol_kafka::message::{
-    ApiKey, FRAME_LEN_BYTES, Request, RequestHeader, Response, StrBytes, decode_request, frame_len,
+    ApiKey, FRAME_LEN_BYTES, Request, RequestHeader, StrBytes, decode_request, frame_len,
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Reader, Runtime, Writer};
@@ -29,6 +29,7 @@ use crate::KafkaFrontend;
 use crate::client::Caller;
 use crate::dispatch::{Reply, dispatch, encoded};
 use crate::error_code::ResponseError;
+use crate::metrics::FirstError;
 use crate::unsupported::{is_mqtt_connect, is_tls_handshake};
 
 /// Buffer space for one read. Most messages of a login are smaller.
@@ -211,7 +212,7 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
         let Some(header) = header else {
             let len = u32::try_from(token.len()).expect("a SASL message is short");
             let frame = [&len.to_be_bytes()[..], &token].concat();
-            return self.write(Reply::Now(vec![frame.into()])).await;
+            return self.write(Reply::Now(vec![frame.into()], 0)).await;
         };
         // Clients convert the lifetime to nanoseconds, and some to a 32-bit timer.
         let lifetime_ms = lifetime.map_or(0, |it| it.as_millis().min(i32::MAX as u128) as i64);
@@ -221,13 +222,13 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
         self.send(&header, &response).await
     }
 
-    async fn send(&mut self, header: &RequestHeader, response: &impl Response) -> Option<()> {
+    async fn send(&mut self, header: &RequestHeader, response: &impl FirstError) -> Option<()> {
         self.write(encoded(&self.frontend.broker, header, response))
             .await
     }
 
     async fn write(&mut self, reply: Reply) -> Option<()> {
-        let Reply::Now(mut parts) = reply else {
+        let Reply::Now(mut parts, _) = reply else {
             return None;
         };
         self.writer.write_all(&mut parts).await.ok()

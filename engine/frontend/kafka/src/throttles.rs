@@ -78,7 +78,7 @@ pub(crate) fn with_throttle_time<R: Runtime>(
 ) -> Reply {
     let (broker, header) = (Arc::clone(broker), header.clone());
     let throttled = move |reply| {
-        let Reply::Now(parts) = &reply else {
+        let Reply::Now(parts, _) = &reply else {
             return reply;
         };
         let response = decode_produce_response(header.version, parts.concat().into());

@@ -79,7 +79,7 @@ impl<R: Runtime> Hub<R> {
             tailer: Tailer::default(),
             catch_up: CatchUp::default(),
             memory: DeliveryMemory::default(),
-            counters: frontend.sys.add_core(),
+            counters: frontend.sys.cores.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
             topic_creation: Semaphore::new(1),

@@ -22,7 +22,7 @@
 //! | `retained` | the copy of retained messages, its index and its queries |
 //! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
 //! | `rules`, `routes`, `source` | mapping rules: activation, routing of publishes, reading |
-//! | `sys` | the counters and values of the `$SYS` topics |
+//! | `sys`, `metrics` | the counters, and their values for the `$SYS` topics and for metrics |
 //! | `websocket` | the upgrade handshake, and frames as a byte stream |
 //!
 //! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
@@ -37,6 +37,7 @@ mod hub;
 mod mapping;
 mod memory;
 mod message_set;
+mod metrics;
 mod offsets;
 mod publisher;
 mod queue;
@@ -59,5 +60,6 @@ mod websocket;
 
 pub use frontend::MqttFrontend;
 pub use hub::Hub;
+pub use metrics::{MqttTotals, PublishTotals};
 pub use stats::MqttStats;
 pub use topics::MESSAGES_TOPIC;

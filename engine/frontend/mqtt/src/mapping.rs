@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, topic};
-use highwater_record::{FrameView, Headers, HeadersBuilder, MqttFields};
+use highwater_record::{Flags, FrameView, Headers, HeadersBuilder, MqttFields};
 
 /// A user property `mqtt.X` is stored as `mqtt.escaped.X`, so that it cannot forge a field.
 const ESCAPED_PREFIX: &[u8] = b"mqtt.escaped.";
@@ -65,6 +65,8 @@ pub(crate) struct Message<'a> {
     pub(crate) fields: MqttFields<'a>,
     /// The record's header block.
     pub(crate) headers: &'a [u8],
+    /// Whether a Kafka client produced the record.
+    pub(crate) is_from_kafka: bool,
 }
 
 impl<'a> Message<'a> {
@@ -77,6 +79,7 @@ impl<'a> Message<'a> {
                 .mqtt()
                 .unwrap_or_else(|| MqttFields::from_headers(frame.headers)),
             headers: frame.headers,
+            is_from_kafka: !frame.flags.has(Flags::ORIGIN_MQTT),
         })
     }
 
@@ -91,6 +94,7 @@ impl<'a> Message<'a> {
                 ..MqttFields::from_headers(frame.headers)
             },
             headers: frame.headers,
+            is_from_kafka: true,
         })
     }
 
@@ -195,6 +199,7 @@ mod tests {
             payload: b"",
             fields,
             headers,
+            is_from_kafka: false,
         };
         let mut out = BytesMut::new();
         let dropped = message.put_properties(&mut out);

@@ -26,6 +26,7 @@ pub(crate) struct MessageSet {
 pub(crate) struct Entry {
     pub(crate) offset: Offset,
     pub(crate) expiry_ms: Option<i64>,
+    pub(crate) is_from_kafka: bool,
     topic: Range<usize>,
     properties: Range<usize>,
     payload: Range<usize>,
@@ -91,6 +92,7 @@ impl MessageSetBuilder {
         self.entries.push(Entry {
             offset,
             expiry_ms: message.fields.expiry_ms,
+            is_from_kafka: message.is_from_kafka,
             topic: topic_at..self.topics.len(),
             properties: properties_at..payload_at,
             payload: payload_at..self.bytes.len(),

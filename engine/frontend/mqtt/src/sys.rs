@@ -3,12 +3,12 @@
 //! Each core counts its own traffic. The counters are summed only when a subscriber needs them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_coordinator::sessions::SessionCoordinator;
 use highwater_protocol_mqtt::FixedHeader;
 use highwater_runtime::Runtime;
+use highwater_runtime::metrics::{Counter, PerCore};
 
 use crate::MqttFrontend;
 
@@ -34,32 +34,13 @@ pub(crate) const TOPICS: [&str; 15] = [
 /// The payload of each of [`TOPICS`]; `None` if this broker has no value.
 pub(crate) type SysValues = [Option<String>; TOPICS.len()];
 
-/// A number that one core writes and any core reads, so an update needs no atomic instruction.
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    #[inline]
-    pub(crate) fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
-    }
-
-    #[inline]
-    fn add(&self, count: usize) {
-        self.set(self.get() + count as u64);
-    }
-
-    #[inline]
-    fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
 /// The packets of one direction.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     packets: Counter,
-    publishes: Counter,
+    /// By QoS.
+    pub(crate) publishes: [Counter; 3],
+    pub(crate) publish_bytes: Counter,
     bytes: Counter,
 }
 
@@ -68,17 +49,19 @@ impl Traffic {
     #[inline]
     pub(crate) fn add(&self, bytes: &[u8]) {
         const PUBLISH_TYPE: u8 = 3;
-        let (mut packets, mut publishes, mut len) = (0, 0, 0);
+        let (mut packets, mut len) = (0, 0);
         while let Some(rest) = bytes.get(len..)
             && let Ok(Some(header)) = FixedHeader::parse(rest)
         {
             packets += 1;
-            publishes += usize::from(rest[0] >> 4 == PUBLISH_TYPE);
+            if rest[0] >> 4 == PUBLISH_TYPE {
+                self.publishes[usize::from(rest[0] >> 1 & 3).min(2)].add_local(1);
+                self.publish_bytes.add_local(header.packet_len() as u64);
+            }
             len += header.packet_len();
         }
-        self.packets.add(packets);
-        self.publishes.add(publishes);
-        self.bytes.add(len);
+        self.packets.add_local(packets);
+        self.bytes.add_local(len as u64);
     }
 }
 
@@ -89,13 +72,17 @@ pub(crate) struct CoreCounters {
     pub(crate) received: Traffic,
     pub(crate) sent: Traffic,
     pub(crate) subscriptions: Counter,
+    /// Messages whose packet id is in use.
+    pub(crate) in_flight: Counter,
+    /// Sent messages that Kafka clients have produced.
+    pub(crate) kafka_records_sent: Counter,
 }
 
 /// The counters of a broker.
 #[derive(Debug)]
 pub(crate) struct SysCounters {
     started: Duration,
-    cores: Mutex<Vec<Arc<CoreCounters>>>,
+    pub(crate) cores: PerCore<CoreCounters>,
     clients: AtomicU64,
     clients_max: AtomicU64,
 }
@@ -105,16 +92,15 @@ impl SysCounters {
     pub(crate) fn new(started: Duration) -> Self {
         Self {
             started,
-            cores: Mutex::default(),
+            cores: PerCore::default(),
             clients: AtomicU64::new(0),
             clients_max: AtomicU64::new(0),
         }
     }
 
-    /// Creates the counters of the calling core.
-    pub(crate) fn add_core(&self) -> Arc<CoreCounters> {
-        let mut cores = self.cores.lock().expect("the lock is not poisoned");
-        Arc::clone(cores.push_mut(Arc::default()))
+    /// The number of connected clients.
+    pub(crate) fn client_count(&self) -> u64 {
+        self.clients.load(Ordering::Relaxed)
     }
 
     pub(crate) fn client_connected(&self) {
@@ -125,11 +111,6 @@ impl SysCounters {
     pub(crate) fn client_disconnected(&self) {
         self.clients.fetch_sub(1, Ordering::Relaxed);
     }
-
-    fn sum(&self, counter: impl Fn(&CoreCounters) -> &Counter) -> u64 {
-        let cores = self.cores.lock().expect("the lock is not poisoned");
-        cores.iter().map(|core| counter(core).get()).sum()
-    }
 }
 
 /// The current values of this broker.
@@ -138,7 +119,7 @@ pub(crate) fn values<R: Runtime>(frontend: &MqttFrontend<R>) -> SysValues {
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let number = |value: u64| Some(value.to_string());
     let uptime = frontend.broker.runtime().mono().saturating_sub(sys.started);
-    let connected = load(&sys.clients);
+    let (connected, [received, sent]) = (sys.client_count(), frontend.publishes());
     let disconnected = frontend.store.count(SessionCoordinator::offline_count) as u64;
     [
         Some(format!("highwater version {}", env!("CARGO_PKG_VERSION"))),
@@ -147,13 +128,13 @@ pub(crate) fn values<R: Runtime>(frontend: &MqttFrontend<R>) -> SysValues {
         number(disconnected),
         number(connected + disconnected),
         number(load(&sys.clients_max)),
-        number(sys.sum(|core| &core.subscriptions)),
-        number(sys.sum(|core| &core.received.packets)),
-        number(sys.sum(|core| &core.sent.packets)),
-        number(sys.sum(|core| &core.received.bytes)),
-        number(sys.sum(|core| &core.sent.bytes)),
-        number(sys.sum(|core| &core.received.publishes)),
-        number(sys.sum(|core| &core.sent.publishes)),
+        number(sys.cores.sum(|core| &core.subscriptions)),
+        number(sys.cores.sum(|core| &core.received.packets)),
+        number(sys.cores.sum(|core| &core.sent.packets)),
+        number(sys.cores.sum(|core| &core.received.bytes)),
+        number(sys.cores.sum(|core| &core.sent.bytes)),
+        number(received.by_qos.iter().sum()),
+        number(sent.by_qos.iter().sum()),
         number(load(&stats.expired_messages) + load(&stats.oversized_messages)),
         frontend.retained.message_count().and_then(number),
     ]
@@ -166,11 +147,11 @@ mod tests {
     #[test]
     fn the_counters_of_all_cores_are_summed_and_the_maximum_of_clients_is_kept() {
         let sys = SysCounters::new(Duration::ZERO);
-        sys.add_core().received.add(b"\xc0\0\x32\x05\0\x01t");
-        sys.add_core().received.add(b"\xc0\0");
-        assert_eq!(sys.sum(|core| &core.received.packets), 3);
-        assert_eq!(sys.sum(|core| &core.received.publishes), 1);
-        assert_eq!(sys.sum(|core| &core.received.bytes), 11);
+        sys.cores.add_core().received.add(b"\xc0\0\x32\x05\0\x01t");
+        sys.cores.add_core().received.add(b"\xc0\0");
+        assert_eq!(sys.cores.sum(|core| &core.received.packets), 3);
+        assert_eq!(sys.cores.sum(|core| &core.received.publishes[1]), 1);
+        assert_eq!(sys.cores.sum(|core| &core.received.bytes), 11);
         (0..3).for_each(|_| sys.client_connected());
         (0..2).for_each(|_| sys.client_disconnected());
         sys.client_connected();

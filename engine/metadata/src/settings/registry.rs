@@ -4,6 +4,7 @@ use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;
 use super::key::{HIDDEN, Key};
 use super::listener_keys::{LISTENER_KEYS, split_override};
+use super::metrics_keys::METRICS_KEYS;
 use super::nearest::nearest;
 use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
@@ -68,6 +69,7 @@ pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
         LISTENER_KEYS,
         SECURITY_KEYS,
         quota_keys::BROKER,
+        METRICS_KEYS,
     ]
     .into_iter()
     .flatten()

@@ -3,6 +3,7 @@
 use super::address::{self, Address};
 use super::coordinators::{InternalTopicSettings, TransactionSettings};
 use super::layers::Layers;
+use super::metrics_keys::MetricsSettings;
 use super::nodes::{self, ClusterNode};
 use super::quota_keys::{QuotaSettings, ThrottledReplicas};
 use super::security_keys::SecuritySettings;
@@ -152,6 +153,8 @@ pub struct BrokerSettings {
     pub durability_default: Durability,
     /// `fetch.max.bytes`.
     pub fetch_bytes_max: u64,
+    /// The settings of `/metrics`.
+    pub metrics: MetricsSettings,
     /// `group.initial.rebalance.delay.ms`.
     pub group_initial_rebalance_delay_ms: u64,
     /// `group.max.session.timeout.ms`.
@@ -324,6 +327,7 @@ impl Layers<'_> {
             auto_create_topics: flag("auto.create.topics.enable"),
             leader_rebalance: flag("auto.leader.rebalance.enable"),
             leader_check_interval_s: count("leader.imbalance.check.interval.seconds"),
+            metrics: self.metrics_settings(),
             forward_writes: flag("forward_writes"),
             heartbeat_interval_ms: count("broker.heartbeat.interval.ms"),
             rack: self.broker_value("broker.rack").map(|rack| rack.value),

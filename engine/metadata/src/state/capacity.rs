@@ -148,6 +148,7 @@ mod tests {
             open_files_limit: LIMIT,
             connections_max: 400,
             free_bytes: free_mib << 20,
+            total_bytes: u64::MAX,
             free_inodes,
         };
         Capacity {

@@ -19,6 +19,7 @@ use crate::client::{Caller, ClientSoftware};
 use crate::context::Context;
 use crate::dispatch::{Reply, dispatch};
 use crate::handlers::produce::{self, Progress};
+use crate::metrics::api_key;
 use crate::throttles::Throttles;
 
 /// Overall timeout for a forwarded request.
@@ -84,7 +85,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         let limit = if looks { DESCRIBE_TIMEOUT } else { LIMIT };
         let reply = match self.broker.call_controller(call, limit).await {
             Ok(PeerReply::Forwarded(response)) if !response.is_empty() => {
-                Reply::Now(vec![response])
+                Reply::Now(vec![response], 0)
             }
             Ok(_) => Reply::Close,
             // Retry: by now there is a new controller, or none, in which case this node responds
@@ -132,6 +133,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             login_end: None,
             software: ClientSoftware::default(),
             throttles: Throttles::default(),
+            counters: Arc::clone(&self.counters().forwarded),
         };
         Some((caller, frame.clone()))
     }
@@ -142,6 +144,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         mut caller: Caller,
         frame: Bytes,
     ) -> PeerReply {
+        let key = api_key(&frame);
         let mut reply = match decode_request(&frame) {
             Ok((_, request)) if self.forwards(&request) => {
                 return PeerReply::Rejected(PeerRejection::NotController(
@@ -168,7 +171,13 @@ impl<R: Runtime> KafkaFrontend<R> {
         };
         loop {
             match reply {
-                Reply::Now(parts) => return PeerReply::Forwarded(joined(&parts)),
+                Reply::Now(parts, error) => {
+                    // The client's broker decodes a Produce response, and counts its error.
+                    if key != ApiKey::Produce as i16 {
+                        caller.counters.count_error(key, error);
+                    }
+                    return PeerReply::Forwarded(joined(&parts));
+                }
                 Reply::Later(later) => reply = later.await,
                 Reply::NoResponse | Reply::Close => return PeerReply::Forwarded(Bytes::new()),
             }

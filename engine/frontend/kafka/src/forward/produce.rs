@@ -394,7 +394,7 @@ fn sequences_of(part: &ProduceRequest) -> Vec<(StreamKey, Producer)> {
 async fn await_reply(mut reply: Reply) -> Option<Bytes> {
     loop {
         match reply {
-            Reply::Now(parts) => return Some(super::controller::joined(&parts)),
+            Reply::Now(parts, _) => return Some(super::controller::joined(&parts)),
             Reply::Later(later) => reply = later.await,
             Reply::NoResponse | Reply::Close => return None,
         }

@@ -9,14 +9,16 @@
 mod markers;
 mod verification;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_broker::access::{Router, unavailable};
 use highwater_broker::coordinator::{CoordinatorError, Service};
-use highwater_coordinator::transactions::{Config, Event, TransactionCoordinator, WriteMarker};
+use highwater_coordinator::transactions::{
+    Config, Event, Outcomes, TransactionCoordinator, WriteMarker,
+};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_partition::PartitionKey;
@@ -41,6 +43,14 @@ const CALLS_MAX: usize = 2_048;
 #[derive(Default)]
 pub(crate) struct Transactions {
     calls: AtomicUsize,
+    outcomes: Mutex<Outcomes>,
+}
+
+impl Transactions {
+    /// The transactions that this broker has decided since its start.
+    pub(crate) fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
+        self.outcomes.lock().expect("the lock is not poisoned")
+    }
 }
 
 impl Service for Transactions {
@@ -63,6 +73,12 @@ impl Service for Transactions {
 
     fn error(error: CoordinatorError) -> ResponseError {
         error.wire()
+    }
+
+    fn collect_counts(&self, coordinator: &mut TransactionCoordinator) {
+        if coordinator.has_outcomes() {
+            coordinator.move_outcomes_to(&mut self.outcomes());
+        }
     }
 
     async fn call<R: Runtime>(

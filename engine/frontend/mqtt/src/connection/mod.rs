@@ -30,6 +30,7 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -194,7 +195,7 @@ impl<R: Runtime> Connection<R> {
             quota: RefCell::default(),
             sys: sys::SysRequests::default(),
             responses: RefCell::new(Responses::starting_with(connack)),
-            in_flight: RefCell::new(InFlight::new(in_flight_max)),
+            in_flight: RefCell::new(InFlight::new(in_flight_max, Arc::clone(&hub.counters))),
             last_input: Cell::new(now),
             is_reading: Cell::new(true),
             is_writing: Cell::new(false),

@@ -292,6 +292,7 @@ fn encode_next<R: Runtime>(
     if options.topic_alias_maximum > 0 {
         aliases.apply(options.topic_alias_maximum, &mut publish, extra, fits);
     }
+    (hub.counters.kafka_records_sent).add_local(entry.is_from_kafka.into());
     publish.encode_head(
         options.version,
         Properties::from_encoded(extra),

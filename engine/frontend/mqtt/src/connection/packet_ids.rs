@@ -8,10 +8,12 @@
 //! A message is sent again only after a reconnect, and is read from the log then.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use highwater_protocol_mqtt::{PacketType, QoS, ReasonCode};
 
 use crate::references::{Reference, Ticket};
+use crate::sys::CoreCounters;
 
 /// The packet ids in use.
 #[derive(Debug)]
@@ -24,6 +26,14 @@ pub(super) struct InFlight {
     owes_releases: bool,
     /// Whether the id after `last_id` may be in use by any entry, and not only by the oldest.
     is_wrapped: bool,
+    /// Their `in_flight` includes the length of `entries`.
+    counters: Arc<CoreCounters>,
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.counters.in_flight.sub(self.entries.len() as u64);
+    }
 }
 
 #[derive(Debug)]
@@ -51,13 +61,14 @@ pub(super) struct Acknowledged {
 pub(super) struct WrongAcknowledgement;
 
 impl InFlight {
-    pub(super) fn new(limit: u16) -> Self {
+    pub(super) fn new(limit: u16, counters: Arc<CoreCounters>) -> Self {
         Self {
             entries: VecDeque::new(),
             limit,
             last_id: 0,
             owes_releases: false,
             is_wrapped: false,
+            counters,
         }
     }
 
@@ -68,7 +79,7 @@ impl InFlight {
         } else {
             first_response(message.qos)
         };
-        self.entries.push_back(Entry {
+        self.push(Entry {
             message,
             next,
             is_sent: false,
@@ -114,7 +125,7 @@ impl InFlight {
             packet_id: self.last_id,
             ..message
         };
-        self.entries.push_back(Entry {
+        self.push(Entry {
             message,
             next: first_response(message.qos),
             is_sent: true,
@@ -138,7 +149,7 @@ impl InFlight {
         let ticket = entry.message.ticket.take();
         match entry.next {
             PacketType::PubRec => (entry.next, self.owes_releases) = (PacketType::PubComp, true),
-            _ => drop(self.entries.remove(at)),
+            _ => drop(self.remove(at)),
         }
         ticket
     }
@@ -186,7 +197,7 @@ impl InFlight {
                 })
             }
             expected if expected == packet => {
-                let ticket = self.entries.remove(at).and_then(|it| it.message.ticket);
+                let ticket = self.remove(at).and_then(|it| it.message.ticket);
                 if self.entries.is_empty() {
                     // An idle connection keeps no large buffer.
                     self.entries.shrink_to(4);
@@ -198,6 +209,19 @@ impl InFlight {
             }
             _ => Err(WrongAcknowledgement),
         }
+    }
+
+    #[inline]
+    fn push(&mut self, entry: Entry) {
+        self.counters.in_flight.add_local(1);
+        self.entries.push_back(entry);
+    }
+
+    #[inline]
+    fn remove(&mut self, at: usize) -> Option<Entry> {
+        let (entry, count) = (self.entries.remove(at)?, &self.counters.in_flight);
+        count.set(count.get() - 1);
+        Some(entry)
     }
 
     #[inline]
@@ -255,7 +279,7 @@ mod tests {
 
     #[test]
     fn only_the_last_acknowledgement_of_a_known_id_raises_the_quota() {
-        let in_flight = &mut InFlight::new(1);
+        let in_flight = &mut InFlight::new(1, Arc::default());
         let id = in_flight.start(message(0, QoS::ExactlyOnce));
         assert_eq!(release(in_flight, PubComp, id + 1, OK), Ok(None));
         assert_eq!(
@@ -279,7 +303,7 @@ mod tests {
 
     #[test]
     fn packet_ids_wrap_around_zero_and_ids_in_use() {
-        let in_flight = &mut InFlight::new(2);
+        let in_flight = &mut InFlight::new(2, Arc::default());
         let held = in_flight.start(message(0, QoS::AtLeastOnce));
         for _ in 0..70_000 {
             let id = in_flight.start(message(0, QoS::AtLeastOnce));
@@ -290,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_resumed_session_resends_within_its_new_quota_and_releases_what_it_cannot_resend() {
-        let (in_flight, mut released) = (&mut InFlight::new(3), Vec::new());
+        let (in_flight, mut released) = (&mut InFlight::new(3, Arc::default()), Vec::new());
         for id in 1..=5 {
             in_flight.restore(message(id, QoS::ExactlyOnce), id == 1);
         }

@@ -173,6 +173,7 @@ mod tests {
                         payload,
                         fields,
                         headers,
+                        is_from_kafka: false,
                     },
                     0,
                     source,

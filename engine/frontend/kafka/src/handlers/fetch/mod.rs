@@ -24,6 +24,7 @@ use crate::context::Context;
 use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
 use crate::fetch_session::{FetchContext, FetchParams, Key, SessionError};
+use crate::metrics::{CoreCounters, FirstError};
 use crate::throttles::throttle_time_ms;
 use access::ReadAccess;
 
@@ -111,6 +112,7 @@ pub(crate) async fn handle<R: Runtime>(
     let fetch = Fetch {
         frontend,
         broker,
+        counters: context.counters,
         peer: context.peer,
         listener: context.listener,
         version,
@@ -150,9 +152,10 @@ pub(crate) async fn handle<R: Runtime>(
         Ok((mut response, records)) => {
             let len = records.iter().flatten().map(|part| part.len()).sum();
             response.throttle_time_ms = throttle_time_ms(throttles.record_fetch(quotas, len));
+            (records.iter()).for_each(|parts| context.counters.count_fetched(parts));
             let id = context.header.correlation_id;
             match fetch::encode(id, version, &response, &records) {
-                Ok(parts) => Reply::Now(parts),
+                Ok(parts) => Reply::Now(parts, response.first_error()),
                 Err(error) => {
                     crate::dispatch::log_bug(broker, &error);
                     Reply::Close
@@ -390,6 +393,7 @@ impl ReadResult {
 struct Fetch<'a, R: Runtime> {
     frontend: &'a KafkaFrontend<R>,
     broker: &'a Arc<Broker<R>>,
+    counters: &'a CoreCounters,
     peer: SocketAddr,
     listener: &'a str,
     version: i16,

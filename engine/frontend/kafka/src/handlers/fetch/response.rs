@@ -8,13 +8,14 @@ use highwater_protocol_kafka::message::messages::fetch_response::{
     AbortedTransaction, FetchableTopicResponse, PartitionData,
 };
 use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
-use highwater_record::{Corrupt, CrcSeed, StoredBatch};
+use highwater_record::{Corrupt, CrcSeed, Flags, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position};
 
 use super::compress::{self, Uncompressed};
 use super::{Fetch, FetchTarget, ReadResult};
 use crate::fetch_session::{FetchContext, Key, SentOffsets, SessionError};
+use crate::metrics::record_count;
 
 impl<R: Runtime> Fetch<'_, R> {
     /// Builds the response, and records in the fetch session which offsets were sent (KIP-227;
@@ -166,7 +167,8 @@ impl<R: Runtime> Fetch<'_, R> {
                 let max_bytes = max_bytes.min(self.broker.response_memory().room());
                 let len = bytes.len().min(max_bytes + batch::PIECE_BYTES_MAX);
                 let mut out = self.frontend.buffers.take(len);
-                reframe(&bytes, seed, from, max_bytes, &mut out)?;
+                let from_mqtt = reframe(&bytes, seed, from, max_bytes, &mut out)?;
+                self.counters.mqtt_records_out.add(from_mqtt);
                 Ok(vec![out.freeze()])
             }
             Readable::Tail { batches, .. } => Ok(batches.iter().flat_map(original_parts).collect()),
@@ -186,25 +188,33 @@ fn aborted_transactions(readable: &Readable) -> impl Iterator<Item = AbortedTran
 }
 
 /// Encodes stored batches as v2 batches until `max_bytes` are written. Writes at least one batch.
+/// Returns how many of the records MQTT clients have published.
 fn reframe(
     stored: &[u8],
     seed: CrcSeed,
     from: Offset,
     max_bytes: usize,
     out: &mut BytesMut,
-) -> Result<(), Corrupt> {
-    let mut at = 0;
+) -> Result<u64, Corrupt> {
+    let (mut at, mut from_mqtt) = (0, 0);
     while let Some(batch) = StoredBatch::parse(&stored[at..], Position(at as u64), seed)? {
         let left = max_bytes.saturating_sub(out.len());
         if left == 0 && !out.is_empty() {
             break;
         }
-        if !batch::encode(&batch, from, left, out)?.is_whole {
+        let start = out.len();
+        let encoded = batch::encode(&batch, from, left, out)?;
+        if let Some(Ok(first)) = batch.frames().next()
+            && first.flags.has(Flags::ORIGIN_MQTT)
+        {
+            from_mqtt += record_count(&[&out[start..]]);
+        }
+        if !encoded.is_whole {
             break;
         }
         at += batch.bytes.len();
     }
-    Ok(())
+    Ok(from_mqtt)
 }
 
 /// Returns a batch from the tail cache in two parts: a copy of its header, patched with the base

@@ -147,6 +147,11 @@ impl<R: Runtime> Shared<'_, R> {
         });
         let leader = (partition, &topic.settings);
         let appended = append_to_leader(self.broker, leader, &mut decoded.batch, original, acks);
+        if appended.as_ref().is_ok_and(|it| !it.duplicate) {
+            let (counters, facts) = (self.context.counters, decoded.batch.facts());
+            counters.records_in.add(facts.record_count.into());
+            counters.bytes_in.add(bytes as u64);
+        }
         appended.map_err(|rejection| match rejection {
             AppendRejection::Partition(error) => self.to_rejection(partition, wire, error),
             other => BatchRejection::new(other.wire(), other.to_string()),

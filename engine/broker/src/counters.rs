@@ -1,0 +1,78 @@
+//! What the core of a broker counts for metrics.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use highwater_metadata::settings::{Listener, Protocol};
+use highwater_partition::PartitionCounters;
+use highwater_runtime::metrics::Counter;
+
+/// The counters of a broker's core, since its start. None is written per request.
+#[derive(Debug, Default)]
+pub struct BrokerCounters {
+    /// Those of the partitions.
+    pub partitions: Arc<PartitionCounters>,
+    /// Those of the log cleaner.
+    pub cleaner: CleanerCounters,
+    /// How long opening and recovering the logs took at startup, in microseconds.
+    pub recovery_us: Counter,
+    /// The bytes of torn writes that this recovery truncated.
+    pub recovery_truncated_bytes: Counter,
+    listeners: Mutex<BTreeMap<Arc<str>, Arc<ListenerCounters>>>,
+}
+
+/// The work of the log cleaner.
+#[derive(Debug, Default)]
+pub struct CleanerCounters {
+    /// Completed passes.
+    pub passes: Counter,
+    /// Failed passes.
+    pub failures: Counter,
+    /// The size of the segments that completed passes have read.
+    pub read_bytes: Counter,
+    /// The size of those segments afterwards.
+    pub written_bytes: Counter,
+    /// The duration of the completed passes, in microseconds.
+    pub busy_us: Counter,
+}
+
+/// The connections of one listener.
+#[derive(Debug)]
+pub struct ListenerCounters {
+    /// The listener's name.
+    pub name: Arc<str>,
+    /// The protocol that it serves.
+    pub protocol: Protocol,
+    /// Open connections.
+    pub open: Counter,
+    /// Connections that were admitted.
+    pub accepted: Counter,
+    /// Connections that were closed at once because of a connection limit.
+    pub rejected: Counter,
+    /// Admitted connections that ended before their TLS handshake was complete.
+    pub failed_handshakes: Counter,
+}
+
+impl BrokerCounters {
+    /// The counters of the listeners that are served, ordered by name.
+    pub fn listeners(&self) -> Vec<Arc<ListenerCounters>> {
+        let listeners = self.listeners.lock().expect("the lock is not poisoned");
+        listeners.values().cloned().collect()
+    }
+
+    /// The counters of `listener`, which all cores share.
+    pub(crate) fn of_listener(&self, listener: &Listener) -> Arc<ListenerCounters> {
+        let mut listeners = self.listeners.lock().expect("the lock is not poisoned");
+        let entry = listeners.entry(Arc::clone(&listener.name));
+        Arc::clone(entry.or_insert_with(|| {
+            Arc::new(ListenerCounters {
+                name: Arc::clone(&listener.name),
+                protocol: listener.protocol,
+                open: Counter::default(),
+                accepted: Counter::default(),
+                rejected: Counter::default(),
+                failed_handshakes: Counter::default(),
+            })
+        }))
+    }
+}

@@ -1,0 +1,50 @@
+//! What the group coordinator reports for metrics.
+
+use std::sync::Arc;
+
+use super::{Coordinator, GroupState};
+
+/// Why a rebalance started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RebalanceReason {
+    /// A new member joined.
+    Join,
+    /// A known member joined again, for example with another subscription.
+    Rejoin,
+    /// A member sent LeaveGroup.
+    Leave,
+    /// A member missed its heartbeat or its SyncGroup.
+    Timeout,
+    /// The assignment could not be written.
+    WriteFailure,
+}
+
+impl RebalanceReason {
+    /// The label of each reason, in the order of the variants.
+    pub const ALL: [&str; 5] = ["join", "rejoin", "leave", "timeout", "write_failure"];
+}
+
+/// A snapshot of one group.
+#[derive(Clone, Debug)]
+pub struct GroupSample {
+    /// The group id.
+    pub id: Arc<str>,
+    /// The group's state.
+    pub state: GroupState,
+    /// The number of members.
+    pub member_count: usize,
+    /// The rebalances since the coordinator was loaded, indexed by [`RebalanceReason`].
+    pub rebalances: [u64; RebalanceReason::ALL.len()],
+}
+
+impl Coordinator {
+    /// A snapshot of each group.
+    pub fn samples(&self) -> impl Iterator<Item = GroupSample> {
+        self.groups.values().map(|group| GroupSample {
+            id: Arc::clone(&group.id),
+            state: group.state,
+            member_count: group.members.len(),
+            rebalances: group.rebalances,
+        })
+    }
+}

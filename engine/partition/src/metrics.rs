@@ -1,0 +1,183 @@
+//! What partitions count for metrics, and a snapshot of one replica for a scrape.
+
+use highwater_metadata::PartitionState;
+use highwater_record::{Flags, StagedBatch};
+use highwater_runtime::Runtime;
+use highwater_runtime::metrics::{Counter, Histogram};
+use highwater_types::{BrokerId, LeaderEpoch, Offset};
+
+use crate::partition::State;
+use crate::role::Role;
+use crate::{Offsets, Partition, Status};
+
+/// Counters that all partitions of a broker share. None is written per append.
+#[derive(Debug, Default)]
+pub struct PartitionCounters {
+    /// The duration of each group commit, including the wait for a thread.
+    pub fsyncs: Histogram,
+    /// Failed writes and fsyncs that took a partition offline.
+    pub disk_failures: Counter,
+    /// Offsets that followers truncated because they diverged from the leader.
+    pub truncated_records: Counter,
+    /// Replicas that left the ISR of a partition that this broker leads.
+    pub isr_shrinks: Counter,
+    /// Replicas that joined the ISR of a partition that this broker leads.
+    pub isr_expansions: Counter,
+    /// Clean elections that this broker won as the preferred replica.
+    pub preferred_elections: Counter,
+    /// Clean elections that this broker won as another replica.
+    pub other_elections: Counter,
+    /// Elections that this broker won from outside the ISR and the ELR.
+    pub unclean_elections: Counter,
+}
+
+impl PartitionCounters {
+    fn count_isr_change(&self, before: &[BrokerId], after: &[BrokerId]) {
+        let missing = |from: &[BrokerId], of: &[BrokerId]| {
+            of.iter().filter(|id| !from.contains(id)).count() as u64
+        };
+        self.isr_shrinks.add(missing(after, before));
+        self.isr_expansions.add(missing(before, after));
+    }
+
+    fn count_election(&self, is_unclean: bool, is_preferred: bool) {
+        match (is_unclean, is_preferred) {
+            (true, _) => self.unclean_elections.add(1),
+            (false, true) => self.preferred_elections.add(1),
+            (false, false) => self.other_elections.add(1),
+        }
+    }
+}
+
+/// What clients have appended, without duplicates. Index 0 is Kafka, and index 1 is MQTT.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AppendCounts {
+    /// The number of records.
+    pub records: [u64; 2],
+    /// Their size in the log.
+    pub bytes: [u64; 2],
+}
+
+impl AppendCounts {
+    #[inline]
+    pub(crate) fn count(&mut self, batch: &StagedBatch) {
+        let first = batch.frames().next();
+        let at = usize::from(first.is_some_and(|it| it.flags.has(Flags::ORIGIN_MQTT)));
+        self.records[at] += u64::from(batch.facts().record_count);
+        self.bytes[at] += batch.len() as u64;
+    }
+
+    /// Adds `other` to these counts.
+    pub fn add(&mut self, other: &Self) {
+        for at in 0..self.records.len() {
+            self.records[at] += other.records[at];
+            self.bytes[at] += other.bytes[at];
+        }
+    }
+}
+
+/// A consistent snapshot of one replica.
+#[derive(Clone, Debug)]
+pub struct ReplicaSample {
+    /// Whether a disk failure has taken the replica offline.
+    pub is_offline: bool,
+    /// The watermarks.
+    pub offsets: Offsets,
+    /// The size of the log.
+    pub bytes: u64,
+    /// If the topic is compacted, the size of the sealed segments that the cleaner has not
+    /// processed, and that of all sealed segments.
+    pub dirty_and_sealed_bytes: Option<(u64, u64)>,
+    /// The appends since the previous sample.
+    pub appended: AppendCounts,
+    /// Present if this broker is the leader.
+    pub leader: Option<LeaderSample>,
+}
+
+/// What only the leader knows about a partition.
+#[derive(Clone, Debug)]
+pub struct LeaderSample {
+    /// The leader epoch.
+    pub epoch: LeaderEpoch,
+    /// The size of the ISR.
+    pub in_sync_count: usize,
+    /// Whether the ISR is smaller than the replication factor.
+    pub is_under_replicated: bool,
+    /// Whether the ISR is smaller than `min.insync.replicas`.
+    pub is_under_min_isr: bool,
+    /// By how many offsets each follower's log ends before the leader's. A follower that has not
+    /// fetched in this epoch is assumed to be where the epoch began.
+    pub follower_lags: Vec<(BrokerId, u64)>,
+}
+
+impl<R: Runtime> Partition<R> {
+    /// Counts the ISR change or the election that `wanted`, in which this broker leads, brings.
+    pub(crate) fn count_leader_change(
+        &self,
+        state: &State<R>,
+        wanted: &PartitionState,
+        is_same_epoch: bool,
+    ) {
+        let counters = &state.config.counters;
+        match &state.role {
+            Role::Leading(leader) => {
+                let before = leader.isr_state();
+                if wanted.partition_epoch > before.epoch {
+                    counters.count_isr_change(&before.in_sync, &wanted.in_sync);
+                }
+            }
+            // The first leader of a partition is not elected.
+            _ if is_same_epoch || wanted.leader_epoch == LeaderEpoch(0) => {}
+            _ => {
+                let is_preferred = wanted.replicas.first() == Some(&self.me.0);
+                counters.count_election(wanted.unclean == wanted.leader_epoch, is_preferred);
+            }
+        }
+    }
+
+    /// Describes this replica, and resets its [`AppendCounts`]: the caller keeps their sum, which
+    /// then does not decrease when a replica moves to another broker.
+    pub fn take_sample(&self) -> ReplicaSample {
+        let mut state = self.lock();
+        let (log, offsets) = (&state.log, state.offsets);
+        let dirty_and_sealed_bytes = log.config().compaction.map(|_| {
+            let (clean, mut sums) = (log.compaction().clean, (0, 0));
+            for segment in log.segments().filter(|it| it.sealed) {
+                sums.0 += if segment.end > clean {
+                    segment.bytes
+                } else {
+                    0
+                };
+                sums.1 += segment.bytes;
+            }
+            sums
+        });
+        let leader = match &state.role {
+            Role::Leading(leader) => {
+                let isr = leader.isr_state();
+                let lag = |id: &BrokerId| {
+                    let end = leader.follower_offsets(*id).map(|it| it.end);
+                    let end: Offset = end.unwrap_or(leader.epoch_start_offset());
+                    (*id, offsets.end.0.saturating_sub(end.0))
+                };
+                let followers = isr.replicas.iter().filter(|id| **id != self.me.0);
+                Some(LeaderSample {
+                    epoch: state.epoch,
+                    in_sync_count: isr.in_sync.len(),
+                    is_under_replicated: isr.in_sync.len() < isr.original_replica_count,
+                    is_under_min_isr: leader.is_under_min_isr(state.config.min_in_sync),
+                    follower_lags: followers.map(lag).collect(),
+                })
+            }
+            Role::Idle | Role::Following(_) | Role::Resigned { .. } => None,
+        };
+        ReplicaSample {
+            is_offline: matches!(state.status, Status::Offline(_)),
+            offsets,
+            bytes: log.size(),
+            dirty_and_sealed_bytes,
+            leader,
+            appended: std::mem::take(&mut state.append_counts),
+        }
+    }
+}

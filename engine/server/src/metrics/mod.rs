@@ -1,0 +1,5 @@
+//! The metrics of a broker.
+
+mod traffic;
+
+pub use traffic::{ProtocolTraffic, Traffic};
