@@ -3,6 +3,7 @@
 //! The production process and the simulator both run a [`Server`]. This is the only engine crate
 //! that knows every front end, so a new client protocol is added here.
 
+pub mod cluster_view;
 pub mod metrics;
 
 use std::future::poll_fn;
@@ -19,6 +20,8 @@ use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
 use highwater_metadata::settings::{self, Protocol};
 use highwater_runtime::{DiskError, Listener, Runtime};
 
+use crate::cluster_view::Reporter;
+
 /// A running broker. Clones share it and may be sent to other cores.
 ///
 /// The core holds its front ends weakly: keep a clone for as long as the broker runs.
@@ -28,6 +31,7 @@ pub struct Server<R: Runtime> {
     security: Arc<Security<R>>,
     kafka: Arc<KafkaFrontend<R>>,
     mqtt: Arc<MqttFrontend<R>>,
+    reporter: Arc<Reporter<R>>,
 }
 
 impl<R: Runtime> Server<R> {
@@ -50,7 +54,8 @@ impl<R: Runtime> Server<R> {
             Arc::clone(&quotas),
         );
         let mqtt = MqttFrontend::new(Arc::clone(&broker), Arc::clone(&security), quotas);
-        let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
+        let reporter = Reporter::new(&broker, &kafka, &mqtt);
+        let frontends: [Arc<dyn Frontend>; 3] = [kafka.clone(), mqtt.clone(), reporter.clone()];
         let report = startup.run(&frontends).await;
         mqtt.activate_rules().await;
         Ok((
@@ -59,6 +64,7 @@ impl<R: Runtime> Server<R> {
                 security,
                 kafka,
                 mqtt,
+                reporter,
             },
             report,
         ))

@@ -97,6 +97,16 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
         self.slot(&shards, index as usize).map_err(S::error)
     }
 
+    /// Like [`Coordinators::shard_at`], but never opens a shard, so no task is spawned on the
+    /// calling thread. Returns `None` if the shard is not open, or another broker may have taken
+    /// it over.
+    pub fn open_shard_at(&self, index: u32) -> Option<Arc<Shard<R, S>>> {
+        let shard = self.lock().slots.get(index as usize)?.clone()?;
+        let state = self.broker.metadata().state();
+        let newest = state.partition_by_id(shard.partition().key())?.leader_epoch;
+        (newest <= shard.epoch() && !self.broker.lease_expired()).then_some(shard)
+    }
+
     /// Returns all shards on this broker.
     ///
     /// # Errors

@@ -79,6 +79,7 @@ impl<R: Runtime> Broker<R> {
                 | Call::Read { .. }
                 | Call::CommittedEnd(_)
                 | Call::NextSequence { .. }
+                | Call::View(_)
                 | Call::Mqtt(_)
                 | Call::Transaction(_)
         );
@@ -102,7 +103,7 @@ impl<R: Runtime> Broker<R> {
                 Ok((first, end)) => Reply::ProducerIds { first, end },
                 Err(error) => commit_rejection(error),
             },
-            Call::Forward { .. } | Call::Mqtt(_) | Call::Transaction(_) => {
+            Call::Forward { .. } | Call::View(_) | Call::Mqtt(_) | Call::Transaction(_) => {
                 let mut frontends = self.frontends.iter();
                 match frontends.find_map(|one| one.handle_call(&call)) {
                     Some(response) => response.await,

@@ -1,5 +1,6 @@
 //! Read-only queries: ListGroups, DescribeGroups and OffsetFetch.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,6 +17,8 @@ pub struct Listed {
     pub protocol_type: Arc<str>,
     /// The group's state.
     pub state: GroupState,
+    /// The number of members.
+    pub member_count: usize,
 }
 
 /// One group in a DescribeGroups response.
@@ -27,6 +30,8 @@ pub struct Description {
     pub protocol_type: Arc<str>,
     /// The selected protocol (assignor); empty unless the group is stable.
     pub protocol_name: Arc<str>,
+    /// The generation id.
+    pub generation: i32,
     /// The members.
     pub members: Vec<DescribedMember>,
 }
@@ -92,10 +97,17 @@ impl Coordinator {
 
     /// Lists all groups.
     pub fn list(&self) -> impl Iterator<Item = Listed> {
-        self.groups.values().map(|group| Listed {
+        self.list_from(Bound::Unbounded)
+    }
+
+    /// Lists the groups from the id `start` on, ordered by id.
+    pub fn list_from(&self, start: Bound<&str>) -> impl Iterator<Item = Listed> {
+        let groups = self.groups.range::<str, _>((start, Bound::Unbounded));
+        groups.map(|(_, group)| Listed {
             group: Arc::clone(&group.id),
             protocol_type: group.protocol_type.clone().unwrap_or_else(|| Arc::from("")),
             state: group.state,
+            member_count: group.members.len(),
         })
     }
 
@@ -117,6 +129,7 @@ impl Coordinator {
         Some(Description {
             state: group.state,
             protocol_type: group.protocol_type.clone().unwrap_or_else(|| Arc::from("")),
+            generation: group.generation,
             members: members.collect(),
             protocol_name,
         })

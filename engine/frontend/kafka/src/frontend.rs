@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::coordinator::Coordinators;
 use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
-use highwater_coordinator::groups::Event;
+use highwater_coordinator::groups::{Coordinator, Event};
 use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Call;
@@ -94,6 +94,19 @@ impl<R: Runtime> KafkaFrontend<R> {
             connection::serve(shared, reader, writer, accepted)
         };
         broker.accept(runtime, listener, serve).await;
+    }
+
+    /// The partition of `__consumer_offsets` that stores the group `id`; `None` until that topic
+    /// exists.
+    pub fn group_partition(&self, id: &str) -> Option<(TopicId, u32)> {
+        self.groups.partition(id)
+    }
+
+    /// Calls `look` with the group coordinator of a partition of `__consumer_offsets`. Its requests
+    /// wait meanwhile. Returns false if this broker does not serve the partition now.
+    pub fn read_groups(&self, partition: u32, look: &mut dyn FnMut(&Coordinator)) -> bool {
+        let shard = self.groups.open_shard_at(partition);
+        shard.is_some_and(|shard| shard.read(look).is_ok())
     }
 
     /// The rights of `caller`.

@@ -14,6 +14,10 @@ use highwater_types::{
 
 use super::admin::{AccessQuery, AdminCall, MappingStatus, SessionDescription};
 use super::fields::{Field, Input, Output, Tagged};
+use super::view::{
+    GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery, OffsetSelection, ReplicaQuery,
+    ReplicaReport, StatusReport, TrafficReport, ViewCall, ViewReply,
+};
 use super::{
     AlterIsrErrorCode, Assignment, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat,
     MemberReport, MqttCall, NewTopic, Notice, PartitionFetchResponse, PeerRejection, Registration,
@@ -118,6 +122,7 @@ tagged!(Call {
     21 Transaction(call),
     22 CompactedRecords { partition, from, resolve_below },
     23 NextSequence { partition, producer },
+    24 View(call),
 });
 
 tagged!(Reply {
@@ -150,6 +155,7 @@ tagged!(Reply {
     92 SessionDescriptions(sessions),
     93 SessionDeleted(existed),
     94 Denied(operation),
+    95 View(reply),
 });
 
 tagged!(TransactionCall {
@@ -498,6 +504,100 @@ tagged!(AdminCall {
     3 DescribeSession(client_id),
     4 DeleteSession(client_id),
     5 Authorize(query),
+});
+
+tagged!(ViewCall {
+    1 Status,
+    2 Replicas(queries),
+    3 Groups(query),
+    4 Group(id),
+});
+
+tagged!(ViewReply {
+    1 Status(status),
+    2 Replicas(reports),
+    3 Groups(page),
+    4 Group(details),
+});
+
+tagged!(OffsetSelection {
+    1 None,
+    2 Topic(id),
+    3 All,
+});
+
+boxed!(StatusReport, GroupsQuery, GroupsPage, GroupDetails);
+
+fields!(StatusReport {
+    version: String,
+    started_ms: i64,
+    time_ms: i64,
+    log_bytes: u64,
+    disk_free_bytes: Option<u64>,
+    disk_total_bytes: Option<u64>,
+    is_disk_full: bool,
+    fsync_count: u64,
+    fsync_us: u64,
+    kafka: TrafficReport,
+    mqtt: TrafficReport,
+});
+
+fields!(TrafficReport {
+    connections: u64,
+    records_in: u64,
+    bytes_in: u64,
+    bytes_out: u64,
+});
+
+fields!(ReplicaQuery {
+    partition: (TopicId, u32),
+    committed: Vec<Offset>,
+});
+
+fields!(ReplicaReport {
+    partition: (TopicId, u32),
+    is_leader: bool,
+    log_start: Offset,
+    last_stable: Offset,
+    high_watermark: Offset,
+    log_end: Offset,
+    bytes: u64,
+    timestamps: Vec<(Offset, Option<i64>)>,
+});
+
+fields!(GroupsQuery {
+    partitions: Vec<u32>,
+    after: Option<(u32, String)>,
+    offsets: OffsetSelection,
+});
+
+fields!(GroupsPage {
+    groups: Vec<GroupReport>,
+    is_complete: bool,
+    next: Option<(u32, String)>,
+});
+
+fields!(GroupReport {
+    id: String,
+    state: String,
+    protocol_type: String,
+    member_count: u32,
+    offsets: Vec<(TopicId, Vec<(u32, Offset)>)>,
+});
+
+fields!(GroupDetails {
+    group: GroupReport,
+    assignor: String,
+    generation: i32,
+    members: Vec<GroupMember>,
+});
+
+fields!(GroupMember {
+    id: String,
+    instance_id: Option<String>,
+    client_id: String,
+    host: String,
+    assignment: Bytes,
 });
 
 fields!(AccessQuery {

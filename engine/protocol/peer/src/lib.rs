@@ -15,6 +15,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod transaction;
+pub mod view;
 
 pub use admin::{ADMIN_API_KEY, AccessQuery, AdminCall, MappingStatus, SessionDescription};
 pub use frame::{

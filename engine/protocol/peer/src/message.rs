@@ -121,6 +121,8 @@ pub enum Call {
         /// The producer.
         producer: ProducerIdAndEpoch,
     },
+    /// A request for the state of the receiver's replicas and groups.
+    View(crate::view::ViewCall),
     /// A request for the receiver's MQTT front end.
     Mqtt(MqttCall),
     /// A request between a transaction coordinator and a partition leader.
@@ -225,6 +227,8 @@ pub enum Reply {
     },
     /// Response to [`Call::NextSequence`]; 0 if the leader has no batch of that producer epoch.
     Sequence(i32),
+    /// Response to [`Call::View`].
+    View(crate::view::ViewReply),
     /// Response to [`MqttCall::Session`].
     Session(SessionResponse),
     /// Response to [`MqttCall::ListSessions`]; empty after the last page.

@@ -5,6 +5,7 @@
 
 mod messages;
 mod sessions;
+mod view;
 
 use std::fmt::Write;
 

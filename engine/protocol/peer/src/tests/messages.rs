@@ -266,6 +266,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     ]
     .into_iter()
     .chain(front_end_samples())
+    .chain(super::view::samples())
     .chain(super::sessions::samples())
     .collect()
 }

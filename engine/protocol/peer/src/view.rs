@@ -1,0 +1,181 @@
+//! The read-only calls with which a broker collects the state of the cluster for its HTTP API.
+//!
+//! The receiver applies no ACLs; the sender filters what it shows to a user.
+
+use bytes::Bytes;
+use highwater_types::{Offset, TopicId};
+
+/// A request for state that only the receiver has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ViewCall {
+    /// Requests the receiver's version, disk usage and counters.
+    Status,
+    /// Requests the offsets of the receiver's replicas.
+    Replicas(Vec<ReplicaQuery>),
+    /// Requests one page of the groups that the receiver coordinates.
+    Groups(Box<GroupsQuery>),
+    /// Requests the group with this id from its coordinator.
+    Group(String),
+}
+
+/// The response to the [`ViewCall`] of the same name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ViewReply {
+    /// The receiver's status.
+    Status(Box<StatusReport>),
+    /// Omits the partitions of which the receiver has no open replica.
+    Replicas(Vec<ReplicaReport>),
+    /// One page.
+    Groups(Box<GroupsPage>),
+    /// `None` if the group does not exist.
+    Group(Option<Box<GroupDetails>>),
+}
+
+/// A broker's version, disk usage and counters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatusReport {
+    /// The release.
+    pub version: String,
+    /// When the broker started, in ms since the Unix epoch. The counters start there.
+    pub started_ms: i64,
+    /// When the counters were read.
+    pub time_ms: i64,
+    /// The size of all its replicas.
+    pub log_bytes: u64,
+    /// The free space of the data directory's file system, if known.
+    pub disk_free_bytes: Option<u64>,
+    /// The size of that file system, if known.
+    pub disk_total_bytes: Option<u64>,
+    /// Whether writes are rejected because free space is low.
+    pub is_disk_full: bool,
+    /// The number of fsyncs.
+    pub fsync_count: u64,
+    /// Their total duration in microseconds.
+    pub fsync_us: u64,
+    /// The traffic of Kafka clients.
+    pub kafka: TrafficReport,
+    /// The traffic of MQTT clients.
+    pub mqtt: TrafficReport,
+}
+
+/// The traffic of one client protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TrafficReport {
+    /// Open connections.
+    pub connections: u64,
+    /// Records received.
+    pub records_in: u64,
+    /// Bytes received.
+    pub bytes_in: u64,
+    /// Bytes sent.
+    pub bytes_out: u64,
+}
+
+/// One partition of [`ViewCall::Replicas`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaQuery {
+    /// The topic and partition.
+    pub partition: (TopicId, u32),
+    /// The offsets for which a leader reports [`ReplicaReport::timestamps`].
+    pub committed: Vec<Offset>,
+}
+
+/// The offsets and size of one replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaReport {
+    /// The topic and partition.
+    pub partition: (TopicId, u32),
+    /// Whether the offsets are those of the partition: the replica is the leader, holds a lease and
+    /// knows the high watermark.
+    pub is_leader: bool,
+    /// The log start offset.
+    pub log_start: Offset,
+    /// The last stable offset.
+    pub last_stable: Offset,
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The log end offset.
+    pub log_end: Offset,
+    /// The size of the log.
+    pub bytes: u64,
+    /// For the offsets of [`ReplicaQuery::committed`], in the same order: the timestamp of the first
+    /// record that a `read_committed` consumer gets from there, or `None` if it gets none. An offset
+    /// is omitted if the leader could not read that record in time.
+    pub timestamps: Vec<(Offset, Option<i64>)>,
+}
+
+/// The body of [`ViewCall::Groups`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupsQuery {
+    /// Partitions of `__consumer_offsets`, in ascending order.
+    pub partitions: Vec<u32>,
+    /// [`GroupsPage::next`] of the previous page.
+    pub after: Option<(u32, String)>,
+    /// Which committed offsets to include.
+    pub offsets: OffsetSelection,
+}
+
+/// A subset of the committed offsets of each group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetSelection {
+    /// No offsets.
+    None,
+    /// Those of one topic. Groups that have none are omitted.
+    Topic(TopicId),
+    /// All offsets.
+    All,
+}
+
+/// Groups in the order of their partition of `__consumer_offsets`, then of their id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupsPage {
+    /// The groups.
+    pub groups: Vec<GroupReport>,
+    /// False if a requested partition was skipped, because its coordinator is loading or has moved.
+    pub is_complete: bool,
+    /// The partition and group id after which the next page starts; `None` on the last page.
+    pub next: Option<(u32, String)>,
+}
+
+/// A group with its committed offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupReport {
+    /// The group id.
+    pub id: String,
+    /// The state, as in ListGroups.
+    pub state: String,
+    /// The protocol type; empty if the group never had a member.
+    pub protocol_type: String,
+    /// The number of members.
+    pub member_count: u32,
+    /// The committed offsets by topic and partition, ordered by topic name and partition.
+    pub offsets: Vec<(TopicId, Vec<(u32, Offset)>)>,
+}
+
+/// A group with its members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupDetails {
+    /// The group with all its offsets.
+    pub group: GroupReport,
+    /// The selected protocol; empty unless the group is stable.
+    pub assignor: String,
+    /// The generation id.
+    pub generation: i32,
+    /// The members, ordered by id.
+    pub members: Vec<GroupMember>,
+}
+
+/// A member of a group, as in DescribeGroups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupMember {
+    /// The member id.
+    pub id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// The `client.id`.
+    pub client_id: String,
+    /// The address from which the member joined.
+    pub host: String,
+    /// The assignment, as the group's leader encoded it.
+    pub assignment: Bytes,
+}

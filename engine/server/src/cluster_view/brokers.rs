@@ -1,0 +1,193 @@
+//! Merges the metadata and the status of each broker into the overview of the cluster.
+
+use std::collections::BTreeMap;
+
+use highwater_metadata::{BrokerState, state};
+use highwater_protocol_peer::view::{StatusReport, TrafficReport};
+use highwater_types::{BrokerId, Endpoint};
+use serde::Serialize;
+
+use super::request::{Groups, Request};
+use super::rights::Rights;
+use super::topics::{is_under_replicated, min_isr};
+use crate::metrics::ProtocolTraffic;
+
+/// The brokers, and counts of what they hold.
+#[derive(Serialize)]
+pub struct Cluster {
+    /// The cluster id.
+    pub cluster_id: String,
+    /// The controller, if this broker is in contact with one.
+    pub controller: Option<u32>,
+    /// When the overview was made, in ms since the Unix epoch.
+    pub time_ms: i64,
+    /// The number of topics, including internal ones.
+    pub topics: usize,
+    /// The number of their partitions.
+    pub partitions: usize,
+    /// The partitions with a replica outside the ISR; `None` if the metadata may be stale.
+    pub under_replicated: Option<usize>,
+    /// Likewise, those whose ISR is smaller than `min.insync.replicas`.
+    pub under_min_isr: Option<usize>,
+    /// Likewise, those without a leader.
+    pub offline: Option<usize>,
+    /// The number of groups; `None` while a coordinator is unavailable.
+    pub groups: Option<usize>,
+    /// The registered brokers, ordered by id.
+    pub brokers: Vec<BrokerInfo>,
+}
+
+/// One registered broker.
+#[derive(Serialize)]
+pub struct BrokerInfo {
+    /// The broker id.
+    pub id: u32,
+    /// `up`; `draining` while it hands over its leaderships; `fenced` by the controller; or
+    /// `unreachable` if it is not fenced and did not respond.
+    pub state: &'static str,
+    /// Whether it votes in the metadata quorum; needs DESCRIBE on the cluster.
+    pub is_voter: Option<bool>,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// The advertised Kafka listeners.
+    pub listeners: Vec<ListenerInfo>,
+    /// The number of partitions that it leads.
+    pub leaders: usize,
+    /// The number of replicas that are assigned to it.
+    pub replicas: usize,
+    /// What the broker reported; needs DESCRIBE on the cluster.
+    pub status: Option<BrokerStatus>,
+}
+
+/// One advertised listener.
+#[derive(Serialize)]
+pub struct ListenerInfo {
+    /// The listener's name.
+    pub name: String,
+    /// `HOST:PORT`.
+    pub address: String,
+}
+
+/// A broker's version, disk usage and counters.
+#[derive(Serialize)]
+pub struct BrokerStatus {
+    /// The release.
+    pub version: String,
+    /// When the broker started, by its own clock. The counters start there.
+    pub started_ms: i64,
+    /// When the counters were read, by the same clock.
+    pub time_ms: i64,
+    /// The size of all its replicas.
+    pub log_bytes: u64,
+    /// The free space of the data directory's file system.
+    pub disk_free_bytes: Option<u64>,
+    /// The size of that file system.
+    pub disk_total_bytes: Option<u64>,
+    /// Whether writes are rejected because free space is low.
+    pub is_disk_full: bool,
+    /// The number of fsyncs.
+    pub fsync_count: u64,
+    /// Their total duration.
+    pub fsync_seconds: f64,
+    /// The traffic of Kafka clients.
+    pub kafka: ProtocolTraffic,
+    /// The traffic of MQTT clients.
+    pub mqtt: ProtocolTraffic,
+}
+
+pub(super) fn cluster(
+    request: &Request<'_>,
+    rights: &Rights<'_>,
+    mut statuses: BTreeMap<BrokerId, Box<StatusReport>>,
+    groups: &Groups,
+) -> Cluster {
+    let topics = rights.visible_topics(&request.state);
+    let (mut partitions, mut under_replicated, mut under_min_isr, mut offline) = (0, 0, 0, 0);
+    let mut loads: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
+    for topic in &topics {
+        let setting = request.local.topic_settings(topic).min_insync_replicas;
+        for partition in &topic.partitions {
+            partitions += 1;
+            under_replicated += usize::from(is_under_replicated(partition));
+            under_min_isr += usize::from(partition.in_sync.len() < min_isr(partition, setting));
+            offline += usize::from(partition.leader.is_none());
+            for broker in &partition.replicas {
+                let (leaders, replicas) = loads.entry(*broker).or_default();
+                *leaders += usize::from(partition.leader == Some(*broker));
+                *replicas += 1;
+            }
+        }
+    }
+    let (shows_status, voters) = (rights.describes_cluster(), request.local.voters());
+    let brokers = request.state.brokers().map(|broker| {
+        let (leaders, replicas) = loads.get(&broker.id).copied().unwrap_or_default();
+        let report = statuses.remove(&broker.id);
+        BrokerInfo {
+            id: broker.id.0,
+            state: state_name(request, broker, report.is_some()),
+            is_voter: shows_status.then(|| voters.contains(&broker.id)),
+            rack: broker.rack.clone(),
+            listeners: broker.endpoints.iter().map(listener).collect(),
+            leaders,
+            replicas,
+            status: report.filter(|_| shows_status).map(|it| status(*it)),
+        }
+    });
+    let if_current = |count| (!request.is_stale).then_some(count);
+    let visible_groups = groups.reports().filter(|it| rights.describes_group(&it.id));
+    Cluster {
+        cluster_id: request.state.cluster_id().to_string(),
+        controller: request.local.controller().map(|it| it.0),
+        time_ms: request.local.wall_ms(),
+        topics: topics.len(),
+        partitions,
+        under_replicated: if_current(under_replicated),
+        under_min_isr: if_current(under_min_isr),
+        offline: if_current(offline),
+        groups: groups.is_complete.then(|| visible_groups.count()),
+        brokers: brokers.collect(),
+    }
+}
+
+fn state_name(request: &Request<'_>, broker: &BrokerState, has_responded: bool) -> &'static str {
+    let responsive = has_responded.then_some(broker.id).into_iter().collect();
+    match request.state.broker_status(broker.id, &responsive) {
+        state::BrokerStatus::Live => "up",
+        state::BrokerStatus::Leaving | state::BrokerStatus::Drained => "draining",
+        state::BrokerStatus::Gone => "fenced",
+        state::BrokerStatus::Silent => "unreachable",
+    }
+}
+
+fn listener(endpoint: &Endpoint) -> ListenerInfo {
+    let Endpoint { host, port, .. } = endpoint;
+    ListenerInfo {
+        name: endpoint.listener.clone(),
+        address: match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        },
+    }
+}
+
+fn status(report: StatusReport) -> BrokerStatus {
+    let traffic = |it: TrafficReport| ProtocolTraffic {
+        connections: it.connections,
+        records_in: it.records_in,
+        bytes_in: it.bytes_in,
+        bytes_out: it.bytes_out,
+    };
+    BrokerStatus {
+        version: report.version,
+        started_ms: report.started_ms,
+        time_ms: report.time_ms,
+        log_bytes: report.log_bytes,
+        disk_free_bytes: report.disk_free_bytes,
+        disk_total_bytes: report.disk_total_bytes,
+        is_disk_full: report.is_disk_full,
+        fsync_count: report.fsync_count,
+        fsync_seconds: report.fsync_us as f64 / 1e6,
+        kafka: traffic(report.kafka),
+        mqtt: traffic(report.mqtt),
+    }
+}

@@ -1,0 +1,302 @@
+//! Merges the reports of coordinators and partition leaders into groups with their lag.
+
+use std::collections::BTreeMap;
+
+use highwater_metadata::acl::Operation;
+use highwater_metadata::{MetadataState, Topic};
+use highwater_protocol_peer::view::{GroupDetails, GroupReport};
+use highwater_types::{BrokerId, Offset};
+use serde::Serialize;
+
+use super::assignment::{self, AssignedTopic};
+use super::lag::Lag;
+use super::request::{Groups, Queries, Replicas, Request};
+use super::rights::Rights;
+
+/// The protocol type whose assignments are partitions.
+const CONSUMER: &str = "consumer";
+
+/// The groups of the cluster.
+#[derive(Serialize)]
+pub struct GroupList {
+    /// When the list was made, in ms since the Unix epoch.
+    pub time_ms: i64,
+    /// False if the groups of an unavailable coordinator are missing.
+    pub is_complete: bool,
+    /// The groups, ordered by id.
+    pub groups: Vec<GroupSummary>,
+}
+
+/// One group of a [`GroupList`].
+#[derive(Serialize)]
+pub struct GroupSummary {
+    /// The group id.
+    pub group: String,
+    /// The state, as in ListGroups.
+    pub state: String,
+    /// The protocol type; empty if the group never had a member.
+    pub protocol_type: String,
+    /// The broker that coordinates the group.
+    pub coordinator: u32,
+    /// The number of members.
+    pub members: u32,
+    /// The topics in which the group has committed offsets, ordered by name.
+    pub topics: Vec<String>,
+    /// The sum of [`GroupOffset::lag`] over the committed offsets; `None` if there are none, or if
+    /// it is unknown for one.
+    pub lag: Option<u64>,
+    /// Likewise, the maximum of [`GroupOffset::lag_seconds`].
+    pub lag_seconds: Option<f64>,
+}
+
+/// One group with its members and offsets.
+#[derive(Serialize)]
+pub struct Group {
+    /// When the lag was computed, in ms since the Unix epoch.
+    pub time_ms: i64,
+    /// The group id.
+    pub group: String,
+    /// The state, as in DescribeGroups.
+    pub state: String,
+    /// The protocol type; empty if the group never had a member.
+    pub protocol_type: String,
+    /// The selected protocol; empty unless the group is stable.
+    pub assignor: String,
+    /// The broker that coordinates the group.
+    pub coordinator: u32,
+    /// The generation id.
+    pub generation: i32,
+    /// See [`GroupSummary::lag`].
+    pub lag: Option<u64>,
+    /// See [`GroupSummary::lag_seconds`].
+    pub lag_seconds: Option<f64>,
+    /// The members, ordered by id.
+    pub members: Vec<Member>,
+    /// The partitions that are assigned or have a committed offset, ordered by topic and partition.
+    pub offsets: Vec<GroupOffset>,
+}
+
+/// One member of a [`Group`].
+#[derive(Serialize)]
+pub struct Member {
+    /// The member id.
+    pub member_id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// The `client.id`.
+    pub client_id: String,
+    /// The address from which the member joined.
+    pub host: String,
+    /// Empty unless the protocol type is `consumer`.
+    pub assignment: Vec<AssignedTopic>,
+}
+
+/// The position of a [`Group`] in one partition.
+#[derive(Serialize)]
+pub struct GroupOffset {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The committed offset, if there is one.
+    pub committed: Option<u64>,
+    /// The leader's log start offset.
+    pub log_start: Option<u64>,
+    /// The leader's high watermark.
+    pub high_watermark: Option<u64>,
+    /// The high watermark minus the committed offset, at least 0.
+    pub lag: Option<u64>,
+    /// The age of the first record that a `read_committed` consumer gets from the committed offset;
+    /// 0 if it gets none, and `None` if the record has no timestamp or was not read in time.
+    pub lag_seconds: Option<f64>,
+    /// The member to which the partition is assigned.
+    pub member_id: Option<String>,
+}
+
+/// One group with its lag per topic, for metrics.
+pub struct GroupLag {
+    /// The group id.
+    pub group: String,
+    /// The state, as in ListGroups.
+    pub state: String,
+    /// The number of members.
+    pub members: u32,
+    /// The topics in which the group has committed offsets, ordered by name.
+    pub topics: Vec<TopicLag>,
+}
+
+/// The lag of a group in one topic.
+pub struct TopicLag {
+    /// The topic's name.
+    pub topic: String,
+    /// As [`GroupSummary::lag`], for this topic.
+    pub lag: Option<u64>,
+    /// As [`GroupSummary::lag_seconds`], for this topic.
+    pub lag_seconds: Option<f64>,
+}
+
+pub(super) fn list(request: &Request<'_>, found: Groups, replicas: &Replicas) -> GroupList {
+    let time_ms = request.local.wall_ms();
+    let groups = found.groups.into_iter().map(|(coordinator, group)| {
+        let topics = topic_lags(&request.state, &group, replicas, time_ms);
+        let lag = total(&topics);
+        GroupSummary {
+            group: group.id,
+            state: group.state,
+            protocol_type: group.protocol_type,
+            coordinator: coordinator.0,
+            members: group.member_count,
+            topics: topics.iter().map(|(it, _)| it.name.to_string()).collect(),
+            lag: lag.records,
+            lag_seconds: lag.seconds,
+        }
+    });
+    GroupList {
+        time_ms,
+        is_complete: found.is_complete,
+        groups: groups.collect(),
+    }
+}
+
+pub(super) fn lags(request: &Request<'_>, found: Groups, replicas: &Replicas) -> Vec<GroupLag> {
+    let time_ms = request.local.wall_ms();
+    let groups = found.groups.into_iter().map(|(_, group)| {
+        let topics = topic_lags(&request.state, &group, replicas, time_ms);
+        let topics = topics.into_iter().map(|(topic, lag)| TopicLag {
+            topic: topic.name.to_string(),
+            lag: lag.records,
+            lag_seconds: lag.seconds,
+        });
+        GroupLag {
+            topics: topics.collect(),
+            group: group.id,
+            state: group.state,
+            members: group.member_count,
+        }
+    });
+    groups.collect()
+}
+
+/// The members of a group, with the part of their assignments that the user may see.
+pub(super) fn members(rights: &Rights<'_>, details: &GroupDetails) -> Vec<Member> {
+    let members = details.members.iter().map(|member| {
+        let bytes = Some(&member.assignment).filter(|_| details.group.protocol_type == CONSUMER);
+        let assignment = bytes.and_then(|bytes| assignment::parse(bytes));
+        let mut assignment = assignment.unwrap_or_default();
+        assignment.retain(|it| rights.on_topic(Operation::Describe, &it.topic));
+        Member {
+            member_id: member.id.clone(),
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.host.clone(),
+            assignment,
+        }
+    });
+    members.collect()
+}
+
+/// Adds the leaders of the partitions that are assigned to `members`.
+pub(super) fn query_assigned(state: &MetadataState, members: &[Member], queries: &mut Queries) {
+    for (topic, index, _) in assigned(state, members) {
+        if let Some(leader) = topic.partitions[index as usize].leader {
+            queries.entry((leader, (topic.id, index))).or_default();
+        }
+    }
+}
+
+pub(super) fn describe(
+    request: &Request<'_>,
+    coordinator: BrokerId,
+    details: GroupDetails,
+    members: Vec<Member>,
+    replicas: &Replicas,
+) -> Group {
+    let (state, time_ms, group) = (&*request.state, request.local.wall_ms(), details.group);
+    let mut rows: BTreeMap<_, (&Topic, Option<Offset>, Option<&Member>)> = BTreeMap::new();
+    for (topic, offsets) in committed(state, &group) {
+        for &(index, offset) in offsets {
+            rows.insert((&topic.name, index), (topic, Some(offset), None));
+        }
+    }
+    for (topic, index, member) in assigned(state, &members) {
+        let row = rows.entry((&topic.name, index));
+        row.or_insert((topic, None, None)).2 = Some(member);
+    }
+    let offsets = rows
+        .into_iter()
+        .map(|((name, index), (topic, committed, member))| {
+            let leader = topic
+                .partitions
+                .get(index as usize)
+                .and_then(|it| it.leader);
+            let leader = replicas.led(leader, (topic.id, index));
+            let lag = committed.map_or_else(Lag::default, |it| Lag::at(leader, it, time_ms));
+            GroupOffset {
+                topic: name.to_string(),
+                partition: index,
+                committed: committed.map(|it| it.0),
+                log_start: leader.map(|it| it.log_start.0),
+                high_watermark: leader.map(|it| it.high_watermark.0),
+                lag: lag.records,
+                lag_seconds: lag.seconds,
+                member_id: member.map(|it| it.member_id.clone()),
+            }
+        });
+    let lag = total(&topic_lags(state, &group, replicas, time_ms));
+    Group {
+        time_ms,
+        offsets: offsets.collect(),
+        group: group.id,
+        state: group.state,
+        protocol_type: group.protocol_type,
+        assignor: details.assignor,
+        coordinator: coordinator.0,
+        generation: details.generation,
+        lag: lag.records,
+        lag_seconds: lag.seconds,
+        members,
+    }
+}
+
+/// The committed offsets of `group` in the topics that exist.
+fn committed<'a, 'b>(
+    state: &'a MetadataState,
+    group: &'b GroupReport,
+) -> impl Iterator<Item = (&'a Topic, &'b [(u32, Offset)])> {
+    let topics = group.offsets.iter();
+    topics.filter_map(|(id, offsets)| Some((&**state.topic_by_id(*id)?, &offsets[..])))
+}
+
+/// The partitions that exist and are assigned, each with its member.
+fn assigned<'a>(
+    state: &'a MetadataState,
+    members: &'a [Member],
+) -> Vec<(&'a Topic, u32, &'a Member)> {
+    let mut all = Vec::new();
+    for member in members {
+        for assigned in &member.assignment {
+            let Some(topic) = state.topic(&assigned.topic) else {
+                continue;
+            };
+            let indexes = assigned.partitions.iter();
+            let indexes = indexes.filter(|index| (**index as usize) < topic.partitions.len());
+            all.extend(indexes.map(|index| (&**topic, *index, member)));
+        }
+    }
+    all
+}
+
+fn topic_lags<'a>(
+    state: &'a MetadataState,
+    group: &GroupReport,
+    replicas: &Replicas,
+    now_ms: i64,
+) -> Vec<(&'a Topic, Lag)> {
+    let lag = |(topic, offsets)| (topic, Lag::in_topic(topic, offsets, replicas, now_ms));
+    committed(state, group).map(lag).collect()
+}
+
+fn total(topics: &[(&Topic, Lag)]) -> Lag {
+    let lags = topics.iter().map(|(_, lag)| *lag);
+    lags.reduce(Lag::plus).unwrap_or_default()
+}

@@ -1,0 +1,89 @@
+//! Computes consumer lag from committed offsets and the reports of partition leaders.
+
+use highwater_metadata::{MetadataState, Topic};
+use highwater_protocol_peer::view::{GroupReport, ReplicaReport};
+use highwater_types::Offset;
+
+use super::request::{Queries, Replicas};
+
+/// The lag in one or more partitions. A value is `None` if it is unknown for any of them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Lag {
+    /// The sum of high watermark minus committed offset.
+    pub records: Option<u64>,
+    /// The age of the oldest first uncommitted record, in seconds.
+    pub seconds: Option<f64>,
+}
+
+impl Lag {
+    /// The lag at the offset `committed` of the partition that `leader` reports on.
+    pub fn at(leader: Option<&ReplicaReport>, committed: Offset, now_ms: i64) -> Self {
+        let Some(leader) = leader else {
+            return Self::default();
+        };
+        let timestamps = &leader.timestamps;
+        let found = timestamps.binary_search_by_key(&committed, |(offset, _)| *offset);
+        let age_ms = found.ok().and_then(|at| match timestamps[at].1 {
+            None => Some(0),
+            // The producer set no timestamp.
+            Some(..0) => None,
+            Some(timestamp) => Some(now_ms.saturating_sub(timestamp).max(0)),
+        });
+        Self {
+            records: Some(leader.high_watermark.since(committed)),
+            seconds: age_ms.map(|ms| ms as f64 / 1e3),
+        }
+    }
+
+    /// The lag of a group that has committed `offsets` in `topic`.
+    pub fn in_topic(
+        topic: &Topic,
+        offsets: &[(u32, Offset)],
+        replicas: &Replicas,
+        now_ms: i64,
+    ) -> Self {
+        let lags = offsets.iter().map(|&(index, committed)| {
+            let leader = topic
+                .partitions
+                .get(index as usize)
+                .and_then(|it| it.leader);
+            Self::at(replicas.led(leader, (topic.id, index)), committed, now_ms)
+        });
+        lags.reduce(Self::plus).unwrap_or_default()
+    }
+
+    pub fn plus(self, other: Self) -> Self {
+        let (records, seconds) = (
+            self.records.zip(other.records),
+            self.seconds.zip(other.seconds),
+        );
+        Self {
+            records: records.map(|(a, b)| a.saturating_add(b)),
+            seconds: seconds.map(|(a, b)| a.max(b)),
+        }
+    }
+}
+
+/// What the partition leaders must report for the lag of `groups`.
+pub(super) fn queries(
+    state: &MetadataState,
+    groups: &mut dyn Iterator<Item = &GroupReport>,
+) -> Queries {
+    let mut queries = Queries::new();
+    for (id, offsets) in groups.flat_map(|group| &group.offsets) {
+        let Some(topic) = state.topic_by_id(*id) else {
+            continue;
+        };
+        for &(index, committed) in offsets {
+            if let Some(leader) = topic
+                .partitions
+                .get(index as usize)
+                .and_then(|it| it.leader)
+            {
+                let offsets = queries.entry((leader, (*id, index))).or_default();
+                offsets.insert(committed);
+            }
+        }
+    }
+    queries
+}

@@ -1,0 +1,175 @@
+//! The state of the whole cluster as one broker sees it: brokers, topics, groups and their lag.
+//!
+//! ```text
+//!  ClusterView -- Request (metadata, ACLs) -- ViewCall --> Reporter of each broker
+//!       '-- brokers, topics, groups: merge the metadata with the replies
+//! ```
+//! Only `local` and `reporter` are generic over the runtime. The results are the JSON of
+//! `docs/http.md`, where `None` stands for a value that is unknown or that the ACLs hide.
+
+mod assignment;
+mod brokers;
+mod group_pages;
+mod groups;
+mod lag;
+mod local;
+mod reporter;
+mod request;
+mod rights;
+mod timestamp_cache;
+mod topics;
+
+use std::pin::Pin;
+
+use highwater_metadata::acl::{Identity, Operation, ResourceType};
+use highwater_protocol_peer::view::OffsetSelection;
+
+pub use assignment::AssignedTopic;
+pub use brokers::{BrokerInfo, BrokerStatus, Cluster, ListenerInfo};
+pub use groups::{Group, GroupLag, GroupList, GroupOffset, GroupSummary, Member, TopicLag};
+use local::LocalBroker;
+pub(crate) use reporter::Reporter;
+use request::{Request, join};
+use rights::Rights;
+pub use topics::{
+    GroupPosition, PartitionInfo, ReplicaInfo, Setting, TopicInfo, TopicList, TopicSummary,
+};
+
+/// Boxed, so that callers in other crates do not compile the future again.
+type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Why a topic or group cannot be described.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ViewError {
+    /// The user lacks DESCRIBE on it, whether or not it exists.
+    Denied,
+    /// It does not exist.
+    NotFound,
+    /// The group's coordinator is down or loading, or this broker's metadata may be stale. Retry.
+    Unavailable,
+}
+
+/// Describes the cluster. It belongs to the thread that called [`crate::Server::cluster_view`].
+///
+/// Every method returns within about a second, also if other brokers do not respond. Results
+/// include and count only the topics and groups on which `who` has DESCRIBE.
+pub struct ClusterView {
+    local: Box<dyn LocalBroker>,
+}
+
+impl ClusterView {
+    /// The brokers, and counts of topics, partitions and groups.
+    pub fn cluster<'a>(&'a self, who: &'a Identity) -> BoxFuture<'a, Cluster> {
+        Box::pin(async move {
+            let (request, rights) = self.begin(who);
+            let groups = request.groups(OffsetSelection::None, None);
+            let (statuses, groups) = join(request.statuses(), groups).await;
+            brokers::cluster(&request, &rights, statuses, &groups)
+        })
+    }
+
+    /// All topics, ordered by name.
+    pub fn topics<'a>(&'a self, who: &'a Identity) -> BoxFuture<'a, TopicList> {
+        Box::pin(async move {
+            let (request, rights) = self.begin(who);
+            let visible = rights.visible_topics(&request.state);
+            let replicas = request.replicas(topics::leader_queries(&visible)).await;
+            topics::list(&request, &rights, &visible, &replicas)
+        })
+    }
+
+    /// The topic `name` with its settings, its replicas and the positions of its groups.
+    ///
+    /// # Errors
+    /// [`ViewError`].
+    pub fn topic<'a>(
+        &'a self,
+        who: &'a Identity,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<TopicInfo, ViewError>> {
+        Box::pin(async move {
+            let (request, rights) = self.begin(who);
+            self.require_describe(&rights, ResourceType::Topic, name)?;
+            let topic = request.state.topic(name).ok_or(request.not_found())?;
+            // Committed offsets are read first, so that they are not ahead of the high watermarks.
+            let groups = request.groups(OffsetSelection::Topic(topic.id), None).await;
+            let replicas = request.replicas(topics::replica_queries(topic)).await;
+            Ok(topics::describe(
+                &request, &rights, topic, &groups, &replicas,
+            ))
+        })
+    }
+
+    /// All groups with their lag, ordered by id.
+    pub fn groups<'a>(&'a self, who: &'a Identity) -> BoxFuture<'a, GroupList> {
+        Box::pin(async move {
+            let (request, rights) = self.begin(who);
+            let mut found = request.groups(OffsetSelection::All, None).await;
+            (found.groups).retain_mut(|(_, group)| rights.restrict(&request.state, group));
+            let queries = lag::queries(&request.state, &mut found.reports());
+            let replicas = request.replicas(queries).await;
+            groups::list(&request, found, &replicas)
+        })
+    }
+
+    /// The group `id` with its members and offsets.
+    ///
+    /// # Errors
+    /// [`ViewError`].
+    pub fn group<'a>(
+        &'a self,
+        who: &'a Identity,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<Group, ViewError>> {
+        Box::pin(async move {
+            let (request, rights) = self.begin(who);
+            self.require_describe(&rights, ResourceType::Group, id)?;
+            let (coordinator, mut details) = request.group(id).await?;
+            rights.restrict(&request.state, &mut details.group);
+            let members = groups::members(&rights, &details);
+            let mut queries = lag::queries(&request.state, &mut [&details.group].into_iter());
+            groups::query_assigned(&request.state, &members, &mut queries);
+            let replicas = request.replicas(queries).await;
+            Ok(groups::describe(
+                &request,
+                coordinator,
+                *details,
+                members,
+                &replicas,
+            ))
+        })
+    }
+
+    /// The groups that this broker coordinates, ordered by id, with their lag per topic. No ACL is
+    /// applied. Omits the groups of a coordinator that is loading.
+    pub fn local_group_lags(&self) -> BoxFuture<'_, Vec<GroupLag>> {
+        Box::pin(async move {
+            let request = Request::new(&*self.local);
+            let only = Some(self.local.id());
+            let found = request.groups(OffsetSelection::All, only).await;
+            let queries = lag::queries(&request.state, &mut found.reports());
+            let replicas = request.replicas(queries).await;
+            groups::lags(&request, found, &replicas)
+        })
+    }
+
+    fn begin<'a>(&'a self, who: &'a Identity) -> (Request<'a>, Rights<'a>) {
+        let authorizer = self.local.authorizer();
+        (Request::new(&*self.local), Rights { who, authorizer })
+    }
+
+    /// Checks DESCRIBE on a resource, and logs a denial.
+    fn require_describe(
+        &self,
+        rights: &Rights<'_>,
+        kind: ResourceType,
+        name: &str,
+    ) -> Result<(), ViewError> {
+        let (who, operation) = (rights.who, Operation::Describe);
+        let decision = rights.authorizer.decide(who, operation, kind, name);
+        match self.local.enforce(who, operation, (kind, name), decision) {
+            true => Ok(()),
+            false => Err(ViewError::Denied),
+        }
+    }
+}

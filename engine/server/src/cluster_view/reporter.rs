@@ -1,0 +1,222 @@
+//! Responds to the [`ViewCall`]s of other brokers and of this one.
+//!
+//! Calls from other brokers run on the thread that also sends heartbeats and replicates. So a call
+//! yields after each read and after every few partitions, and a page of groups has a bounded size.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use highwater_broker::access::{read_local, unavailable};
+use highwater_broker::{Broker, Frontend, PeerResponse};
+use highwater_frontend_kafka::KafkaFrontend;
+use highwater_frontend_mqtt::MqttFrontend;
+use highwater_partition::Partition;
+use highwater_protocol_peer::view::{
+    ReplicaQuery, ReplicaReport, StatusReport, TrafficReport, ViewCall, ViewReply,
+};
+use highwater_protocol_peer::{Call, Reply};
+use highwater_runtime::task::{timeout, yield_now};
+use highwater_runtime::{Disk, Runtime};
+use highwater_types::{Offset, TopicId};
+
+use super::timestamp_cache::{LogVersion, Search, TimestampCache};
+use super::{BoxFuture, group_pages};
+use crate::metrics::{ProtocolTraffic, Traffic};
+
+/// How many partitions a call visits before it yields to the other tasks of its thread.
+const PARTITIONS_PER_YIELD: usize = 128;
+
+/// How long one call may read records. Later calls continue from the cache.
+const READ_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// The sizes of the reads for one committed offset, in bytes. The first returns one batch, which
+/// suffices unless it is a transaction marker or was aborted.
+const READ_BYTES: [u32; 6] = [1, 4 << 10, 64 << 10, 1 << 20, 1 << 20, 1 << 20];
+
+/// Reports on the replicas and groups of one broker. Shared by all threads.
+pub(crate) struct Reporter<R: Runtime> {
+    broker: Arc<Broker<R>>,
+    kafka: Arc<KafkaFrontend<R>>,
+    mqtt: Arc<MqttFrontend<R>>,
+    started_ms: i64,
+    timestamps: Mutex<TimestampCache>,
+}
+
+impl<R: Runtime> Reporter<R> {
+    pub(crate) fn new(
+        broker: &Arc<Broker<R>>,
+        kafka: &Arc<KafkaFrontend<R>>,
+        mqtt: &Arc<MqttFrontend<R>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            broker: Arc::clone(broker),
+            kafka: Arc::clone(kafka),
+            mqtt: Arc::clone(mqtt),
+            started_ms: broker.runtime().wall_ms(),
+            timestamps: Mutex::default(),
+        })
+    }
+
+    /// Returns `None` if `call` is about a group that this broker does not coordinate now.
+    pub(super) fn report(self: Arc<Self>, call: ViewCall) -> BoxFuture<'static, Option<ViewReply>> {
+        Box::pin(async move {
+            // The first poll blocks the peer connection.
+            yield_now().await;
+            let read_groups = |partition, look: &mut group_pages::Look<'_>| {
+                self.kafka.read_groups(partition, look)
+            };
+            Some(match call {
+                ViewCall::Status => ViewReply::Status(Box::new(self.status().await)),
+                ViewCall::Replicas(queries) => ViewReply::Replicas(self.replicas(queries).await),
+                ViewCall::Groups(query) => {
+                    ViewReply::Groups(Box::new(group_pages::page(&query, &read_groups)))
+                }
+                ViewCall::Group(id) => {
+                    let (_, partition) = self.kafka.group_partition(&id)?;
+                    let mut details = None;
+                    read_groups(partition, &mut |it| details = group_pages::details(it, &id))
+                        .then_some(ViewReply::Group(details))?
+                }
+            })
+        })
+    }
+
+    async fn status(&self) -> StatusReport {
+        let (runtime, catalog) = (self.broker.runtime(), self.broker.catalog());
+        let mut log_bytes = 0;
+        for (at, replica) in catalog.partitions().enumerate() {
+            log_bytes += replica.with_log(|log| log.size());
+            pace(at).await;
+        }
+        let traffic = Traffic::of(&self.broker, &self.kafka, &self.mqtt);
+        let total_bytes = runtime.limits().map(|it| it.total_bytes);
+        StatusReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            started_ms: self.started_ms,
+            time_ms: runtime.wall_ms(),
+            log_bytes,
+            disk_free_bytes: runtime.disk().free_bytes().ok(),
+            disk_total_bytes: total_bytes.filter(|it| *it != u64::MAX),
+            is_disk_full: self.broker.disk_is_full(),
+            fsync_count: traffic.fsync_count,
+            fsync_us: (traffic.fsync_seconds * 1e6) as u64,
+            kafka: traffic_report(traffic.kafka),
+            mqtt: traffic_report(traffic.mqtt),
+        }
+    }
+
+    async fn replicas(&self, queries: Vec<ReplicaQuery>) -> Vec<ReplicaReport> {
+        let (catalog, has_lease) = (self.broker.catalog(), !self.broker.lease_expired());
+        let deadline = self.broker.runtime().mono() + READ_TIME_MAX;
+        let mut reports = Vec::with_capacity(queries.len());
+        for (at, query) in queries.into_iter().enumerate() {
+            pace(at).await;
+            let Some(replica) = catalog.with_key(query.partition) else {
+                continue;
+            };
+            let led = replica.watermarks(None).ok().filter(|_| has_lease);
+            let offsets = led.map_or_else(|| replica.offsets(), |(offsets, _)| offsets);
+            let (bytes, clean) = replica.with_log(|log| (log.size(), log.compaction().clean));
+            let mut timestamps = Vec::new();
+            if let Some((_, epoch)) = led {
+                for committed in query.committed {
+                    let range = (committed.max(offsets.start), offsets.last_stable);
+                    let version = LogVersion { epoch, clean };
+                    let found = self.first_timestamp(replica, version, range, deadline);
+                    timestamps.extend(found.await.map(|found| (committed, found)));
+                }
+            }
+            reports.push(ReplicaReport {
+                partition: query.partition,
+                is_leader: led.is_some(),
+                log_start: offsets.start,
+                last_stable: offsets.last_stable,
+                high_watermark: offsets.high_watermark,
+                log_end: offsets.end,
+                bytes,
+                timestamps,
+            });
+        }
+        reports
+    }
+
+    /// The timestamp of the first record in `[from, end)` that a `read_committed` consumer gets, or
+    /// `Some(None)` if there is none. Returns `None` if a read fails or `deadline` passes.
+    async fn first_timestamp(
+        &self,
+        replica: &Arc<Partition<R>>,
+        version: LogVersion,
+        (from, end): (Offset, Offset),
+        deadline: Duration,
+    ) -> Option<Option<i64>> {
+        if from >= end {
+            return Some(None);
+        }
+        let (runtime, key) = (self.broker.runtime(), (replica.key(), from));
+        let mut search = self.timestamps().get(key, version);
+        let mut sizes = READ_BYTES.into_iter();
+        loop {
+            let next = match search {
+                Search::Found(timestamp) => return Some(Some(timestamp)),
+                Search::NoneBefore(next) if next >= end => return Some(None),
+                Search::NoneBefore(next) => next,
+            };
+            yield_now().await;
+            let left = deadline.checked_sub(runtime.mono())?;
+            runtime.mark("view.timestamp-read");
+            // A prefetch continues after the timeout, so a later call finds the bytes in memory.
+            let read = read_local(&self.broker, replica, next, sizes.next()?, Duration::ZERO);
+            let records = timeout(runtime, left, read).await??;
+            search = match records.frames().next() {
+                Some(record) => Search::Found(record.timestamp),
+                None => Search::NoneBefore(records.end()),
+            };
+            self.timestamps().put(key, version, search);
+        }
+    }
+
+    fn timestamps(&self) -> MutexGuard<'_, TimestampCache> {
+        self.timestamps.lock().expect("the lock is not poisoned")
+    }
+}
+
+fn traffic_report(traffic: ProtocolTraffic) -> TrafficReport {
+    TrafficReport {
+        connections: traffic.connections,
+        records_in: traffic.records_in,
+        bytes_in: traffic.bytes_in,
+        bytes_out: traffic.bytes_out,
+    }
+}
+
+/// Yields if `at` is the last of [`PARTITIONS_PER_YIELD`] indexes.
+async fn pace(at: usize) {
+    if (at + 1) % PARTITIONS_PER_YIELD == 0 {
+        yield_now().await;
+    }
+}
+
+impl<R: Runtime> Frontend for Reporter<R> {
+    fn leadership_changed(&self) {}
+
+    fn topic_deleted(&self, _: TopicId) {}
+
+    fn lease_changed(&self, _: bool) {}
+
+    fn release_idle(&self) {
+        self.timestamps().expire(self.broker.runtime().mono());
+    }
+
+    fn close(&self) {}
+
+    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
+        let Call::View(call) = call else {
+            return None;
+        };
+        let report = self.report(call.clone());
+        Some(Box::pin(async move {
+            let rejection = || unavailable("the group's coordinator is loading or has moved");
+            report.await.map_or_else(rejection, Reply::View)
+        }))
+    }
+}

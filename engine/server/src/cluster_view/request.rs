@@ -1,0 +1,248 @@
+//! Collects the reports of the brokers for one request.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use highwater_metadata::MetadataState;
+use highwater_metadata::state::OFFSETS_TOPIC;
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::view::{
+    GroupDetails, GroupReport, GroupsQuery, OffsetSelection, ReplicaQuery, ReplicaReport,
+    StatusReport, ViewCall, ViewReply,
+};
+use highwater_types::{BrokerId, Offset};
+
+use super::local::LocalBroker;
+use super::{BoxFuture, ViewError};
+
+/// A call for replicas ends once it has this many partitions and committed offsets.
+const CALL_ENTRIES_MAX: usize = 4_096;
+
+/// No further page of groups is requested after this time.
+const PAGING_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// For each replica to ask about, the committed offsets whose timestamps are needed.
+pub(super) type Queries = BTreeMap<(BrokerId, PartitionKey), BTreeSet<Offset>>;
+
+/// The reports of the replicas that responded.
+pub(super) struct Replicas(BTreeMap<(BrokerId, PartitionKey), ReplicaReport>);
+
+impl Replicas {
+    pub fn get(&self, broker: BrokerId, partition: PartitionKey) -> Option<&ReplicaReport> {
+        self.0.get(&(broker, partition))
+    }
+
+    /// The report of `leader`, if that broker confirmed its leadership.
+    pub fn led(&self, leader: Option<BrokerId>, partition: PartitionKey) -> Option<&ReplicaReport> {
+        self.get(leader?, partition).filter(|it| it.is_leader)
+    }
+}
+
+/// The groups of the coordinators that responded.
+pub(super) struct Groups {
+    /// Each group with its coordinator, ordered by id.
+    pub groups: Vec<(BrokerId, GroupReport)>,
+    pub is_complete: bool,
+}
+
+impl Groups {
+    pub fn reports(&self) -> impl Iterator<Item = &GroupReport> {
+        self.groups.iter().map(|(_, group)| group)
+    }
+}
+
+/// One request, which uses one snapshot of the metadata.
+pub(super) struct Request<'a> {
+    pub local: &'a dyn LocalBroker,
+    pub state: Arc<MetadataState>,
+    /// Whether leaders, ISRs and topics may have changed without this broker's knowledge.
+    pub is_stale: bool,
+    /// Brokers that failed a call are not called again, so each delays the request only once.
+    failed: RefCell<BTreeSet<BrokerId>>,
+}
+
+impl<'a> Request<'a> {
+    pub fn new(local: &'a dyn LocalBroker) -> Self {
+        Self {
+            local,
+            state: local.state(),
+            is_stale: local.lease_expired(),
+            failed: RefCell::default(),
+        }
+    }
+
+    /// The error for a topic that the metadata does not have.
+    pub fn not_found(&self) -> ViewError {
+        match self.is_stale {
+            true => ViewError::Unavailable,
+            false => ViewError::NotFound,
+        }
+    }
+
+    /// The status of each broker that responds.
+    pub async fn statuses(&self) -> BTreeMap<BrokerId, Box<StatusReport>> {
+        let calls = self.state.brokers().map(|it| (it.id, ViewCall::Status));
+        let replies = self.call_all(calls.collect()).await.into_iter();
+        let statuses = replies.filter_map(|(broker, reply)| match reply? {
+            ViewReply::Status(status) => Some((broker, status)),
+            _ => None,
+        });
+        statuses.collect()
+    }
+
+    pub async fn replicas(&self, queries: Queries) -> Replicas {
+        let mut reports = Vec::new();
+        for (broker, reply) in self.call_all(replica_calls(queries)).await {
+            if let Some(ViewReply::Replicas(replicas)) = reply {
+                reports.extend(replicas.into_iter().map(|it| ((broker, it.partition), it)));
+            }
+        }
+        Replicas(reports.into_iter().collect())
+    }
+
+    /// The groups of all coordinators, or `only` those of one broker.
+    pub async fn groups(&self, offsets: OffsetSelection, only: Option<BrokerId>) -> Groups {
+        let deadline = self.local.mono() + PAGING_TIME_MAX;
+        let mut by_leader: BTreeMap<_, Vec<u32>> = BTreeMap::new();
+        let topic = self.state.topic(OFFSETS_TOPIC);
+        for (partition, index) in topic.iter().flat_map(|it| &it.partitions).zip(0..) {
+            if only.is_none() || partition.leader == only {
+                by_leader.entry(partition.leader).or_default().push(index);
+            }
+        }
+        let tasks = by_leader.into_iter().map(|(leader, partitions)| {
+            let query = GroupsQuery {
+                partitions,
+                after: None,
+                offsets,
+            };
+            Box::pin(self.groups_of(leader, query, deadline)) as BoxFuture<'_, Groups>
+        });
+        let (mut groups, mut is_complete) = (Vec::new(), topic.is_some() || !self.is_stale);
+        for part in join_all(tasks.collect()).await {
+            groups.extend(part.groups);
+            is_complete &= part.is_complete;
+        }
+        groups.sort_unstable_by(|a, b| a.1.id.cmp(&b.1.id));
+        Groups {
+            groups,
+            is_complete,
+        }
+    }
+
+    /// The group `id` and its coordinator.
+    pub async fn group(&self, id: &str) -> Result<(BrokerId, Box<GroupDetails>), ViewError> {
+        let partition = self.local.group_partition(id).ok_or(self.not_found())?;
+        let partition = self.state.partition_by_id(partition);
+        let leader = partition.and_then(|it| it.leader);
+        let leader = leader.ok_or(ViewError::Unavailable)?;
+        match self.call(leader, ViewCall::Group(id.to_owned())).await {
+            Some(ViewReply::Group(details)) => Ok((leader, details.ok_or(ViewError::NotFound)?)),
+            _ => Err(ViewError::Unavailable),
+        }
+    }
+
+    /// Requests the pages of `query` from `leader`, one after the other.
+    async fn groups_of(
+        &self,
+        leader: Option<BrokerId>,
+        mut query: GroupsQuery,
+        deadline: Duration,
+    ) -> Groups {
+        let (mut groups, mut has_gaps, mut is_at_end) = (Vec::new(), false, false);
+        while let Some(leader) = leader.filter(|_| !is_at_end && self.local.mono() < deadline) {
+            let call = ViewCall::Groups(Box::new(query.clone()));
+            let Some(ViewReply::Groups(page)) = self.call(leader, call).await else {
+                break;
+            };
+            groups.extend(page.groups.into_iter().map(|group| (leader, group)));
+            has_gaps |= !page.is_complete;
+            is_at_end = page.next.is_none();
+            query.after = page.next;
+        }
+        Groups {
+            groups,
+            is_complete: is_at_end && !has_gaps,
+        }
+    }
+
+    /// Makes all `calls` concurrently.
+    async fn call_all(
+        &self,
+        calls: Vec<(BrokerId, ViewCall)>,
+    ) -> Vec<(BrokerId, Option<ViewReply>)> {
+        let tasks = calls.into_iter().map(|(to, call)| {
+            Box::pin(async move { (to, self.call(to, call).await) }) as BoxFuture<'_, _>
+        });
+        join_all(tasks.collect()).await
+    }
+
+    async fn call(&self, to: BrokerId, call: ViewCall) -> Option<ViewReply> {
+        let is_fenced = self.state.broker(to).is_none_or(|broker| broker.fenced);
+        if (is_fenced && to != self.local.id()) || self.failed.borrow().contains(&to) {
+            return None;
+        }
+        let reply = self.local.call(to, call).await;
+        if reply.is_none() {
+            self.failed.borrow_mut().insert(to);
+        }
+        reply
+    }
+}
+
+/// Splits `queries` into calls of bounded size. A partition is never split.
+fn replica_calls(queries: Queries) -> Vec<(BrokerId, ViewCall)> {
+    let (mut calls, mut entries) = (Vec::new(), 0);
+    for ((broker, partition), committed) in queries {
+        let (cost, committed) = (1 + committed.len(), Vec::from_iter(committed));
+        let query = ReplicaQuery {
+            partition,
+            committed,
+        };
+        match calls.last_mut() {
+            Some((to, ViewCall::Replicas(batch)))
+                if *to == broker && entries < CALL_ENTRIES_MAX =>
+            {
+                batch.push(query);
+                entries += cost;
+            }
+            _ => {
+                calls.push((broker, ViewCall::Replicas(vec![query])));
+                entries = cost;
+            }
+        }
+    }
+    calls
+}
+
+/// Runs two futures concurrently.
+pub(super) async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
+    let (mut first, mut second) = (None, None);
+    let tasks: Vec<BoxFuture<'_, ()>> = vec![
+        Box::pin(async { first = Some(a.await) }),
+        Box::pin(async { second = Some(b.await) }),
+    ];
+    join_all(tasks).await;
+    first.zip(second).expect("both futures have completed")
+}
+
+/// Runs `tasks` concurrently, and returns their results in the order of completion.
+async fn join_all<T>(mut tasks: Vec<BoxFuture<'_, T>>) -> Vec<T> {
+    let mut results = Vec::with_capacity(tasks.len());
+    poll_fn(|context| {
+        tasks.retain_mut(|task| {
+            let polled = task.as_mut().poll(context);
+            polled.map(|result| results.push(result)).is_pending()
+        });
+        match tasks.is_empty() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    })
+    .await;
+    results
+}

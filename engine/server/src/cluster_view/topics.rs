@@ -1,0 +1,318 @@
+//! Merges the metadata and the reports of replicas into the descriptions of topics.
+
+use highwater_metadata::acl::Operation;
+use highwater_metadata::mapping::MESSAGES_TOPIC;
+use highwater_metadata::settings::Source;
+use highwater_metadata::{PartitionState, Topic};
+use highwater_protocol_peer::view::ReplicaReport;
+use serde::Serialize;
+
+use super::request::{Groups, Queries, Replicas, Request};
+use super::rights::Rights;
+
+/// The topics of the cluster.
+#[derive(Serialize)]
+pub struct TopicList {
+    /// When the list was made, in ms since the Unix epoch.
+    pub time_ms: i64,
+    /// The topics, ordered by name.
+    pub topics: Vec<TopicSummary>,
+}
+
+/// One topic of a [`TopicList`]. A sum is `None` if the leader of any partition has not reported.
+#[derive(Serialize)]
+pub struct TopicSummary {
+    /// The topic's name.
+    pub name: String,
+    /// Whether the broker keeps its own records in it.
+    pub is_internal: bool,
+    /// Whether it is mapped to MQTT topics.
+    pub is_mqtt: bool,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The replica count of partition 0, without those that a reassignment is adding.
+    pub replication_factor: usize,
+    /// `cleanup.policy`; needs DESCRIBE_CONFIGS.
+    pub cleanup_policy: Option<&'static str>,
+    /// The sum of high watermark minus log start offset.
+    pub records: Option<u64>,
+    /// The sum of the high watermarks.
+    pub high_watermarks: Option<u64>,
+    /// The size of the leaders' replicas; needs DESCRIBE on the cluster.
+    pub bytes: Option<u64>,
+    /// The partitions with a replica outside the ISR; `None` if the metadata may be stale.
+    pub under_replicated: Option<usize>,
+    /// The partitions without a leader; `None` if the metadata may be stale.
+    pub offline: Option<usize>,
+}
+
+/// One topic with its settings and partitions.
+#[derive(Serialize)]
+pub struct TopicInfo {
+    /// When the description was made, in ms since the Unix epoch.
+    pub time_ms: i64,
+    /// False if groups may be missing, or if leaders and ISRs may be stale.
+    pub is_complete: bool,
+    /// The topic's name.
+    pub name: String,
+    /// The topic id, as Kafka's tools print it.
+    pub id: String,
+    /// Whether the broker keeps its own records in it.
+    pub is_internal: bool,
+    /// The filters of the mapping rules that use it; needs DESCRIBE on the cluster.
+    pub mqtt_filters: Option<Vec<String>>,
+    /// Whether the user may read its records.
+    pub can_read: bool,
+    /// Whether the user may write records.
+    pub can_write: bool,
+    /// All settings, ordered by name; needs DESCRIBE_CONFIGS.
+    pub settings: Option<Vec<Setting>>,
+    /// The partitions, in order.
+    pub partitions: Vec<PartitionInfo>,
+}
+
+/// One setting of a topic.
+#[derive(Serialize)]
+pub struct Setting {
+    /// The key.
+    pub name: &'static str,
+    /// The effective value; `None` if it is secret.
+    pub value: Option<String>,
+    /// `topic`, `broker` or `default`.
+    pub source: &'static str,
+}
+
+/// One partition. Its offsets are `None` unless the leader has reported them.
+#[derive(Serialize)]
+pub struct PartitionInfo {
+    /// The partition's index.
+    pub partition: u32,
+    /// The leader, if there is one.
+    pub leader: Option<u32>,
+    /// The leader epoch.
+    pub leader_epoch: u32,
+    /// `min.insync.replicas`, capped at the replication factor; needs DESCRIBE_CONFIGS.
+    pub min_isr: Option<usize>,
+    /// The log start offset.
+    pub log_start: Option<u64>,
+    /// The last stable offset.
+    pub last_stable: Option<u64>,
+    /// The high watermark.
+    pub high_watermark: Option<u64>,
+    /// The leader's log end offset.
+    pub log_end: Option<u64>,
+    /// The replicas; the first is the preferred leader.
+    pub replicas: Vec<ReplicaInfo>,
+    /// The groups that have committed an offset, ordered by id.
+    pub groups: Vec<GroupPosition>,
+}
+
+/// One replica. Its offsets are `None` unless its broker has reported them.
+#[derive(Serialize)]
+pub struct ReplicaInfo {
+    /// The broker that holds it.
+    pub broker: u32,
+    /// Whether it is in the ISR.
+    pub is_in_sync: bool,
+    /// Its log start offset.
+    pub log_start: Option<u64>,
+    /// The high watermark that it knows.
+    pub high_watermark: Option<u64>,
+    /// Its log end offset.
+    pub log_end: Option<u64>,
+    /// The size of its log; needs DESCRIBE on the cluster.
+    pub bytes: Option<u64>,
+}
+
+/// The position of one group in a partition.
+#[derive(Serialize)]
+pub struct GroupPosition {
+    /// The group id.
+    pub group: String,
+    /// The committed offset.
+    pub committed: u64,
+    /// The high watermark minus the committed offset, at least 0.
+    pub lag: Option<u64>,
+}
+
+/// Asks the leader of every partition of `topics`.
+pub(super) fn leader_queries(topics: &[&Topic]) -> Queries {
+    let mut queries = Queries::new();
+    for topic in topics {
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            if let Some(leader) = partition.leader {
+                queries.entry((leader, (topic.id, index))).or_default();
+            }
+        }
+    }
+    queries
+}
+
+/// Asks every replica of `topic`.
+pub(super) fn replica_queries(topic: &Topic) -> Queries {
+    let mut queries = Queries::new();
+    for (partition, index) in topic.partitions.iter().zip(0..) {
+        for broker in &partition.replicas {
+            queries.entry((*broker, (topic.id, index))).or_default();
+        }
+    }
+    queries
+}
+
+pub(super) fn list(
+    request: &Request<'_>,
+    rights: &Rights<'_>,
+    topics: &[&Topic],
+    replicas: &Replicas,
+) -> TopicList {
+    let shows_bytes = rights.describes_cluster();
+    let topics = topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(0..);
+        let leaders = partitions.map(|(it, index)| replicas.led(it.leader, (topic.id, index)));
+        let leaders: Option<Vec<_>> = leaders.collect();
+        let sum = |of: fn(&ReplicaReport) -> u64| {
+            let values = leaders.as_ref()?.iter().map(|it| of(it));
+            Some(values.fold(0, u64::saturating_add))
+        };
+        let count = |is_counted: fn(&PartitionState) -> bool| {
+            let counted = topic.partitions.iter().filter(|it| is_counted(it));
+            (!request.is_stale).then(|| counted.count())
+        };
+        let shows_settings = rights.on_topic(Operation::DescribeConfigs, &topic.name);
+        let first = topic.partitions.first();
+        TopicSummary {
+            name: topic.name.to_string(),
+            is_internal: topic.internal,
+            is_mqtt: request.state.mapping().rules().uses(&topic.name),
+            partitions: topic.partitions.len(),
+            replication_factor: first.map_or(0, PartitionState::original_replica_count),
+            cleanup_policy: shows_settings.then(|| cleanup_policy(request, topic)),
+            records: sum(|it| it.high_watermark.since(it.log_start)),
+            high_watermarks: sum(|it| it.high_watermark.0),
+            bytes: sum(|it| it.bytes).filter(|_| shows_bytes),
+            under_replicated: count(is_under_replicated),
+            offline: count(|it| it.leader.is_none()),
+        }
+    });
+    TopicList {
+        time_ms: request.local.wall_ms(),
+        topics: topics.collect(),
+    }
+}
+
+pub(super) fn describe(
+    request: &Request<'_>,
+    rights: &Rights<'_>,
+    topic: &Topic,
+    groups: &Groups,
+    replicas: &Replicas,
+) -> TopicInfo {
+    let may = |operation| rights.on_topic(operation, &topic.name);
+    let shows_settings = may(Operation::DescribeConfigs);
+    let min_isr = shows_settings.then(|| request.local.topic_settings(topic).min_insync_replicas);
+    let mut partitions = partitions(topic, replicas, min_isr, rights.describes_cluster());
+    for group in groups.reports().filter(|it| rights.describes_group(&it.id)) {
+        for &(index, committed) in group.offsets.iter().flat_map(|(_, offsets)| offsets) {
+            if let Some(partition) = partitions.get_mut(index as usize) {
+                partition.groups.push(GroupPosition {
+                    group: group.id.clone(),
+                    committed: committed.0,
+                    lag: (partition.high_watermark).map(|it| it.saturating_sub(committed.0)),
+                });
+            }
+        }
+    }
+    TopicInfo {
+        time_ms: request.local.wall_ms(),
+        is_complete: groups.is_complete && !request.is_stale,
+        name: topic.name.to_string(),
+        id: topic.id.kafka_text(),
+        is_internal: topic.internal,
+        mqtt_filters: (rights.describes_cluster()).then(|| mqtt_filters(request, topic)),
+        can_read: may(Operation::Read),
+        can_write: may(Operation::Write) && !topic.internal,
+        settings: shows_settings.then(|| settings(request, topic)),
+        partitions,
+    }
+}
+
+pub(super) fn is_under_replicated(partition: &PartitionState) -> bool {
+    partition.in_sync.len() < partition.original_replica_count()
+}
+
+/// The ISR size that `partition` needs if `min.insync.replicas` is `setting`.
+pub(super) fn min_isr(partition: &PartitionState, setting: u32) -> usize {
+    partition.original_replica_count().min(setting as usize)
+}
+
+/// The partitions of `topic`, without their groups.
+fn partitions(
+    topic: &Topic,
+    reports: &Replicas,
+    min_isr_setting: Option<u32>,
+    shows_bytes: bool,
+) -> Vec<PartitionInfo> {
+    let partitions = topic.partitions.iter().zip(0..).map(|(partition, index)| {
+        let replicas = partition.replicas.iter().map(|broker| {
+            let report = reports.get(*broker, (topic.id, index));
+            ReplicaInfo {
+                broker: broker.0,
+                is_in_sync: partition.in_sync.contains(broker),
+                log_start: report.map(|it| it.log_start.0),
+                high_watermark: report.map(|it| it.high_watermark.0),
+                log_end: report.map(|it| it.log_end.0),
+                bytes: report.map(|it| it.bytes).filter(|_| shows_bytes),
+            }
+        });
+        let leader = reports.led(partition.leader, (topic.id, index));
+        PartitionInfo {
+            partition: index,
+            leader: partition.leader.map(|it| it.0),
+            leader_epoch: partition.leader_epoch.0,
+            min_isr: min_isr_setting.map(|setting| min_isr(partition, setting)),
+            log_start: leader.map(|it| it.log_start.0),
+            last_stable: leader.map(|it| it.last_stable.0),
+            high_watermark: leader.map(|it| it.high_watermark.0),
+            log_end: leader.map(|it| it.log_end.0),
+            replicas: replicas.collect(),
+            groups: Vec::new(),
+        }
+    });
+    partitions.collect()
+}
+
+fn cleanup_policy(request: &Request<'_>, topic: &Topic) -> &'static str {
+    let policy = request.local.topic_settings(topic).cleanup_policy;
+    match (policy.compact, policy.delete) {
+        (true, true) => "compact,delete",
+        (true, false) => "compact",
+        (false, true) => "delete",
+        (false, false) => "",
+    }
+}
+
+fn mqtt_filters(request: &Request<'_>, topic: &Topic) -> Vec<String> {
+    let rules = request.state.mapping().rules().as_slice().iter();
+    let filters = rules.filter(|it| *it.topic() == topic.name);
+    let mut filters: Vec<_> = filters.map(|it| it.filter().to_owned()).collect();
+    if *topic.name == *MESSAGES_TOPIC {
+        // The catch-all rule.
+        filters.push("#".to_owned());
+    }
+    filters
+}
+
+fn settings(request: &Request<'_>, topic: &Topic) -> Vec<Setting> {
+    let layers = (request.state).layers(request.local.id(), request.local.statics());
+    let described = layers.describe_topic(&topic.configs).into_iter();
+    let settings = described.map(|it| Setting {
+        name: it.name,
+        value: it.value,
+        source: match it.source {
+            Source::DynamicTopic => "topic",
+            Source::DynamicBroker | Source::DynamicDefaultBroker | Source::Static => "broker",
+            Source::Default => "default",
+        },
+    });
+    settings.collect()
+}
