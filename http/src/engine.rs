@@ -1,49 +1,74 @@
 //! How request handlers call the engine.
 
+use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
+use highwater_server::logins::Logins;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::ApiError;
 
-/// The parts of a running broker that HTTP serves. It belongs to the thread of the HTTP listener.
-pub struct Engine {}
+/// The parts of a running broker that HTTP serves. It belongs to the API thread.
+pub struct Engine {
+    /// Passwords, tokens and sessions.
+    pub logins: Box<dyn Logins>,
+}
 
 type Job = Box<dyn FnOnce(Rc<Engine>) + Send>;
 
 /// Runs calls on the [`Engine`]. The engine's futures are not `Send`, and axum's must be.
-#[derive(Clone)]
-pub struct EngineHandle(mpsc::UnboundedSender<Job>);
+#[derive(Clone, Default)]
+pub struct EngineHandle(Arc<OnceLock<mpsc::UnboundedSender<Job>>>);
 
 impl EngineHandle {
-    /// Returns a handle, and a future that executes its calls. The future must run in a
-    /// `LocalSet`. Each connection has at most one call queued.
-    pub fn new(engine: Engine) -> (Self, impl Future<Output = ()>) {
+    /// Executes calls on `engine` from now on, in tasks of the current `LocalSet`. The limits on
+    /// concurrent requests bound the queue of calls.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn attach(&self, engine: Engine) {
         let (sender, mut jobs) = mpsc::unbounded_channel::<Job>();
+        assert!(self.0.set(sender).is_ok(), "an engine is attached once");
         let engine = Rc::new(engine);
-        let execute = async move {
+        spawn(Box::pin(async move {
             while let Some(job) = jobs.recv().await {
                 job(Rc::clone(&engine));
             }
-        };
-        (Self(sender), execute)
+        }));
     }
 
     /// Runs `call` to its end, also if the client disconnects.
     ///
     /// # Errors
-    /// 503 if the broker has stopped.
+    /// 503 if the broker is still starting or has stopped.
     pub async fn call<T: Send + 'static, F: Future<Output = T> + 'static>(
         &self,
         call: impl FnOnce(Rc<Engine>) -> F + Send + 'static,
     ) -> Result<T, ApiError> {
         let (sender, result) = oneshot::channel();
-        // If sending fails, `sender` is dropped and `result` reports it.
-        let _ = self.0.send(Box::new(move |engine| {
-            tokio::task::spawn_local(async move { drop(sender.send(call(engine).await)) });
-        }));
-        let stopped = |_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "The broker has stopped.");
-        result.await.map_err(stopped)
+        self.send(Box::new(move |engine| {
+            spawn(Box::pin(
+                async move { drop(sender.send(call(engine).await)) },
+            ));
+        }))?;
+        result.await.map_err(|_| stopped())
     }
+
+    fn send(&self, job: Job) -> Result<(), ApiError> {
+        let starting = "The broker is starting; /ready says what it is waiting for.";
+        let starting = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, starting);
+        let jobs = self.0.get().ok_or_else(starting)?;
+        jobs.send(job).map_err(|_| stopped())
+    }
+}
+
+/// Takes a boxed task, so that tokio's task code is compiled once.
+pub(crate) fn spawn(task: Pin<Box<dyn Future<Output = ()>>>) {
+    tokio::task::spawn_local(task);
+}
+
+fn stopped() -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "The broker has stopped.")
 }

@@ -19,6 +19,10 @@ impl ApiError {
         let message = message.into();
         Self { status, message }
     }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
 }
 
 impl IntoResponse for ApiError {

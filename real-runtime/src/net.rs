@@ -1,5 +1,6 @@
 //! TCP on tokio, with or without TLS, and with one listening port shared by several cores.
 
+mod byte_stream;
 mod halves;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use tokio::sync::mpsc;
 use crate::lookup::lookup;
 use crate::rlimit::limit_of;
 use crate::tls::TlsContext;
+pub(crate) use byte_stream::ByteStream;
 pub(crate) use halves::advance;
 pub use halves::{RealReader, RealWriter};
 use halves::{plain_halves, tls_halves};

@@ -54,6 +54,13 @@ pub struct StartArgs {
     /// Listen address for MQTT over WebSocket with TLS [default: none].
     #[arg(long, value_name = "[NAME://]HOST:PORT")]
     mqtt_wss: Option<String>,
+    /// Listen address for the console, metrics and health checks [default: 127.0.0.1:9640 if it is
+    /// free; none with --kafka].
+    #[arg(long, value_name = "[NAME://]HOST:PORT")]
+    http: Option<String>,
+    /// Listen address for the same over TLS [default: none].
+    #[arg(long, value_name = "[NAME://]HOST:PORT")]
+    https: Option<String>,
     /// Allow listeners without authentication on addresses other than loopback.
     #[arg(long)]
     insecure: bool,
@@ -143,6 +150,7 @@ impl StartArgs {
             named(&self.mqtt_tls, "MQTT_TLS"),
             named(&self.mqtt_wss, "MQTT_WSS"),
         );
+        let https = named(&self.https, "HTTPS");
         let kafka_name = only_listener_name(&file);
         let kafka = |list: &Option<String>| match &kafka_name {
             Some(name) => named(list, name),
@@ -159,6 +167,11 @@ impl StartArgs {
                 ("--mqtt-ws", &self.mqtt_ws),
                 ("--mqtt-wss", &mqtt_wss),
                 "mqtt.websocket.listeners",
+            ),
+            with_tls(
+                ("--http", &self.http),
+                ("--https", &https),
+                "http.listeners",
             ),
             (
                 "--insecure",
@@ -195,6 +208,7 @@ impl StartArgs {
             })?;
         require_tls("--mqtt-tls", mqtt_tls.as_deref(), &settings)?;
         require_tls("--mqtt-wss", mqtt_wss.as_deref(), &settings)?;
+        require_tls("--https", https.as_deref(), &settings)?;
         Ok(settings)
     }
 }

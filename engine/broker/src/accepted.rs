@@ -9,8 +9,6 @@ use highwater_metadata::settings::Listener;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, NetError, Reader, Runtime, warn};
 
-use crate::Broker;
-
 /// Minimum interval between log lines about failed handshakes: anyone who can reach the port may
 /// reconnect continuously.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
@@ -29,16 +27,16 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// Completes the TLS handshake, if the listener has TLS. Returns `None` if the connection must
-    /// be closed; the reason is logged as far as `log` allows.
-    pub(crate) async fn establish<R: Runtime>(
-        broker: &Broker<R>,
+    /// Completes the TLS handshake, if the listener has TLS, within `limit`. Returns `None` if the
+    /// connection must be closed; the reason is logged as far as `log` allows.
+    pub async fn establish<R: Runtime>(
+        runtime: &R,
+        limit: Duration,
         reader: &mut impl Reader,
         (peer, listener): (SocketAddr, Arc<Listener>),
         log: &LogLimiter,
     ) -> Option<Self> {
-        let runtime = broker.runtime();
-        match certificate_user(broker, reader, &listener).await {
+        match certificate_user(runtime, limit, reader, &listener).await {
             Ok(certificate_user) => Some(Self {
                 peer,
                 listener,
@@ -63,16 +61,16 @@ impl Accepted {
 }
 
 async fn certificate_user<R: Runtime>(
-    broker: &Broker<R>,
+    runtime: &R,
+    limit: Duration,
     reader: &mut impl Reader,
     listener: &Listener,
 ) -> Result<Option<String>, NetError> {
     let Some(tls) = &listener.tls else {
         return Ok(None);
     };
-    let limit_ms = broker.settings().authentication_timeout_ms;
-    let limit = Duration::from_millis(limit_ms);
-    let subject = timeout(broker.runtime(), limit, reader.handshake()).await;
+    let limit_ms = limit.as_millis();
+    let subject = timeout(runtime, limit, reader.handshake()).await;
     let subject = subject.unwrap_or_else(|| {
         Err(NetError::Failed(format!(
             "it took more than {limit_ms} ms (connection.authentication.timeout.ms)"

@@ -139,6 +139,14 @@ impl<R: Runtime> Partition<R> {
         (is_uncommitted && state.log.replica_read(rejected, 1).is_err()).then_some(rejected)
     }
 
+    /// Whether the log still has a segment in which a read failed, and that was not verified since.
+    #[must_use]
+    pub fn has_suspects(&self) -> bool {
+        let state = self.lock();
+        let is_kept = |no: &SegmentNo| state.log.sealed_segments().any(|(it, ..)| it == *no);
+        state.is_active_segment_corrupt || state.suspects.iter().any(is_kept)
+    }
+
     /// Removes and returns the segments that may be corrupt. The caller must verify them.
     #[must_use]
     pub fn take_suspects(&self) -> BTreeSet<SegmentNo> {

@@ -60,7 +60,9 @@ impl ScramHash {
         }
     }
 
-    pub(crate) fn digest(self, message: &[u8]) -> Vec<u8> {
+    /// The hash of `message`.
+    #[must_use]
+    pub fn digest(self, message: &[u8]) -> Vec<u8> {
         match self {
             Self::Sha256 => Sha256::digest(message).to_vec(),
             Self::Sha512 => Sha512::digest(message).to_vec(),

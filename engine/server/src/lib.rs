@@ -4,6 +4,8 @@
 //! that knows every front end, so a new client protocol is added here.
 
 pub mod cluster_view;
+pub mod health;
+pub mod logins;
 pub mod metrics;
 
 use std::future::poll_fn;
@@ -44,6 +46,19 @@ impl<R: Runtime> Server<R> {
         runtime: R,
         config: BrokerConfig,
     ) -> Result<(Self, StartReport), StartError> {
+        Self::start_with_progress(runtime, config, &|| ()).await
+    }
+
+    /// Like [`Server::start`], and calls `on_registered` when the wait for the quorum is over and
+    /// log recovery begins.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_with_progress(
+        runtime: R,
+        config: BrokerConfig,
+        on_registered: &dyn Fn(),
+    ) -> Result<(Self, StartReport), StartError> {
         let startup = Broker::open(runtime, config).await?;
         let broker = Arc::clone(startup.broker());
         let security = Security::new(&broker);
@@ -56,7 +71,7 @@ impl<R: Runtime> Server<R> {
         let mqtt = MqttFrontend::new(Arc::clone(&broker), Arc::clone(&security), quotas);
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
         let frontends: [Arc<dyn Frontend>; 3] = [kafka.clone(), mqtt.clone(), reporter.clone()];
-        let report = startup.run(&frontends).await;
+        let report = startup.run(&frontends, on_registered).await;
         mqtt.activate_rules().await;
         Ok((
             Self {
@@ -87,6 +102,9 @@ impl<R: Runtime> Server<R> {
 
     /// Serves the clients of `listeners` on the calling core, to which `runtime` must belong, until
     /// the broker stops. Call it once per core. Dropping the future only stops accepting.
+    ///
+    /// # Panics
+    /// If one of them is an HTTP listener.
     pub async fn serve<L: Listener>(
         self,
         runtime: R,
@@ -98,6 +116,7 @@ impl<R: Runtime> Server<R> {
                 Protocol::Kafka => Box::pin(self.kafka.clone().serve(runtime.clone(), listener)),
                 Protocol::Mqtt => Box::pin(Rc::clone(&hub).serve::<L>(listener)),
                 Protocol::MqttWebSocket => Box::pin(Rc::clone(&hub).serve_websocket::<L>(listener)),
+                Protocol::Http => panic!("the engine does not serve HTTP"),
             }
         };
         let mut loops: Vec<_> = listeners.into_iter().map(accept).collect();

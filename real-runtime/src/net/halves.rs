@@ -18,12 +18,12 @@ use crate::tls::TlsStream;
 const PARTS_MAX: usize = 64;
 
 /// The receiving half of a connection.
-pub struct RealReader(Half<OwnedReadHalf>);
+pub struct RealReader(pub(super) Half<OwnedReadHalf>);
 
 /// The sending half of a connection.
-pub struct RealWriter(Half<OwnedWriteHalf>);
+pub struct RealWriter(pub(super) Half<OwnedWriteHalf>);
 
-enum Half<T> {
+pub(super) enum Half<T> {
     Plain {
         stream: T,
         _counted: Option<Arc<Counted>>,

@@ -32,7 +32,7 @@ pub(super) fn describe(node: &Node) -> String {
     }
     for listener in listeners().filter(|it| it.security.has_sasl()) {
         let mut mechanisms = listener.mechanisms.iter();
-        let accepts_tokens = listener.protocol == Protocol::Kafka
+        let accepts_tokens = matches!(listener.protocol, Protocol::Kafka | Protocol::Http)
             && mechanisms.any(|it| it.eq_ignore_ascii_case("OAUTHBEARER"));
         if !accepts_tokens {
             let _ = writeln!(

@@ -6,7 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use highwater_broker::StartReport;
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::{Durability, Layers, Listener, Protocol, SecurityProtocol};
+use highwater_metadata::settings::{
+    ConsoleMode, Durability, Layers, Listener, Protocol, SecurityProtocol,
+};
 use highwater_types::Endpoint;
 
 use super::access;
@@ -85,6 +87,7 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
     );
     kafka(&mut text, "Kafka  ", &node.bound);
     mqtt(&mut text, "MQTT   ", &node.bound);
+    http(&mut text, "Console", &node.bound, facts.settings);
     if let Some(members) = facts.members {
         cluster(&mut text, members, node);
     }
@@ -172,16 +175,52 @@ fn mqtt(text: &mut String, label: &str, bound: &Bound) {
             "  {label}  {scheme}://{address}   over WebSocket   {security}"
         );
     }
-    if bound.of(Protocol::Kafka).count() == bound.listeners.len() {
-        let why = bound
-            .mqtt_skipped
-            .as_deref()
-            .unwrap_or("only Kafka has a listen address");
+    let mut all = bound
+        .of(Protocol::Mqtt)
+        .chain(bound.of(Protocol::MqttWebSocket));
+    if all.next().is_none() {
+        let why = why_off(bound, Protocol::Mqtt);
         let _ = writeln!(
             text,
             "  {label}  off: {why}. Serve MQTT with --mqtt HOST:PORT."
         );
     }
+}
+
+/// Appends a broker's HTTP listeners, or why it has none.
+fn http(text: &mut String, label: &str, bound: &Bound, settings: &StaticSettings) {
+    let console = match settings.http_settings().console_mode {
+        ConsoleMode::Off => "console off   ",
+        ConsoleMode::Read => "read-only   ",
+        ConsoleMode::Write => "",
+    };
+    for one in bound.of(Protocol::Http) {
+        let (address, security) = (local(one.address), security(&one.listener));
+        let scheme = match one.listener.security.has_tls() {
+            true => "https",
+            false => "http",
+        };
+        let _ = writeln!(
+            text,
+            "  {label}  {scheme}://{address}   {console}metrics /metrics   health /health   {security}"
+        );
+    }
+    if bound.of(Protocol::Http).next().is_none() {
+        let why = why_off(bound, Protocol::Http);
+        let _ = writeln!(
+            text,
+            "  {label}  off: {why}. Serve it, metrics and health checks with --http HOST:PORT."
+        );
+    }
+}
+
+/// Why no listener serves `protocol`.
+fn why_off(bound: &Bound, protocol: Protocol) -> &str {
+    let skipped = bound.skipped.iter().find(|(it, _)| *it == protocol);
+    skipped.map_or(
+        "Kafka's address is set, so there is no default port",
+        |(_, why)| why,
+    )
 }
 
 fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
@@ -255,6 +294,7 @@ pub(super) fn of_several(
     for (one, number) in brokers.iter().zip(1..) {
         kafka(&mut text, &format!("Broker {number}"), &one.bound);
         mqtt(&mut text, "    MQTT", &one.bound);
+        http(&mut text, " Console", &one.bound, settings);
     }
     text += &brokers[0].access;
     exposure(&mut text, &brokers[0].bound);

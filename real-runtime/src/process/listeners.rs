@@ -1,4 +1,4 @@
-//! Binds a broker's client listeners, including the default MQTT port.
+//! Binds a broker's client listeners, including the default ports of MQTT and HTTP.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -16,6 +16,9 @@ use crate::net::RealListener;
 /// The port that IANA assigns to MQTT.
 pub(super) const MQTT_PORT: u16 = 1883;
 
+/// The port of the console, the metrics and the health checks.
+const HTTP_PORT: u16 = 9640;
+
 /// A listener and its socket.
 pub(super) type Socket = (Arc<Listener>, RealListener);
 
@@ -23,8 +26,8 @@ pub(super) type Socket = (Arc<Listener>, RealListener);
 #[derive(Clone)]
 pub(super) struct ListenerPlan {
     listeners: Vec<Listener>,
-    /// An MQTT listener that is served only if its port is free.
-    default_mqtt: Option<Listener>,
+    /// Listeners on default ports, each served only if its port is free.
+    defaults: Vec<Listener>,
     pub certificates: Certificates,
     pub jwks: Option<JwksSource>,
 }
@@ -34,8 +37,8 @@ pub(super) struct ListenerPlan {
 pub(super) struct Bound {
     /// In the order of the settings; the first is a Kafka listener.
     pub listeners: Vec<BoundListener>,
-    /// Why the default MQTT address is not served, if it was wanted.
-    pub mqtt_skipped: Option<String>,
+    /// The protocols whose default address could not be bound, each with the reason.
+    pub skipped: Vec<(Protocol, String)>,
 }
 
 /// A listener with the address that it is bound to.
@@ -50,6 +53,12 @@ impl Bound {
     pub(super) fn of(&self, protocol: Protocol) -> impl Iterator<Item = &BoundListener> {
         let listeners = self.listeners.iter();
         listeners.filter(move |bound| bound.listener.protocol == protocol)
+    }
+
+    /// Appends the listeners of `other`.
+    pub(super) fn extend(&mut self, other: Self) {
+        self.listeners.extend(other.listeners);
+        self.skipped.extend(other.skipped);
     }
 
     /// The advertised address of each Kafka listener.
@@ -88,36 +97,40 @@ pub(super) fn settings_of(settings: &StaticSettings) -> Result<ListenerSettings,
     resolved.map_err(|error| ProcessError::usage(format!("{error}.")))
 }
 
-/// The MQTT address of the broker with `index` in this process, if the operator named no listener
-/// of either protocol.
-pub(super) fn default_mqtt(settings: &StaticSettings, index: u8) -> Option<Address> {
-    let is_default = ["listeners", "mqtt.listeners"]
-        .iter()
-        .all(|key| settings.value(key).is_none());
-    is_default.then(|| Address {
-        host: "127.0.0.1".to_owned(),
-        port: MQTT_PORT + u16::from(index),
-    })
+/// The default addresses of the broker with `index` in this process. A protocol gets one if the
+/// operator named neither a listener for it nor a Kafka listener.
+pub(super) fn defaults(settings: &StaticSettings, index: u8) -> Vec<(Protocol, Address)> {
+    let default = |(protocol, key)| {
+        let port = match protocol {
+            Protocol::Mqtt => MQTT_PORT,
+            Protocol::Http => HTTP_PORT,
+            Protocol::Kafka | Protocol::MqttWebSocket => return None,
+        };
+        let (host, port) = ("127.0.0.1".to_owned(), port + u16::from(index));
+        let is_named = settings.value("listeners").is_some() || settings.value(key).is_some();
+        (!is_named).then_some((protocol, Address { host, port }))
+    };
+    Protocol::SETTINGS.into_iter().filter_map(default).collect()
 }
 
 impl ListenerPlan {
-    /// Validates the listeners of `settings` and reads their files. `default_mqtt` is served only
-    /// if it is free. A broker that `is_in_cluster` also needs the files for other brokers.
+    /// Validates the listeners of `settings` and reads their files. Each of `defaults` is served
+    /// only if it is free. A broker that `is_in_cluster` also needs the files for other brokers.
     ///
     /// # Errors
     /// The first setting or file that the operator must correct.
     pub(super) fn new(
         settings: &StaticSettings,
-        default_mqtt: Option<Address>,
+        defaults: Vec<(Protocol, Address)>,
         is_in_cluster: bool,
     ) -> Result<Self, ProcessError> {
         let known = settings_of(settings)?;
         if !known.is_insecure {
             known.listeners.iter().try_for_each(reject_open_access)?;
         }
-        let default_mqtt = default_mqtt.map(|address| {
+        let defaults = defaults.into_iter().map(|(protocol, address)| {
             let listener = settings.listener(
-                Protocol::Mqtt,
+                protocol,
                 NamedAddress {
                     name: None,
                     address,
@@ -125,30 +138,41 @@ impl ListenerPlan {
             );
             listener.map_err(|error| ProcessError::usage(format!("{error}.")))
         });
-        let default_mqtt = default_mqtt.transpose()?;
-        let all: Vec<Listener> = known
-            .listeners
-            .iter()
-            .chain(&default_mqtt)
-            .cloned()
-            .collect();
+        let defaults = defaults.collect::<Result<Vec<_>, _>>()?;
+        let all: Vec<Listener> = known.listeners.iter().chain(&defaults).cloned().collect();
         let inter_broker = known.inter_broker_tls.as_ref().filter(|_| is_in_cluster);
         Ok(Self {
             certificates: Certificates::load(&all, inter_broker)?,
             jwks: JwksSource::of(settings, &all)?,
             listeners: known.listeners,
-            default_mqtt,
+            defaults,
         })
     }
 
-    /// Binds the listeners.
+    /// Whether any listener serves HTTP.
+    pub(super) fn has_http(&self) -> bool {
+        let mut all = self.listeners.iter().chain(&self.defaults);
+        all.any(|listener| listener.protocol == Protocol::Http)
+    }
+
+    /// The hosts of the listen addresses and the advertised addresses.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = String> {
+        let addresses = self.listeners.iter();
+        let addresses = addresses.flat_map(|it| it.advertised.iter().chain([&it.address]));
+        let hosts = addresses.map(|address| address.host.clone());
+        hosts.filter(|host| !host.is_empty())
+    }
+
+    /// Binds the HTTP listeners if `is_http`, and otherwise all the others.
     ///
     /// # Errors
-    /// If a listener other than the default one for MQTT cannot be bound.
-    pub(super) async fn bind(&self) -> Result<(Vec<Socket>, Bound), ProcessError> {
+    /// If a listener that is not on a default port cannot be bound.
+    pub(super) async fn bind(&self, is_http: bool) -> Result<(Vec<Socket>, Bound), ProcessError> {
         let (mut sockets, mut bound) = (Vec::new(), Bound::default());
         let named = self.listeners.iter().map(|listener| (listener, true));
-        for (listener, is_named) in named.chain(self.default_mqtt.iter().map(|it| (it, false))) {
+        let all = named.chain(self.defaults.iter().map(|listener| (listener, false)));
+        for (listener, is_named) in all.filter(|(it, _)| (it.protocol == Protocol::Http) == is_http)
+        {
             let addr = listener.address.addr();
             match self.certificates.net_of(listener).listen(&addr).await {
                 Ok(socket) => {
@@ -158,7 +182,8 @@ impl ListenerPlan {
                 }
                 Err(error) if is_named => return Err(start_error::listen_failed(listener, &error)),
                 Err(error) => {
-                    bound.mqtt_skipped = Some(format!("cannot listen on {addr}: {error}"))
+                    let why = format!("cannot listen on {addr}: {error}");
+                    bound.skipped.push((listener.protocol, why));
                 }
             }
         }
@@ -167,8 +192,11 @@ impl ListenerPlan {
 
     /// Replaces port 0 by the ports in `bound`, so that clients find the broker after a restart.
     pub(super) fn keep_ports(&mut self, bound: &Bound) {
-        for (listener, bound) in self.listeners.iter_mut().zip(&bound.listeners) {
-            listener.address.port = bound.address.port();
+        for listener in &mut self.listeners {
+            let mut all = bound.listeners.iter();
+            if let Some(same) = all.find(|it| it.listener.name == listener.name) {
+                listener.address.port = same.address.port();
+            }
         }
     }
 }
@@ -202,17 +230,21 @@ mod tests {
     }
 
     #[test]
-    fn the_default_mqtt_port_applies_only_if_no_listener_is_named() {
-        let address = default_mqtt(&settings(&[]), 2).map(|it| it.addr());
-        assert_eq!(address.as_deref(), Some("127.0.0.1:1885"));
-        for key in ["listeners", "mqtt.listeners"] {
-            assert_eq!(default_mqtt(&settings(&[(key, "127.0.0.1:1")]), 0), None);
-        }
+    fn a_default_port_applies_only_if_no_listener_is_named() {
+        let ports = |pairs: &[_]| -> Vec<u16> {
+            let defaults = defaults(&settings(pairs), 2).into_iter();
+            defaults.map(|(_, address)| address.port).collect()
+        };
+        assert_eq!(ports(&[]), [1885, 9642]);
+        assert_eq!(ports(&[("mqtt.listeners", "127.0.0.1:1")]), [9642]);
+        assert_eq!(ports(&[("http.listeners", "127.0.0.1:1")]), [1885]);
+        assert!(ports(&[("listeners", "127.0.0.1:1")]).is_empty());
     }
 
     #[test]
     fn a_listener_beyond_loopback_needs_authentication_or_insecure() {
-        let is_accepted = |pairs: &[_]| ListenerPlan::new(&settings(pairs), None, false).is_ok();
+        let is_accepted =
+            |pairs: &[_]| ListenerPlan::new(&settings(pairs), Vec::new(), false).is_ok();
         for address in [
             "127.0.0.2:1",
             "localhost:1",
@@ -237,20 +269,20 @@ mod tests {
             host: "127.0.0.1".to_owned(),
             port,
         };
-        let bind = async |settings: StaticSettings, default_mqtt| {
-            ListenerPlan::new(&settings, default_mqtt, false)?
-                .bind()
+        let bind = async |settings: StaticSettings, defaults| {
+            ListenerPlan::new(&settings, defaults, false)?
+                .bind(false)
                 .await
         };
         let kafka = ("listeners", "127.0.0.1:0");
         let test = async {
-            let bound = bind(settings(&[kafka]), Some(address.clone())).await;
+            let bound = bind(settings(&[kafka]), vec![(Protocol::Mqtt, address.clone())]).await;
             let (_, bound) = bound.expect("the broker starts without MQTT");
             assert_eq!(bound.listeners.len(), 1);
-            assert!(bound.mqtt_skipped.is_some_and(|why| why.contains("in use")));
+            assert!(bound.skipped[0].1.contains("in use"));
 
             let named = settings(&[kafka, ("mqtt.listeners", &address.addr())]);
-            let error = bind(named, None).await.err().expect("an error");
+            let error = bind(named, Vec::new()).await.err().expect("an error");
             assert!(error.to_string().contains("--mqtt HOST:PORT"), "{error}");
         };
         runtime::on_core(test).expect("an event loop");

@@ -74,7 +74,7 @@ impl LocalBroker {
             .iter()
             .filter_map(|it| Some((it, it.advertised.as_ref()?)));
         own.push(("advertised.listeners", nth(advertised, number)?));
-        let default_mqtt = listeners::default_mqtt(settings, number - 1);
+        let defaults = listeners::defaults(settings, number - 1);
         let own = own.iter().map(|(key, value)| (*key, value.as_str()));
         let settings = settings.clone().overridden_by(own);
         let settings = settings.expect("each setting was validated or is generated here");
@@ -88,7 +88,7 @@ impl LocalBroker {
             number,
             directory: dir,
             plan: NodeConfig {
-                listeners: ListenerPlan::new(&settings, default_mqtt, true)?,
+                listeners: ListenerPlan::new(&settings, defaults, true)?,
                 settings,
                 cluster,
                 cores: 1,
@@ -225,7 +225,7 @@ async fn serve(
     let mut next = async |last| received.wait_for(|it| *it != last).await.map(|it| *it);
     let mut order = next(BrokerCommand::Serve).await;
     if let Ok(BrokerCommand::Drain) = order {
-        node.server.drain().await;
+        node.drain().await;
         report(BrokerEvent::Drained);
         order = next(BrokerCommand::Drain).await;
     }

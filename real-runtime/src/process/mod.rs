@@ -8,6 +8,7 @@ mod banner;
 mod certificates;
 mod data_dir;
 mod error;
+mod http;
 mod jwks;
 mod keys;
 mod limits;
@@ -90,7 +91,7 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     let plan = NodeConfig {
         listeners: ListenerPlan::new(
             &settings,
-            listeners::default_mqtt(&settings, 0),
+            listeners::defaults(&settings, 0),
             members.is_some(),
         )?,
         settings: members::with_replicas(settings, count),
@@ -126,7 +127,7 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
 /// [`ProcessError`] with the setting that the operator must correct.
 pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessError> {
     let members = Members::of(settings)?;
-    ListenerPlan::new(settings, None, members.is_some())?;
+    ListenerPlan::new(settings, Vec::new(), members.is_some())?;
     if let Some(members) = members {
         members.config()?;
     }

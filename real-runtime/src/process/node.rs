@@ -5,10 +5,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use highwater_broker::{Broker, BrokerConfig, ClusterConfig, StartReport};
+use highwater_http::Phase;
 use highwater_metadata::StaticSettings;
 use highwater_runtime::Listener;
 use highwater_server::Server;
 
+use super::http::Http;
 use super::listeners::{Bound, ListenerPlan, Socket};
 use super::{ProcessError, serve, start_error};
 use crate::net::RealListener;
@@ -46,6 +48,7 @@ pub(super) struct Node {
     /// The bound addresses of the client listeners.
     pub bound: Bound,
     cores: serve::Cores,
+    http: Http,
 }
 
 impl Node {
@@ -61,7 +64,12 @@ impl Node {
         dir: &str,
     ) -> Result<Self, ProcessError> {
         // Bind before recovery, so that a port in use is reported before the directory is modified.
-        let (mut listeners, bound) = plan.listeners.bind().await?;
+        let (mut listeners, mut bound) = plan.listeners.bind(false).await?;
+        let mut http = Http::start(&plan.listeners, &plan.settings, runtime, &mut bound).await?;
+        let lifecycle = http.lifecycle.clone();
+        if plan.cluster.is_some() {
+            lifecycle.enter(Phase::Joining);
+        }
         // A node that waits for the others may be waiting for a corrected certificate.
         plan.listeners.certificates.watch(runtime)?;
         let config = BrokerConfig {
@@ -70,7 +78,8 @@ impl Node {
             cluster: plan.cluster.clone(),
             tail_bytes: plan.tail_bytes,
         };
-        let starting = Server::start(runtime.clone(), config);
+        let on_registered = || lifecycle.enter(Phase::Recovering);
+        let starting = Server::start_with_progress(runtime.clone(), config, &on_registered);
         let started = match plan.cluster {
             // A single-node broker starts in milliseconds, so clients that connect during startup
             // just wait.
@@ -95,7 +104,10 @@ impl Node {
             runtime,
             listeners,
             (plan.cores, plan.cluster.is_none()),
+            &lifecycle,
         )?;
+        lifecycle.watch_event_loop("main".to_owned());
+        http.serve(&server).await?;
         if let Some(cluster) = &plan.cluster {
             let broker = server.broker();
             await_unfenced(broker).await;
@@ -114,7 +126,14 @@ impl Node {
             report,
             bound,
             cores,
+            http,
         })
+    }
+
+    /// Begins the shutdown: see [`Server::drain`].
+    pub(super) async fn drain(&self) {
+        self.http.lifecycle.enter(Phase::Stopping);
+        self.server.drain().await;
     }
 
     /// Shuts down cleanly: hands over leadership, fsyncs all data and stops the threads.
@@ -122,6 +141,7 @@ impl Node {
     /// # Errors
     /// If the clean shutdown marker could not be written.
     pub(super) async fn stop(self) -> Result<(), ProcessError> {
+        self.http.lifecycle.enter(Phase::Stopping);
         self.cores.stop_accepting();
         let stopped = self.server.stop().await;
         self.cores.end();

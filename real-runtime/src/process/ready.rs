@@ -26,7 +26,7 @@ impl ReadyFile {
     }
 
     /// Atomically writes the file with the addresses of each broker in this process. An MQTT
-    /// address is null if the broker has none.
+    /// or HTTP address is null if the broker has none.
     pub(super) fn write(&self, bound: &[&Bound]) -> Result<(), ProcessError> {
         let mut content = json!({ "pid": process::id() });
         for (one, all, protocol, needs_tls) in [
@@ -40,6 +40,8 @@ impl ReadyFile {
                 Protocol::MqttWebSocket,
                 true,
             ),
+            ("http", "http_brokers", Protocol::Http, false),
+            ("https", "https_brokers", Protocol::Http, true),
         ] {
             let first = bound.iter().map(|broker| {
                 let mut listeners = broker.of(protocol);

@@ -4,6 +4,7 @@
 use std::io;
 use std::thread::{self, JoinHandle};
 
+use highwater_http::Lifecycle;
 use highwater_server::Server;
 use tokio::sync::watch;
 
@@ -42,6 +43,7 @@ impl Cores {
         runtime: &RealRuntime,
         listeners: Vec<Socket>,
         (count, is_alone): (usize, bool),
+        lifecycle: &Lifecycle,
     ) -> Result<Self, ProcessError> {
         let threads = if is_alone { count - 1 } else { count };
         let loops: io::Result<Vec<EventLoop>> = (0..threads).map(|_| EventLoop::new()).collect();
@@ -64,8 +66,10 @@ impl Cores {
         };
         for (index, (share, event_loop)) in shares.zip(loops).enumerate() {
             let (server, runtime, mut seen) = (server.clone(), runtime.clone(), seen.clone());
+            let lifecycle = lifecycle.clone();
             let core = move || {
                 let main = async {
+                    lifecycle.watch_event_loop(format!("core {}", index + 1));
                     serve_all(&server, &runtime, share, &seen);
                     // An error means that the parent thread has exited, so this thread exits too.
                     let _ = seen.wait_for(|phase| *phase == Phase::Ended).await;

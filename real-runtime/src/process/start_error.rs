@@ -24,6 +24,8 @@ pub(super) fn listen_failed(listener: &Listener, error: &NetError) -> ProcessErr
             (Protocol::Mqtt, true) => ("MQTT", "--mqtt-tls HOST:PORT"),
             (Protocol::MqttWebSocket, false) => ("MQTT over WebSocket", "--mqtt-ws HOST:PORT"),
             (Protocol::MqttWebSocket, true) => ("MQTT over WebSocket", "--mqtt-wss HOST:PORT"),
+            (Protocol::Http, false) => ("HTTP", "--http HOST:PORT"),
+            (Protocol::Http, true) => ("HTTP", "--https HOST:PORT"),
         },
     );
     let (why, fix) = explain_listen_error(error, address.port, flag);

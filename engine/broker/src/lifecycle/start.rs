@@ -111,12 +111,17 @@ impl<R: Runtime> Startup<R> {
     }
 
     /// Joins the cluster, recovers the logs and starts the background tasks. `frontends` are
-    /// attached first, because other brokers forward requests during startup.
-    pub async fn run(mut self, frontends: &[Arc<dyn Frontend>]) -> StartReport {
+    /// attached first, because other brokers forward requests during startup. `on_registered` is
+    /// called when the wait for the quorum is over and log recovery begins.
+    pub async fn run(
+        mut self,
+        frontends: &[Arc<dyn Frontend>],
+        on_registered: &dyn Fn(),
+    ) -> StartReport {
         self.broker.frontends.attach(frontends);
         let cluster = self.cluster.as_ref();
         self.broker
-            .bring_online(&self.gate, cluster, &mut self.report)
+            .bring_online(&self.gate, cluster, on_registered, &mut self.report)
             .await;
         self.report
     }
@@ -200,6 +205,7 @@ impl<R: Runtime> Broker<R> {
         self: &Arc<Self>,
         gate: &PeerDispatcher<R>,
         cluster: Option<&ClusterConfig>,
+        on_registered: &dyn Fn(),
         report: &mut StartReport,
     ) {
         // Requests that other brokers forward may apply metadata changes. Holding this guard makes
@@ -209,6 +215,7 @@ impl<R: Runtime> Broker<R> {
             .set_earlier_incarnations(self.data_dir.incarnations());
         gate.open(self);
         self.enter_cluster(cluster).await;
+        on_registered();
         // `open_topics` opens the current state, which already contains these commits.
         while turn.next_commit().is_some() {}
         // They may also have changed the broker's settings.

@@ -50,7 +50,10 @@ impl<R: Runtime> Broker<R> {
                     let (from, own) = ((peer, Arc::clone(&listener)), Arc::clone(self));
                     // Boxed with its inputs, so that they do not add to every idle connection.
                     let handshake = Box::pin(async move {
-                        let accepted = Accepted::establish(&own, &mut reader, from, &log).await?;
+                        let limit = Duration::from_millis(own.settings().authentication_timeout_ms);
+                        let accepted =
+                            Accepted::establish(own.runtime(), limit, &mut reader, from, &log)
+                                .await?;
                         Some((reader, writer, accepted))
                     });
                     runtime.spawn("connection", async move {

@@ -135,6 +135,19 @@ impl<R: Runtime> Broker<R> {
         unrepaired.keys().map(|(key, _)| *key).collect()
     }
 
+    /// The number of local replicas with a corrupt segment that could not be repaired. A
+    /// single-node broker neither verifies nor repairs, so it counts those where a read has failed.
+    pub fn corrupt_replica_count(&self) -> usize {
+        let (catalog, unrepaired) = (self.catalog(), self.unrepaired_partitions());
+        let corrupt = catalog
+            .partitions()
+            .filter(|partition| match self.is_alone() {
+                true => partition.has_suspects(),
+                false => unrepaired.contains(&partition.key()),
+            });
+        corrupt.count()
+    }
+
     fn due_repairs(&self) -> Vec<(PartitionKey, SegmentNo)> {
         let now = self.runtime.mono();
         let unrepaired = self.cluster.unrepaired.lock();

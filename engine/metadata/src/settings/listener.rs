@@ -43,14 +43,17 @@ pub enum Protocol {
     Mqtt,
     /// MQTT over WebSocket.
     MqttWebSocket,
+    /// The console, the metrics and the health checks. The process serves it, not the engine.
+    Http,
 }
 
 impl Protocol {
     /// Every protocol, with the setting that holds its listen addresses.
-    pub const SETTINGS: [(Self, &str); 3] = [
+    pub const SETTINGS: [(Self, &str); 4] = [
         (Self::Kafka, "listeners"),
         (Self::Mqtt, "mqtt.listeners"),
         (Self::MqttWebSocket, "mqtt.websocket.listeners"),
+        (Self::Http, "http.listeners"),
     ];
 
     /// The name of a listener that is given only an address.
@@ -60,6 +63,7 @@ impl Protocol {
             Self::Kafka => "PLAINTEXT",
             Self::Mqtt => "MQTT",
             Self::MqttWebSocket => "MQTT_WS",
+            Self::Http => "HTTP",
         }
     }
 }

@@ -30,7 +30,7 @@ pub static LISTENER_KEYS: &[Key] = &[
         "listener.security.protocol.map",
         Kind::ProtocolMap,
         None,
-        "The security protocol of each listener name. The names of the four protocols map to themselves. `MQTT` and `MQTT_WS` default to `PLAINTEXT`, and `MQTT_TLS` and `MQTT_WSS` to `SSL`; if any Kafka listener uses SASL, they default to `SASL_PLAINTEXT` and `SASL_SSL`.",
+        "The security protocol of each listener name. The names of the four protocols map to themselves. `MQTT`, `MQTT_WS` and `HTTP` default to `PLAINTEXT`, and `MQTT_TLS`, `MQTT_WSS` and `HTTPS` to `SSL`; if any Kafka listener uses SASL, they default to `SASL_PLAINTEXT` and `SASL_SSL`.",
     )
     .at_start(),
     key(

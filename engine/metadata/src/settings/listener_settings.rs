@@ -19,7 +19,7 @@ const CHECKED: &str = "values are checked when they are set";
 /// A broker's listeners and how they are secured.
 #[derive(Clone, Debug)]
 pub struct ListenerSettings {
-    /// `listeners` (at least one), then `mqtt.listeners`, then `mqtt.websocket.listeners`.
+    /// In the order of [`Protocol::SETTINGS`]; the first is a Kafka listener.
     pub listeners: Vec<Listener>,
     /// The TLS settings between brokers; `None` if `security.inter.broker.protocol` is PLAINTEXT.
     pub inter_broker_tls: Option<TlsSettings>,
@@ -145,17 +145,17 @@ impl StaticSettings {
         if protocol == Protocol::Kafka || mapped(name).is_some() {
             return mapped(name);
         }
-        // MQTT must not be a way around the login that Kafka clients need.
+        // MQTT and HTTP must not be a way around the login that Kafka clients need.
         let has_sasl = self.addresses("listeners").iter().any(|entry| {
             let name = entry.name.as_deref();
             mapped(name.unwrap_or(Protocol::Kafka.default_listener_name()))
                 .is_some_and(SecurityProtocol::has_sasl)
         });
         match (name, has_sasl) {
-            ("MQTT" | "MQTT_WS", false) => Some(SecurityProtocol::Plaintext),
-            ("MQTT" | "MQTT_WS", true) => Some(SecurityProtocol::SaslPlaintext),
-            ("MQTT_TLS" | "MQTT_WSS", false) => Some(SecurityProtocol::Ssl),
-            ("MQTT_TLS" | "MQTT_WSS", true) => Some(SecurityProtocol::SaslSsl),
+            ("MQTT" | "MQTT_WS" | "HTTP", false) => Some(SecurityProtocol::Plaintext),
+            ("MQTT" | "MQTT_WS" | "HTTP", true) => Some(SecurityProtocol::SaslPlaintext),
+            ("MQTT_TLS" | "MQTT_WSS" | "HTTPS", false) => Some(SecurityProtocol::Ssl),
+            ("MQTT_TLS" | "MQTT_WSS" | "HTTPS", true) => Some(SecurityProtocol::SaslSsl),
             _ => None,
         }
     }

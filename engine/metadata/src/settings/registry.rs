@@ -2,6 +2,7 @@
 
 use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;
+use super::http_keys::HTTP_KEYS;
 use super::key::{HIDDEN, Key};
 use super::listener_keys::{LISTENER_KEYS, split_override};
 use super::metrics_keys::METRICS_KEYS;
@@ -62,11 +63,12 @@ pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
         .chain(compat_keys::TOPIC)
 }
 
-/// The broker keys that have an effect: general ones, then listeners, security and quotas.
+/// The broker keys that have an effect: general ones, then listeners, HTTP, security and quotas.
 pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
     [
         BROKER_KEYS,
         LISTENER_KEYS,
+        HTTP_KEYS,
         SECURITY_KEYS,
         quota_keys::BROKER,
         METRICS_KEYS,

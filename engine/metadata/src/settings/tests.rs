@@ -26,6 +26,7 @@ fn tables_are_sorted_with_valid_defaults_and_synonyms() {
         TOPIC_KEYS,
         BROKER_KEYS,
         LISTENER_KEYS,
+        super::http_keys::HTTP_KEYS,
         security_keys::SECURITY_KEYS,
         compat_keys::TOPIC,
         quota_keys::TOPIC,

@@ -1,0 +1,47 @@
+//! Readiness and health: what a broker knows ([`Facts`]), and the rules that judge it ([`assess`]).
+//!
+//! No other broker is asked, so a check is as fast with a broker down as without. Reports are public:
+//! they name brokers, and no topic or group.
+
+mod facts;
+mod report;
+mod rules;
+
+use highwater_runtime::Runtime;
+
+use crate::Server;
+pub use facts::{BrokerFacts, ClusterFacts, Facts, PartitionFacts, StorageFacts};
+pub use report::{Reason, Report, Status};
+pub use rules::{assess, assess_readiness};
+
+/// The health checks of a running broker. They can be called from any thread.
+pub trait Health: Send + Sync {
+    /// See [`Server::readiness`].
+    fn readiness(&self) -> Report;
+
+    /// See [`Server::health`].
+    fn health(&self) -> Report;
+}
+
+impl<R: Runtime> Server<R> {
+    /// Whether clients should be sent to this broker.
+    pub fn readiness(&self) -> Report {
+        assess_readiness(&BrokerFacts::of(self.broker()))
+    }
+
+    /// The health of the cluster as this broker knows it, and of this broker. Takes the lock of each
+    /// local replica briefly.
+    pub fn health(&self) -> Report {
+        assess(&Facts::of(self.broker()))
+    }
+}
+
+impl<R: Runtime> Health for Server<R> {
+    fn readiness(&self) -> Report {
+        Server::readiness(self)
+    }
+
+    fn health(&self) -> Report {
+        Server::health(self)
+    }
+}

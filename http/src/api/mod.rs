@@ -1,0 +1,3 @@
+//! The handlers of the JSON API, which `docs/http.md` specifies.
+
+pub(crate) mod session;

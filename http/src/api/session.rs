@@ -1,0 +1,78 @@
+//! `/api/session`, `/api/login` and `/api/logout`.
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use highwater_server::logins::Accepted;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::user::{self, Credentials};
+use crate::{ApiError, AppState, User};
+
+pub(crate) const SESSION_PATH: &str = "/api/session";
+pub(crate) const LOGIN_PATH: &str = "/api/login";
+pub(crate) const LOGOUT_PATH: &str = "/api/logout";
+
+pub(crate) fn routes() -> Router<AppState> {
+    Router::new()
+        .route(SESSION_PATH, get(session))
+        .route(LOGIN_PATH, post(log_in))
+        .route(LOGOUT_PATH, post(log_out))
+}
+
+async fn session(
+    State(state): State<AppState>,
+    Extension(client): Extension<Accepted>,
+    user: Result<User, ApiError>,
+) -> Json<Value> {
+    Json(json!({
+        "login_required": client.listener.security.has_sasl(),
+        "user": user.as_ref().ok().map(|User(who)| who.user()),
+        "mode": state.config.settings.console_mode.name(),
+        "version": env!("CARGO_PKG_VERSION"),
+        "broker": state.config.broker.0,
+    }))
+}
+
+#[derive(Deserialize)]
+struct LoginRequest {
+    user: String,
+    password: String,
+}
+
+async fn log_in(
+    State(state): State<AppState>,
+    Extension(client): Extension<Accepted>,
+    Json(LoginRequest { user, password }): Json<LoginRequest>,
+) -> Result<Json<Value>, ApiError> {
+    if !client.listener.security.has_sasl() {
+        let message = "This listener has no login: send requests without one.";
+        return Err(ApiError::new(StatusCode::BAD_REQUEST, message));
+    }
+    user::require_passwords(&client.listener)?;
+    let log_in = state.engine.call(move |engine| async move {
+        let login = engine
+            .logins
+            .log_in(client.peer, &user, password.as_bytes());
+        let session = login.await.map_err(|_| user::wrong_password())?;
+        let (token, expires_ms) = (session.token, session.expires_ms);
+        Ok(json!({ "token": token, "user": user, "expires_ms": expires_ms }))
+    });
+    log_in.await?.map(Json)
+}
+
+async fn log_out(
+    State(state): State<AppState>,
+    Extension(client): Extension<Accepted>,
+    headers: HeaderMap,
+) -> Result<StatusCode, ApiError> {
+    if let Ok(Credentials::Session(token)) = Credentials::of(&headers, &client) {
+        let log_out = state
+            .engine
+            .call(|engine| async move { engine.logins.log_out(&token) });
+        log_out.await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}

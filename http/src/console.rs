@@ -1,0 +1,45 @@
+//! The console's static files, which `build.rs` embeds.
+
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+
+struct File {
+    /// The URL path, which starts with a slash.
+    path: &'static str,
+    /// A hash of the content, in quotes.
+    etag: &'static str,
+    content: &'static [u8],
+}
+
+static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+
+/// The file at `path`, or 304 if the client has it. `None` if there is no such file.
+pub(crate) fn respond(path: &str, request: &HeaderMap) -> Option<Response> {
+    let path = if path == "/" { "/index.html" } else { path };
+    let file = FILES.iter().find(|file| file.path == path)?;
+    let cached = request.get(header::IF_NONE_MATCH);
+    let cached = cached.and_then(|value| value.to_str().ok());
+    let headers = [
+        (header::CONTENT_TYPE, content_type(path)),
+        (header::ETAG, file.etag),
+        // Browsers revalidate at each use, so an upgrade never mixes old and new files.
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
+    let (status, content) = match cached.is_some_and(|etags| etags.contains(file.etag)) {
+        true => (StatusCode::NOT_MODIFIED, &[][..]),
+        false => (StatusCode::OK, file.content),
+    };
+    Some((status, headers, content).into_response())
+}
+
+fn content_type(path: &str) -> &'static str {
+    match path.rsplit('.').next().unwrap_or_default() {
+        "html" => "text/html; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "js" | "mjs" => "text/javascript; charset=utf-8",
+        "json" => "application/json",
+        "svg" => "image/svg+xml",
+        "png" => "image/png",
+        _ => "application/octet-stream",
+    }
+}

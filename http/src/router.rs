@@ -1,0 +1,22 @@
+//! The routes that are handled on the API thread, and the state that their handlers share.
+
+use std::sync::Arc;
+
+use axum::Router;
+
+use crate::{EngineHandle, HttpConfig, api};
+
+/// The state of every handler.
+#[derive(Clone)]
+pub(crate) struct AppState {
+    pub engine: EngineHandle,
+    pub config: Arc<HttpConfig>,
+}
+
+/// The routes of `/api/` and `/metrics`. A request reaches them only after the checks of
+/// [`crate::dispatch`], with its whole body in memory.
+pub(crate) fn router(state: AppState) -> Router {
+    Router::new()
+        .merge(api::session::routes())
+        .with_state(state)
+}

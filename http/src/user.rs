@@ -1,0 +1,139 @@
+//! Who sent a request: the `Authorization` header on a SASL listener, else the client certificate.
+
+use std::net::SocketAddr;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use highwater_metadata::acl::Identity;
+use highwater_metadata::settings::Listener;
+use highwater_server::logins::{Accepted, Logins};
+
+use crate::{ApiError, AppState};
+
+const OAUTH_MECHANISM: &str = "OAUTHBEARER";
+
+/// Extracts the identity of the client, or rejects the request with 401.
+#[derive(Clone)]
+pub(crate) struct User(pub Identity);
+
+impl FromRequestParts<AppState> for User {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &AppState) -> Result<Self, ApiError> {
+        parts.extensions.get().cloned().ok_or_else(login_required)
+    }
+}
+
+/// What a request offers as proof of its user.
+pub(crate) enum Credentials {
+    /// The listener has no login. This is the user of the certificate, or `ANONYMOUS`.
+    Connection(String),
+    Password {
+        user: String,
+        password: Vec<u8>,
+    },
+    /// A token from `/api/login`.
+    Session(String),
+    Jwt(String),
+}
+
+impl Credentials {
+    /// # Errors
+    /// 401 if the listener needs a login, and the request has none of a kind that it accepts.
+    pub(crate) fn of(headers: &HeaderMap, client: &Accepted) -> Result<Self, ApiError> {
+        let listener = &client.listener;
+        if !listener.security.has_sasl() {
+            let user = client.certificate_user.as_deref();
+            return Ok(Self::Connection(user.unwrap_or(Identity::ANONYMOUS).into()));
+        }
+        let value = headers.get(header::AUTHORIZATION);
+        let credentials = value.and_then(|value| Self::parse(value.to_str().ok()?));
+        let credentials = credentials.ok_or_else(login_required)?;
+        match credentials {
+            Self::Jwt(_) if listener.mechanisms.iter().any(|it| it == OAUTH_MECHANISM) => {}
+            Self::Jwt(_) => {
+                return Err(unauthorized(
+                    "This listener accepts no OAuth tokens: see sasl.enabled.mechanisms.",
+                ));
+            }
+            _ => require_passwords(listener)?,
+        }
+        Ok(credentials)
+    }
+
+    /// Source: RFC 7617 and RFC 6750.
+    fn parse(authorization: &str) -> Option<Self> {
+        let (scheme, value) = authorization.split_once(' ')?;
+        let value = value.trim();
+        if scheme.eq_ignore_ascii_case("Bearer") {
+            return Some(match value.contains('.') {
+                true => Self::Jwt(value.to_owned()),
+                false => Self::Session(value.to_owned()),
+            });
+        }
+        if !scheme.eq_ignore_ascii_case("Basic") {
+            return None;
+        }
+        let decoded = BASE64_STANDARD.decode(value).ok()?;
+        let colon = decoded.iter().position(|byte| *byte == b':')?;
+        Some(Self::Password {
+            user: str::from_utf8(&decoded[..colon]).ok()?.to_owned(),
+            password: decoded[colon + 1..].to_vec(),
+        })
+    }
+
+    /// Whether the check runs on the compute pool, and is delayed if it fails.
+    pub(crate) fn is_expensive(&self) -> bool {
+        matches!(self, Self::Password { .. } | Self::Jwt(_))
+    }
+
+    /// # Errors
+    /// 401 if the credentials are not valid.
+    pub(crate) async fn check(
+        &self,
+        logins: &dyn Logins,
+        peer: SocketAddr,
+    ) -> Result<Identity, ApiError> {
+        match self {
+            Self::Connection(user) => Ok(logins.identity(user, peer.ip())),
+            Self::Password { user, password } => {
+                let checked = logins.check_password(peer, user, password).await;
+                checked.map_err(|_| wrong_password())
+            }
+            Self::Session(token) => {
+                let ended = || unauthorized("The session has ended. Log in again.");
+                logins.check_session(peer, token).ok_or_else(ended)
+            }
+            Self::Jwt(jwt) => {
+                let checked = logins.check_jwt(peer, jwt).await;
+                checked.map_err(|error| unauthorized(&format!("{error}.")))
+            }
+        }
+    }
+}
+
+/// # Errors
+/// 401 if `listener` enables no mechanism that uses passwords.
+pub(crate) fn require_passwords(listener: &Listener) -> Result<(), ApiError> {
+    match listener.mechanisms.iter().any(|it| it != OAUTH_MECHANISM) {
+        true => Ok(()),
+        false => Err(unauthorized(
+            "This listener accepts only OAuth tokens: see sasl.enabled.mechanisms.",
+        )),
+    }
+}
+
+/// Does not tell an unknown user from a wrong password.
+pub(crate) fn wrong_password() -> ApiError {
+    unauthorized("Invalid user name or password.")
+}
+
+fn login_required() -> ApiError {
+    unauthorized("Log in: send `Authorization: Basic`, or `Bearer` with a token from /api/login.")
+}
+
+fn unauthorized(message: &str) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, message)
+}
