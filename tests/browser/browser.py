@@ -7,16 +7,28 @@ import os
 import select
 import shutil
 import subprocess
+import time
 
 # How long a call may take on a loaded machine, in seconds.
 TIMEOUT = 120
 SHIFT = 8
+# Keys that have a default action only if the event carries their code.
+KEY_CODES = {"Tab": 9, "Enter": 13, "Escape": 27}
 
 
 def find():
     """The path of Chromium, or None."""
     names = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
     return os.environ.get("CHROMIUM") or next(filter(None, map(shutil.which, names)), None)
+
+
+def install():
+    """Installs Debian's Chromium and a font."""
+    sudo = [] if os.getuid() == 0 else ["sudo"]
+    apt = [*sudo, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"]
+    subprocess.run([*apt, "update"], check=True)
+    packages = ["chromium-headless-shell", "fonts-liberation"]
+    subprocess.run([*apt, "install", "-y", "--no-install-recommends", *packages], check=True, stdout=subprocess.DEVNULL)
 
 
 class Browser:
@@ -73,6 +85,8 @@ class Browser:
         elif method in ("Runtime.exceptionThrown", "Log.entryAdded"):
             if params.get("entry", {}).get("level", "error") == "error":
                 self.problems.append(params)
+        elif method == "Runtime.consoleAPICalled" and params["type"] == "error":
+            self.problems.append(params)
         return message
 
     def call(self, method, **params):
@@ -95,6 +109,15 @@ class Browser:
             raise RuntimeError(f"{expression}: {result['exceptionDetails']}")
         return result["result"].get("value")
 
+    def wait(self, expression):
+        """The value of `expression` once it is truthy."""
+        deadline = time.monotonic() + TIMEOUT
+        while not (value := self.evaluate(expression)):
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"{expression} is still false; the page says:\n{self.evaluate('document.body.innerText')[:2000]}")
+            time.sleep(0.05)
+        return value
+
     def open(self, url):
         # By way of another document, so that a URL with a new fragment is loaded again.
         for address in ("about:blank", url):
@@ -110,7 +133,13 @@ class Browser:
         self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": name}])
 
     def press(self, key, modifiers=0):
-        self.call("Input.dispatchKeyEvent", type="keyDown", key=key, modifiers=modifiers)
+        code = {"windowsVirtualKeyCode": KEY_CODES[key]} if key in KEY_CODES else {}
+        text = {"text": "\r"} if key == "Enter" else {}
+        self.call("Input.dispatchKeyEvent", type="keyDown", key=key, modifiers=modifiers, **code, **text)
+
+    def type(self, text):
+        """Enters `text` in the focused element."""
+        self.call("Input.insertText", text=text)
 
     def mouse(self, kind, x, y, **more):
         self.call("Input.dispatchMouseEvent", type=f"mouse{kind}", x=x, y=y, **more)

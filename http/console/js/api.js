@@ -1,0 +1,96 @@
+// Requests to the JSON API (docs/http.md), and the login token that they carry.
+
+import { queryString } from "./router.js";
+
+// Several clusters may share an origin behind a reverse proxy.
+const TOKEN_KEY = `highwater.token:${location.pathname}`;
+const GET_TIMEOUT_MS = 30_000;
+const POST_TIMEOUT_MS = 60_000;
+
+let onLoginChange = () => {};
+
+/** A failed request. `status` is 0 if there was no response. */
+export class ApiError extends Error {
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Local storage, or memory where the browser's settings deny it. */
+export const storage = (() => {
+  try {
+    return localStorage;
+  } catch {
+    const items = new Map();
+    return {
+      getItem: (key) => items.get(key) ?? null,
+      setItem: (key, value) => items.set(key, value),
+      removeItem: (key) => items.delete(key),
+    };
+  }
+})();
+
+/** Calls `listener` after a login or logout in any tab, and when the broker rejects the token. */
+export function watchLogin(listener) {
+  onLoginChange = listener;
+  addEventListener("storage", (event) => event.key === TOKEN_KEY && listener({}));
+}
+
+/** The body of the response to `GET api/PATH`. Throws ApiError, also if `signal` aborts. */
+export function get(path, params = {}, signal = null) {
+  const signals = [AbortSignal.timeout(GET_TIMEOUT_MS), signal].filter(Boolean);
+  return request(path + queryString(params), { signal: AbortSignal.any(signals) });
+}
+
+/** The body of the response to `POST api/PATH`. Throws ApiError. */
+export function post(path, body = {}) {
+  return request(path, {
+    method: "POST",
+    headers: { "Content-Type": "application/json" },
+    body: JSON.stringify(body),
+    signal: AbortSignal.timeout(POST_TIMEOUT_MS),
+  });
+}
+
+/** Logs in. Throws ApiError. */
+export async function logIn(user, password) {
+  storage.setItem(TOKEN_KEY, (await post("login", { user, password })).token);
+  onLoginChange({});
+}
+
+/** Revokes the token, and discards it even if the broker is unreachable. */
+export async function logOut() {
+  await post("logout").catch(() => {});
+  storage.removeItem(TOKEN_KEY);
+  onLoginChange({});
+}
+
+async function request(path, options) {
+  const token = storage.getItem(TOKEN_KEY);
+  const headers = { ...options.headers, ...(token && { Authorization: `Bearer ${token}` }) };
+  let response, text;
+  try {
+    response = await fetch(`api/${path}`, { ...options, headers, cache: "no-store" });
+    text = await response.text();
+  } catch {
+    throw new ApiError(0, "The broker that serves this console does not respond.");
+  }
+  if (response.status === 401 && path !== "login" && token === storage.getItem(TOKEN_KEY)) {
+    storage.removeItem(TOKEN_KEY);
+    if (token || path !== "session") onLoginChange({ hasExpired: token !== null });
+  }
+  if (response.status === 204) return null;
+  const body = parseJson(text);
+  if (response.ok && body) return body;
+  throw new ApiError(response.status, body?.error ?? `Unexpected response (HTTP ${response.status}).`);
+}
+
+// A proxy in front of the broker may respond with HTML.
+function parseJson(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}

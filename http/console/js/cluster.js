@@ -1,0 +1,38 @@
+// What all pages share: the login session, the state of the cluster and its throughput history.
+
+import { Throughput } from "./rates.js";
+import { query } from "./store.js";
+
+const DEFAULT_ADDRESSES = { kafka: "127.0.0.1:9092", mqtt: "127.0.0.1:1883" };
+
+/** The throughput since the console was opened. */
+export let throughput = new Throughput();
+
+/** The query of `/api/session`. */
+export function sessionQuery() {
+  return query("session", {}, { intervalMs: Infinity });
+}
+
+/** The query of `/api/cluster`. The sidebar shows it, so the history grows on every page. */
+export function clusterQuery() {
+  return query("cluster", {}, { onData: (cluster) => throughput.add(cluster) });
+}
+
+/** Discards the history, which another user may not be allowed to see. */
+export function clearThroughput() {
+  throughput = new Throughput();
+}
+
+/** The option with which a `highwater` command reaches this cluster, or "" if it needs none. */
+export function addressOption(protocol) {
+  const listeners = clusterQuery().data?.brokers.find((broker) => broker.state === "up")?.listeners ?? [];
+  const isWanted = ({ name }) => (protocol === "mqtt" ? /^MQTT(_TLS)?$/.test(name) : !/^(MQTT|HTTP)/.test(name));
+  const address = listeners.find(isWanted)?.address;
+  if (!address || address === DEFAULT_ADDRESSES[protocol]) return "";
+  return ` ${protocol === "mqtt" ? "--mqtt" : "-b"} ${shellWord(address)}`;
+}
+
+/** `text` as one word of a shell command. */
+export function shellWord(text) {
+  return /^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
