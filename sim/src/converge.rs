@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, Topic};
+use highwater_server::health::{Facts, Status, assess};
 use highwater_types::{BrokerId, TopicId};
 
 use crate::exec;
@@ -18,6 +19,9 @@ const FULL_ISR_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for the replicas to become identical once writes have stopped.
 const EQUAL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout for the health checks to agree with the state of the recovered cluster.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until no broker is fenced and every partition has a leader and a full ISR.
 ///
@@ -46,6 +50,37 @@ pub async fn await_equal_replicas(workload: &Workload) -> Result<(), Failure> {
     differs.map_or(Ok(()), |differs| {
         let property = "replica convergence: all replicas are identical once writes stop";
         let what = format!("{differs}, {EQUAL_REPLICAS_TIMEOUT:?} after the last fault");
+        Err(Failure::liveness(property, what))
+    })
+}
+
+/// Waits until every broker reports `ok`, or, if a minority has failed permanently, `degraded`
+/// because of fenced brokers. The reason `corrupt_replicas` is not judged: some corruption cannot
+/// be repaired.
+///
+/// # Errors
+/// A liveness failure with the report of one broker.
+pub async fn await_health(workload: &Workload) -> Result<(), Failure> {
+    let world = &workload.cluster;
+    let is_whole = !(world.nodes().iter()).any(|node| world.is_permanently_down(node.number()));
+    let wrong = || {
+        world.brokers().find_map(|(node, broker)| {
+            let report = assess(&Facts::of(&broker));
+            let codes = report.codes();
+            let is_right = match is_whole {
+                true => codes.iter().all(|code| *code == "corrupt_replicas"),
+                false => report.status == Status::Degraded && codes.contains(&"fenced_brokers"),
+            };
+            (!is_right).then(|| format!("broker {} reports {codes:?}", node.number()))
+        })
+    };
+    let wrong = exec::wait(HEALTH_TIMEOUT, wrong).await;
+    wrong.map_or(Ok(()), |wrong| {
+        let property = match is_whole {
+            true => "health: every broker reports ok after the faults end",
+            false => "health: a broker that has failed permanently is reported as fenced",
+        };
+        let what = format!("{wrong}, {HEALTH_TIMEOUT:?} after the cluster has converged");
         Err(Failure::liveness(property, what))
     })
 }

@@ -183,6 +183,10 @@ const FOR_THE_SWARM: &[(&str, Range<u64>)] = &[
     ("bug.coordinator-ignores-lease", CLUSTER),
     ("bug.recreated-topic-keeps-log", CLUSTER),
     ("bug.controller-trusts-lease", CLUSTER),
+    // Health checks.
+    ("bug.health-ignores-isolation", CLUSTER),
+    ("bug.health-ignores-other-brokers", CLUSTER),
+    ("bug.health-expects-replicas-everywhere", CLUSTER),
     // Client behaviour.
     ("bug.producer-epoch-ignored", SINGLE_NODE),
     ("bug.static-rejoin-unwritten", SINGLE_NODE),

@@ -285,7 +285,12 @@ async fn phases(workload: &Rc<Workload>) -> Result<Judged, Failure> {
     nemesis::run(workload).await;
     match workload.first_violation() {
         Some(seen) => Err(seen),
-        None => heal_and_check(workload, secure).await,
+        None => {
+            let judged = heal_and_check(workload, secure).await?;
+            // Last, because it may wait, which must not change what the other checks see.
+            converge::await_health(workload).await?;
+            Ok(judged)
+        }
     }
 }
 

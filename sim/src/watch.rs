@@ -7,6 +7,7 @@ mod canon;
 mod commits;
 mod counted;
 mod epochs;
+mod health;
 mod isr;
 mod keys;
 mod lag;
@@ -145,6 +146,7 @@ struct Checkers {
     leaders: leaders::Leaders,
     in_sync: isr::InSync,
     lags: lag::Lags,
+    unreported: health::Unreported,
     epochs: epochs::Epochs,
     metadata_history: canon::MetadataHistory,
     /// The number of loss windows of each partition in the last round.
@@ -162,6 +164,7 @@ pub async fn run(workload: Rc<Workload>) {
         leaders: leaders::Leaders::default(),
         in_sync: isr::InSync::default(),
         lags: lag::Lags::default(),
+        unreported: health::Unreported::default(),
         epochs: epochs::Epochs::default(),
         metadata_history: canon::MetadataHistory::default(),
         loss_counts: BTreeMap::new(),
@@ -225,6 +228,7 @@ impl Checkers {
         if self.rounds % LAG_CHECK_EVERY == 0 {
             self.lags.check(workload, &truth)?;
         }
+        self.unreported.check(workload)?;
         self.in_sync.check(workload, &truth, &self.commits)
     }
 

@@ -118,6 +118,23 @@ impl Facts {
         };
         let mut cluster = ClusterFacts::of(&metadata.state(), &members, &min_isr);
         cluster.lacks_controller = broker.live_controller().is_none();
+        let mut own = BrokerFacts::of(broker);
+        let is_planted = |name| broker.runtime().planted_bug(name);
+        // Planted bug: an isolated broker judges by its stale metadata.
+        if is_planted("bug.health-ignores-isolation") {
+            (cluster.lacks_controller, own.is_lease_expired) = (false, false);
+        }
+        // Planted bug: only the broker's own problems count.
+        if is_planted("bug.health-ignores-other-brokers") {
+            cluster = ClusterFacts::default();
+        }
+        // Planted bug: a partition is expected to have a replica on every broker.
+        if is_planted("bug.health-expects-replicas-everywhere") {
+            let state = metadata.state();
+            let partitions = state.topics().flat_map(|topic| topic.partitions.iter());
+            let short = partitions.filter(|it| it.in_sync.len() < cluster.node_count);
+            cluster.under_replicated_partitions = short.count();
+        }
         let replicas = catalog.topics().flat_map(|topic| &topic.partitions);
         let offline = replicas.filter(|replica| match replica {
             HostedPartition::Online(partition) => matches!(partition.status(), Status::Offline(_)),
@@ -125,7 +142,7 @@ impl Facts {
         });
         Self {
             cluster,
-            broker: BrokerFacts::of(broker),
+            broker: own,
             storage: StorageFacts {
                 is_disk_full: broker.disk_is_full(),
                 offline_replicas: offline.count(),

@@ -1,0 +1,114 @@
+//! Truthful health checks: a broker does not report `ok` while it is isolated or another broker is
+//! down. `converge.rs` checks the reverse, that every broker reports `ok` after the faults end.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_server::health::{Facts, assess};
+
+use crate::exec;
+use crate::history::Failure;
+use crate::nemesis::Scope;
+use crate::node::{Node, SimBroker, Status};
+use crate::workload::Workload;
+use crate::world::id_of;
+
+/// Covers the drift of clocks and the controller's periodic check of sessions.
+const MARGIN: Duration = Duration::from_millis(500);
+
+/// How long an earlier fault may keep the controller from fencing a broker, or other brokers from
+/// learning of it.
+const RECOVERY_TIME: Duration = Duration::from_millis(3_500);
+
+/// A problem that the simulator knows of.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Problem {
+    /// The broker receives nothing from any other broker.
+    Isolated,
+    /// The process of this other broker does not run.
+    Down(u8),
+}
+
+/// Since when each broker has reported `ok` despite a problem.
+#[derive(Default)]
+pub struct Unreported(BTreeMap<(u8, Problem), Duration>);
+
+impl Unreported {
+    /// Checks every broker that is up.
+    ///
+    /// # Errors
+    /// A broker has reported `ok` for longer than it needs to detect the problem.
+    pub fn check(&mut self, workload: &Workload) -> Result<(), Failure> {
+        let (now, before) = (exec::now(), std::mem::take(&mut self.0));
+        for (node, broker) in workload.cluster.brokers() {
+            let problems = problems(workload, node, &broker);
+            if problems.is_empty() || !assess(&Facts::of(&broker)).is_ok() {
+                continue;
+            }
+            for problem in problems {
+                let key = (node.number(), problem);
+                let since = before.get(&key).copied().unwrap_or(now);
+                self.0.insert(key, since);
+                judge(workload, node, problem, since)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn problems(workload: &Workload, node: &Node, broker: &SimBroker) -> Vec<Problem> {
+    let (me, nodes) = (node.number(), workload.cluster.nodes());
+    let others = || nodes.iter().filter(|other| other.number() != me);
+    let down = others().filter(|other| matches!(other.status(), Status::Down | Status::Ended(_)));
+    let mut problems: Vec<_> = down.map(|other| Problem::Down(other.number())).collect();
+    // The only voter is a majority by itself, and keeps its lease.
+    let needs_others = || {
+        let members = broker.metadata().quorum().status().members;
+        members.iter().any(|it| it.is_voter && it.id != id_of(me))
+    };
+    if others().all(|other| node.net().is_blocked(other.number(), me)) && needs_others() {
+        problems.push(Problem::Isolated);
+    }
+    problems
+}
+
+fn judge(
+    workload: &Workload,
+    node: &Node,
+    problem: Problem,
+    since: Duration,
+) -> Result<(), Failure> {
+    let (now, plan) = (exec::now(), &workload.plan);
+    // A suspended machine cannot know that time has passed.
+    let lasted = node.machine_state().awake_during(since..now);
+    let (property, cause) = match problem {
+        Problem::Isolated if lasted > plan.timeouts.session + MARGIN => (
+            "health: an isolated broker does not report ok",
+            "it is isolated".to_owned(),
+        ),
+        Problem::Down(other) => {
+            // A new controller first gives every broker a whole session.
+            let limit = 2 * plan.timeouts.session + plan.commit_time_max() + MARGIN;
+            let is_disturbed = || {
+                let matters = |scope| ![Scope::Machine(other), Scope::Replication].contains(&scope);
+                let last = workload.faults.last_active(&workload.cluster, matters);
+                last.is_some_and(|last| now < last + RECOVERY_TIME + limit)
+            };
+            if lasted <= limit || is_disturbed() {
+                return Ok(());
+            }
+            (
+                "health: no broker reports ok while another one is down",
+                format!("broker {other} is down"),
+            )
+        }
+        Problem::Isolated => return Ok(()),
+    };
+    let what = format!(
+        "broker {} has reported ok for {} ms although {cause}, with broker.session.timeout.ms={}",
+        node.number(),
+        lasted.as_millis(),
+        plan.timeouts.session.as_millis(),
+    );
+    Err(Failure::liveness(property, what).since(since))
+}
