@@ -120,6 +120,10 @@ impl<R: Runtime> Partition<R> {
             self.suspect(&mut state, segment);
         } else {
             state.is_active_segment_corrupt = true;
+            if !is_disk && !state.has_other_replicas() {
+                // Nothing can repair it, so it is not rolled. Health checks report it.
+                state.suspects.insert(segment);
+            }
         }
         match state.has_other_replicas() && !is_disk {
             true => OffsetError::Corrupt(error),
@@ -143,8 +147,8 @@ impl<R: Runtime> Partition<R> {
     #[must_use]
     pub fn has_suspects(&self) -> bool {
         let state = self.lock();
-        let is_kept = |no: &SegmentNo| state.log.sealed_segments().any(|(it, ..)| it == *no);
-        state.is_active_segment_corrupt || state.suspects.iter().any(is_kept)
+        let is_kept = |no: &SegmentNo| state.log.segments().any(|segment| segment.no == *no);
+        state.suspects.iter().any(is_kept)
     }
 
     /// Removes and returns the segments that may be corrupt. The caller must verify them.

@@ -8,6 +8,7 @@ mod error_responses;
 mod fenced;
 mod forwarded;
 mod grown;
+mod health;
 mod majority;
 mod members;
 mod misplaced;

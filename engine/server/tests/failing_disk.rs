@@ -251,7 +251,7 @@ fn a_corrupt_record_returns_corrupt_message_and_the_others_are_served() {
     let at = at.expect("the value") as u64;
     assert!(world.disk().corrupt("t-0/0.msg", at, 3));
     world.block_on(async {
-        let (_broker, _, address) = start(&world).await;
+        let (broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
         for (offset, code) in [
             (0, NONE),
@@ -266,6 +266,8 @@ fn a_corrupt_record_returns_corrupt_message_and_the_others_are_served() {
         }
         let code = client.produce("t", &batch_of(&["d"])).await.error_code;
         assert_eq!(code, NONE);
+        world.sleep(Duration::from_secs(10)).await;
+        assert_eq!(broker.0.health().codes(), ["corrupt_replicas"]);
     });
 }
 

@@ -2,6 +2,7 @@
 
 mod every_api;
 mod logins;
+mod sessions;
 
 use std::sync::Arc;
 use std::time::Duration;

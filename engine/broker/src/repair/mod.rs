@@ -138,14 +138,21 @@ impl<R: Runtime> Broker<R> {
     /// The number of local replicas with a corrupt segment that could not be repaired. A
     /// single-node broker neither verifies nor repairs, so it counts those where a read has failed.
     pub fn corrupt_replica_count(&self) -> usize {
-        let (catalog, unrepaired) = (self.catalog(), self.unrepaired_partitions());
-        let corrupt = catalog
-            .partitions()
-            .filter(|partition| match self.is_alone() {
-                true => partition.has_suspects(),
-                false => unrepaired.contains(&partition.key()),
-            });
-        corrupt.count()
+        let catalog = self.catalog();
+        if self.is_alone() {
+            return catalog.partitions().filter(|it| it.has_suspects()).count();
+        }
+        let unrepaired = self.cluster.unrepaired.lock();
+        let segments: Vec<_> = unrepaired
+            .expect("the lock is not poisoned")
+            .keys()
+            .copied()
+            .collect();
+        // A deleted segment stays in the list until its next retry.
+        let kept = segments
+            .into_iter()
+            .filter_map(|(key, no)| catalog.with_key(key)?.sealed_range(no).map(|_| key));
+        kept.collect::<BTreeSet<_>>().len()
     }
 
     fn due_repairs(&self) -> Vec<(PartitionKey, SegmentNo)> {

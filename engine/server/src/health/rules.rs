@@ -97,7 +97,8 @@ fn assess_storage(storage: StorageFacts, report: &mut Report) {
     }
     if storage.corrupt_replicas > 0 {
         let subject = counted(storage.corrupt_replicas, "replica");
-        let message = format!("{subject} corrupt on this broker. Its log names the segments.");
+        let message =
+            format!("{subject} corrupt or unreadable on this broker. Its log names the segments.");
         degraded("corrupt_replicas", message);
     }
 }

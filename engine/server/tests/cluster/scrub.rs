@@ -243,11 +243,13 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
         let corrupt = file(&nodes[leader], FILE);
         let (here, there) = (&nodes[leader].runtime, &nodes[(leader + 1) % 3].runtime);
         let (on, here, there) = (world.clone(), here.clone(), there.clone());
+        let server = nodes[leader].broker.0.clone();
         world.spawn("healing", async move {
             until(&on, "a repair attempt has failed", || {
                 here.marked("segment.unrepaired") > 0
             })
             .await;
+            assert_eq!(server.health().codes(), ["corrupt_replicas"]);
             assert!(
                 there.disk().corrupt(FILE, 500_000, 5),
                 "the bit is flipped back"
@@ -257,6 +259,7 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
         assert_eq!(nodes[leader].runtime.marked("segment.unrepaired"), 1);
         assert!(rejected > 0, "no fetch hit the corruption");
         assert!(file(&nodes[leader], FILE) != corrupt);
+        assert!(nodes[leader].broker.0.health().is_ok());
     });
 }
 

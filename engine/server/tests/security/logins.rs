@@ -10,7 +10,7 @@ use super::*;
 const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
 const SASL_AUTHENTICATION_FAILED: i16 = 58;
 
-async fn change(secured: &Secured, user: &str, password: Option<&[u8]>) {
+pub(super) async fn change(secured: &Secured, user: &str, password: Option<&[u8]>) {
     let changes = [CredentialChange {
         user: user.into(),
         hash: ScramHash::Sha256,
