@@ -83,11 +83,11 @@ class HighwaterCluster(Cluster):
         await_end(self.pids[node - 1])
 
     def status(self):
-        """Returns the output of `cluster status`, or None while no broker responds."""
+        """Returns the output of `cluster status`, or None while there is no controller."""
         everybody = ",".join(f"127.0.0.1:{port}" for port in self.ports)
         command = [self.binary, "cluster", "status", "-o", "json", "-b", everybody]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-        return json.loads(done.stdout) if done.returncode == 0 else None
+        return status if (status := json.loads(done.stdout or "{}")).get("controller") else None
 
     def leaders(self, node):
         """Returns the leader ids in `node`'s metadata (-1 for a leaderless partition), or None without a

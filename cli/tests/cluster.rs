@@ -5,13 +5,14 @@ mod harness;
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::TcpListener;
 use std::os::fd::FromRawFd;
 use std::path::Path;
 use std::process::Stdio;
 
 use harness::member::Member;
-use harness::{Broker, eventually, failure_of, run, run_with_input, stdout_of, succeeded};
+use harness::{
+    Broker, eventually, failure_of, free_addresses, run, run_with_input, stdout_of, succeeded,
+};
 use serde_json::{Value, json};
 
 fn three(dir: &Path) -> (Broker, String) {
@@ -112,7 +113,7 @@ fn operator_commands_transfer_leadership_and_reassign_replicas() {
         elected.status.success() && said.contains("is drained"),
         "{said}"
     );
-    let status = json_of(&[&["cluster", "status"][..], &b].concat());
+    let status = json_of(&[&["cluster", "status", "--wait", "60"][..], &b].concat());
     let index = usize::try_from(before - 1).expect("from 1 on");
     assert_eq!(status["brokers"][index]["state"], "drained", "{status}");
     stdout_of(&[&["cluster", "undrain", &number][..], &b].concat());
@@ -370,7 +371,12 @@ fn a_dead_broker_can_be_removed_once_it_has_no_replicas() {
     stdout_of(&["topic", "create", "grows", "-r", "1", "-b", &all]);
     let both = format!("{},{number}", leader(&all, "grows"));
     stdout_of(&["cluster", "reassign", "grows", "--to", &both, "-b", &all]);
-    let partitions = json_of(&["cluster", "status", "-b", &all])["partitions"].take();
+    let status = run(&["cluster", "status", "-b", &all, "-o", "json"]);
+    assert_eq!(status.status.code(), Some(1), "a broker is down");
+    let status: Value = serde_json::from_slice(&status.stdout).expect("it is JSON");
+    let partitions = &status["partitions"];
+    let under_replicated = partitions["under_replicated"]["first"].to_string();
+    assert!(!under_replicated.contains("grows"), "{partitions}");
     assert_eq!(partitions["moving"]["first"], json!(["grows-0"]));
     assert_eq!(partitions["under_min_in_sync"]["count"], 0, "{partitions}");
     stdout_of(&["cluster", "reassign", "grows", "--cancel", "-b", &all]);
@@ -431,11 +437,6 @@ fn a_node_without_a_quorum_logs_the_missing_nodes_and_exits_on_a_signal() {
     // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
     assert_eq!(unsafe { libc::kill(pid, libc::SIGTERM) }, 0);
     assert!(child.wait().expect("it is our child").success());
-}
-
-fn free_addresses<const N: usize>() -> [String; N] {
-    let free = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    free.map(|port| port.local_addr().expect("it is bound").to_string())
 }
 
 /// Formats `addresses` as the value of `--cluster`, with node ids from 1.

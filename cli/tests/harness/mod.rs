@@ -2,11 +2,13 @@
 
 #![allow(dead_code, reason = "each test file uses a part")]
 
+pub mod http;
 pub mod member;
 pub mod txn_producer;
 
 use std::fs;
 use std::io::Write;
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -238,6 +240,11 @@ impl Drop for Broker {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+pub fn free_addresses<const N: usize>() -> [String; N] {
+    let free = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    free.map(|port| port.local_addr().expect("it is bound").to_string())
 }
 
 /// Converts `path` to a command-line argument.

@@ -42,7 +42,8 @@ class Faults:
     def controller(self):
         # Metadata names any broker as the controller, since each passes requests on to it. `cluster
         # status` knows the real one.
-        return self.nodes.command("cluster", "status", "-b", self.nodes.bootstrap)["controller"]
+        status = self.nodes.command("cluster", "status", "-b", self.nodes.bootstrap, codes=(0, 1))
+        return status["controller"] or self.nodes.await_whole()["controller"]
 
     def coordinator(self):
         """Returns the coordinator of the consumer group."""

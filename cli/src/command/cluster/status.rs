@@ -7,6 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use highwater_server::health::{ClusterFacts, Facts, Report, assess};
+use highwater_types::BrokerId;
 use serde_json::{Value, json};
 
 use super::super::Bootstrap;
@@ -22,10 +24,11 @@ Examples:
   highwater cluster status --wait 60                 between the steps of a rolling restart
   highwater cluster status -o json | jq '.partitions.under_replicated.count'
 
-A broker is fenced while it sends no heartbeats or has not caught up. With --wait, the exit code
-is 5 if a node is still unavailable, a partition has no leader, or a replica is out of the ISR. A
-decommissioned node counts as unavailable until `highwater cluster remove`. Without a controller,
-partition state is unknown: it is null in JSON, and the exit code is 1 (5 with --wait).";
+If the cluster is unhealthy, the command says why and exits with 1 (5 with --wait): a node is
+fenced, a partition has no leader or is under-replicated, or the quorum has no leader or too few
+voters. A broker is fenced while it sends no heartbeats or has not caught up, and a decommissioned
+one until `highwater cluster remove`. Without a controller, partition state is null in JSON.
+--wait also waits for reassignments. A broker's /health also reports problems of its disk.";
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -62,7 +65,7 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
                 return Err(error.into());
             }
             Ok((view, trouble, quorum))
-                if is_healthy(&view, trouble.as_ref(), &quorum) || began.elapsed() >= limit =>
+                if is_settled(&view, trouble.as_ref(), &quorum) || began.elapsed() >= limit =>
             {
                 break (view, trouble, quorum);
             }
@@ -76,33 +79,25 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         }
         Output::Json => output::print_json(&json(&view, &quorum, trouble.as_ref()))?,
     }
-    let Some(seconds) = args.wait else {
-        // A script that checks only the exit code must not mistake an unknown state for a healthy
-        // one.
-        return trouble
-            .map(drop)
-            .ok_or_else(|| Failure::failed("no controller: a majority of the voters must be up."));
+    let reasons = health(&view, trouble.as_ref(), &quorum).reasons;
+    let reasons: Vec<String> = reasons.into_iter().map(|reason| reason.message).collect();
+    let why = match reasons.is_empty() {
+        true if args.wait.is_none() || is_settled(&view, trouble.as_ref(), &quorum) => {
+            return Ok(());
+        }
+        true => "a reassignment is still in progress".to_owned(),
+        false => "the cluster is not healthy".to_owned(),
     };
-    if is_healthy(&view, trouble.as_ref(), &quorum) {
-        return Ok(());
-    }
-    let absent = unavailable_nodes(&view, &quorum);
-    let partitions =
-        trouble.map(|trouble| trouble.under_replicated.len().max(trouble.leaderless.len()));
-    let what = match partitions {
-        None => "the cluster has no controller and is".to_owned(),
-        Some(0) if absent.len() == 1 => format!("node {} is", absent[0]),
-        Some(0) => format!("nodes {} are", output::list(&absent)),
-        Some(1) => "1 partition is".to_owned(),
-        Some(count) => format!("{count} partitions are"),
-    };
-    Err(Failure {
-        code: exit::TIMED_OUT,
-        message: format!(
-            "{what} not healthy after {}.",
-            output::count(seconds, "second")
+    let (code, when) = match args.wait {
+        Some(seconds) => (
+            exit::TIMED_OUT,
+            format!(" after {}", output::count(seconds, "second")),
         ),
-    })
+        None => (exit::FAILED, String::new()),
+    };
+    let lines = [vec![format!("{why}{when}.")], reasons].concat();
+    let message = lines.join("\n  ");
+    Err(Failure { code, message })
 }
 
 /// Fetches the current cluster state. Partition health is `None` without a controller, because the
@@ -116,29 +111,35 @@ fn fetch_status(
     Ok((view, (quorum.leader >= 0).then_some(trouble), quorum))
 }
 
-/// Whether the cluster is healthy. A healthy cluster of three or more nodes tolerates the failure
-/// of any one node.
-fn is_healthy(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> bool {
-    trouble.is_some_and(PartitionHealth::is_healthy) && unavailable_nodes(view, quorum).is_empty()
+/// Whether `--wait` is over. A cluster of three or more nodes then tolerates the failure of any one.
+fn is_settled(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> bool {
+    health(view, trouble, quorum).is_ok() && trouble.is_some_and(|it| it.reassigning.is_empty())
 }
 
-/// The nodes that are fenced or not yet registered, plus the non-voters if the quorum needs more
-/// voters to tolerate a failure.
-fn unavailable_nodes(view: &View, quorum: &Quorum) -> Vec<i32> {
+/// Applies the rules of `/health` to the facts that Kafka's protocol provides.
+fn health(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> Report {
     let mut nodes = all_node_ids(view, quorum);
     if view.topics.topics.is_empty() {
         // The nodes of a new cluster register one by one, so also count every node in
         // `cluster.nodes`. Later that list may include nodes that were removed.
         nodes.extend(&view.listed);
     }
-    let voters = quorum.members.values().filter(|member| member.is_voter);
-    let is_frail = nodes.len() > 2 && voters.count() < 3;
-    let is_absent = |id: &i32| {
-        let status = view.states.get(id);
-        let votes = quorum.members.get(id).is_some_and(|member| member.is_voter);
-        matches!(status, None | Some(BrokerState::Fenced)) || is_frail && !votes
+    let is_fenced = |id: &&i32| matches!(view.states.get(id), None | Some(BrokerState::Fenced));
+    let fenced = nodes.iter().filter(is_fenced);
+    let cluster = ClusterFacts {
+        lacks_controller: trouble.is_none(),
+        node_count: nodes.len(),
+        voter_count: quorum.members.values().filter(|it| it.is_voter).count(),
+        fenced_brokers: fenced.map(|id| BrokerId(id.unsigned_abs())).collect(),
+        leaving_brokers: Vec::new(),
+        offline_partitions: trouble.map_or(0, |it| it.leaderless.len()),
+        under_min_isr_partitions: trouble.map_or(0, |it| it.under_min.len()),
+        under_replicated_partitions: trouble.map_or(0, |it| it.under_replicated.len()),
     };
-    nodes.into_iter().filter(is_absent).collect()
+    assess(&Facts {
+        cluster,
+        ..Facts::default()
+    })
 }
 
 fn is_transient(error: &ClientError) -> bool {
@@ -265,6 +266,7 @@ fn json(view: &View, quorum: &Quorum, trouble: Option<&PartitionHealth>) -> Valu
     json!({
         "cluster_id": view.brokers.cluster_id,
         "controller": (quorum.leader >= 0).then_some(quorum.leader),
+        "health": health(view, trouble, quorum),
         "brokers": brokers.collect::<Vec<_>>(),
         "partitions": {
             "count": view.partitions().count(),
@@ -302,25 +304,23 @@ mod tests {
             leader: 1,
             members: BTreeMap::from([(1, member(true))]),
         };
-        assert_eq!(unavailable_nodes(&view, &quorum), [2, 3]);
+        let check = |view: &View, quorum: &Quorum| health(view, Some(&Default::default()), quorum);
+        let fenced = &check(&view, &quorum).reasons[0].message;
+        assert!(fenced.starts_with("Brokers 2, 3 are fenced"), "{fenced}");
         view.states
             .extend([(2, BrokerState::Live), (3, BrokerState::Live)]);
         quorum
             .members
             .extend([(2, member(true)), (3, member(false))]);
         assert_eq!(
-            unavailable_nodes(&view, &quorum),
-            [3],
+            check(&view, &quorum).codes(),
+            ["too_few_voters"],
             "with two voters, no failure is tolerated"
         );
         quorum.members.insert(3, member(true));
-        assert!(is_healthy(
-            &view,
-            Some(&PartitionHealth::default()),
-            &quorum
-        ));
+        assert!(check(&view, &quorum).is_ok());
         view.states.insert(2, BrokerState::Fenced);
-        assert_eq!(unavailable_nodes(&view, &quorum), [2]);
+        assert_eq!(check(&view, &quorum).codes(), ["fenced_brokers"]);
     }
 
     #[test]
@@ -342,7 +342,7 @@ mod tests {
             leader: -1,
             members: BTreeMap::from([(1, member), (2, member)]),
         };
-        assert!(!is_healthy(&view, None, &quorum));
+        assert_eq!(health(&view, None, &quorum).codes(), ["no_controller"]);
         insta::assert_snapshot!(text(&view, &quorum, None), @"
         cluster c, NO CONTROLLER: a majority of the voters must be up. Showing one broker's last known state.
         BROKER  ADDRESS  RACK  STATE        LEADS  REPLICAS  QUORUM

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
+use highwater_server::health::PartitionFacts;
+
 use crate::client::{
     Brokers, Client, ClientError, Cluster, ConfigResource, Partition, Reassignment,
 };
@@ -145,7 +147,7 @@ fn broker_state(
 pub(super) struct PartitionHealth {
     /// Partitions without a leader; they cannot be written or read.
     pub leaderless: Vec<String>,
-    /// Partitions with replicas outside the ISR.
+    /// Partitions whose ISR is too small, not counting replicas that a reassignment adds.
     pub under_replicated: Vec<String>,
     /// Partitions under `min.insync.replicas`; they reject `acks=all` writes.
     pub under_min: Vec<String>,
@@ -173,15 +175,21 @@ impl PartitionHealth {
         let lives = |id: &&i32| view.states.get(*id) != Some(&BrokerState::Fenced);
         for (topic, partition) in view.partitions() {
             let name = format!("{topic}-{}", partition.index);
-            if partition.leader < 0 || !lives(&&partition.leader) {
+            let way = moves.get(&(topic.to_owned(), partition.index));
+            let mut facts = PartitionFacts {
+                has_leader: partition.leader >= 0 && lives(&&partition.leader),
+                isr_count: partition.isr.iter().filter(lives).count(),
+                replica_count: original_replica_count(partition, way),
+                min_isr: 1,
+            };
+            if facts.is_offline() {
                 trouble.leaderless.push(name.clone());
             }
-            let in_sync = partition.isr.iter().filter(lives).count();
-            if in_sync >= partition.replicas.len() || gone.contains(topic) {
+            if !facts.is_under_replicated() || gone.contains(topic) {
                 continue;
             }
             trouble.under_replicated.push(name.clone());
-            let min = match mins.get(topic) {
+            facts.min_isr = match mins.get(topic) {
                 Some(min) => *min,
                 None => match min_in_sync(client, topic) {
                     Err(error) if error.is_denied() => return Err(error),
@@ -193,8 +201,7 @@ impl PartitionHealth {
                     min => *mins.entry(topic).or_insert(min?),
                 },
             };
-            let way = moves.get(&(topic.to_owned(), partition.index));
-            if in_sync < min.min(original_replica_count(partition, way)) {
+            if facts.is_under_min_isr() {
                 trouble.under_min.push(name);
             }
         }
