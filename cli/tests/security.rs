@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use harness::http::HttpClient;
 use harness::{Broker, highwater, stdout_of, succeeded, text};
 use rcgen::{KeyPair, SigningKey};
 use serde_json::{Value, json};
@@ -36,7 +37,9 @@ impl Secured {
 
     fn start_in(dir: TempDir, kafka: &str, more: &str) -> Self {
         stdout_of(&["secure", "init", &text(&dir.path().join("secure"))]);
-        let args = format!("--config secure/broker.toml --mqtt-tls 127.0.0.1:0 {more}");
+        let args = format!(
+            "--config secure/broker.toml --mqtt-tls 127.0.0.1:0 --https 127.0.0.1:0 {more}"
+        );
         let args: Vec<_> = args.split_whitespace().collect();
         let mut command = Broker::command(dir.path(), kafka, &args);
         command.current_dir(&dir);
@@ -441,6 +444,19 @@ fn the_token_file_is_read_for_every_login() {
     );
     let node = Secured::start_in(dir, "127.0.0.1:0", &settings);
     let login = "--ca secure/ca.pem --token-file token";
+    let https = HttpClient::with_tls(
+        node.listener("HTTPS"),
+        &node.dir.path().join("secure"),
+        None,
+    );
+    let bearer = |lifetime_s| format!("Authorization: Bearer {}", token(lifetime_s).trim());
+    assert_eq!(
+        https.get("/api/session", &[&bearer(3_600)]).json()["user"],
+        "admin"
+    );
+    https
+        .get("/api/topics", &[&bearer(-3_600)])
+        .assert_error(401, "expired");
     node.write("token", &token(3_600));
     let output = node.produce_slowly("t", login, || node.write("token", &token(-3_600)));
     let message = String::from_utf8_lossy(&output.stderr);

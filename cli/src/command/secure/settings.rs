@@ -11,6 +11,7 @@ const ADMIN: &str = "admin";
 const MECHANISM: &str = "SCRAM-SHA-512";
 const KAFKA_PORT: u16 = 9092;
 const MQTT_PORT: u16 = 8883;
+const HTTPS_PORT: u16 = 9640;
 
 /// What the settings files are made from.
 pub(super) struct Settings<'a> {
@@ -110,7 +111,8 @@ impl Settings<'_> {
 
 "listeners" = "SASL_SSL://{bind}:{KAFKA_PORT}"
 "mqtt.listeners" = "MQTT_TLS://{bind}:{MQTT_PORT}"
-"listener.security.protocol.map" = "MQTT_TLS:SASL_SSL,MQTT_WSS:SASL_SSL"
+"http.listeners" = "HTTPS://{bind}:{HTTPS_PORT}"
+"listener.security.protocol.map" = "MQTT_TLS:SASL_SSL,MQTT_WSS:SASL_SSL,HTTPS:SASL_SSL"
 {advertised}
 "ssl.keystore.type" = "PEM"
 "ssl.keystore.location" = {certificate}

@@ -15,7 +15,8 @@ from ..external import JVM, program
 from ..model import Case, equal
 from .world import CASES, SLOW_CASES, TIMEOUT_S
 
-COMMAND = "{binary} start --data-dir {data} --ready-file {ready} --kafka SASL_SSL://127.0.0.1:0 --mqtt-tls 127.0.0.1:0"
+COMMAND = ("{binary} start --data-dir {data} --ready-file {ready} --kafka SASL_SSL://127.0.0.1:0 --mqtt-tls 127.0.0.1:0"
+           " --https 127.0.0.1:0")
 TOPIC = "mqtt.messages"
 
 
