@@ -18,6 +18,7 @@ mod sequence_gaps;
 mod throttles;
 mod unknown_outcome;
 mod unreadable;
+mod view;
 mod voters;
 
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 mod every_api;
 mod logins;
 mod sessions;
+mod view;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! An in-memory broker and a Kafka client for tests.
 
 pub mod quotas;
+pub mod view;
 
 use std::sync::Arc;
 use std::time::Duration;
