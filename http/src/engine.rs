@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
+use highwater_server::cluster_view::ClusterView;
 use highwater_server::logins::Logins;
 use tokio::sync::{mpsc, oneshot};
 
@@ -12,6 +13,8 @@ use crate::ApiError;
 
 /// The parts of a running broker that HTTP serves. It belongs to the API thread.
 pub struct Engine {
+    /// Brokers, topics and groups.
+    pub cluster: ClusterView,
     /// Passwords, tokens and sessions.
     pub logins: Box<dyn Logins>,
 }

@@ -17,6 +17,9 @@ pub(crate) struct AppState {
 /// [`crate::dispatch`], with its whole body in memory.
 pub(crate) fn router(state: AppState) -> Router {
     Router::new()
+        .merge(api::cluster::routes())
+        .merge(api::groups::routes())
         .merge(api::session::routes())
+        .merge(api::topics::routes())
         .with_state(state)
 }

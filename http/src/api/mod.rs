@@ -1,3 +1,6 @@
 //! The handlers of the JSON API, which `docs/http.md` specifies.
 
+pub(crate) mod cluster;
+pub(crate) mod groups;
 pub(crate) mod session;
+pub(crate) mod topics;

@@ -33,6 +33,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Builds the parts of `server` that handlers call. Runs in the event loop of the API thread.
 fn engine(server: &Server<RealRuntime>) -> Engine {
     Engine {
+        cluster: server.cluster_view(),
         logins: server.logins(),
     }
 }

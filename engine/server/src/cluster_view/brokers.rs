@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::request::{Groups, Request};
 use super::rights::Rights;
-use super::topics::{is_under_replicated, min_isr};
+use crate::health::{PartitionFacts, Report};
 use crate::metrics::ProtocolTraffic;
 
 /// The brokers, and counts of what they hold.
@@ -21,6 +21,8 @@ pub struct Cluster {
     pub controller: Option<u32>,
     /// When the overview was made, in ms since the Unix epoch.
     pub time_ms: i64,
+    /// The result of `/health` on this broker.
+    pub health: Report,
     /// The number of topics, including internal ones.
     pub topics: usize,
     /// The number of their partitions.
@@ -107,10 +109,11 @@ pub(super) fn cluster(
     for topic in &topics {
         let setting = request.local.topic_settings(topic).min_insync_replicas;
         for partition in &topic.partitions {
+            let facts = PartitionFacts::of(partition, setting as usize);
             partitions += 1;
-            under_replicated += usize::from(is_under_replicated(partition));
-            under_min_isr += usize::from(partition.in_sync.len() < min_isr(partition, setting));
-            offline += usize::from(partition.leader.is_none());
+            under_replicated += usize::from(facts.is_under_replicated());
+            under_min_isr += usize::from(facts.is_under_min_isr());
+            offline += usize::from(facts.is_offline());
             for broker in &partition.replicas {
                 let (leaders, replicas) = loads.entry(*broker).or_default();
                 *leaders += usize::from(partition.leader == Some(*broker));
@@ -139,6 +142,7 @@ pub(super) fn cluster(
         cluster_id: request.state.cluster_id().to_string(),
         controller: request.local.controller().map(|it| it.0),
         time_ms: request.local.wall_ms(),
+        health: request.local.health(),
         topics: topics.len(),
         partitions,
         under_replicated: if_current(under_replicated),

@@ -14,6 +14,7 @@ use highwater_types::{BrokerId, TopicId};
 
 use super::{BoxFuture, ClusterView};
 use crate::Server;
+use crate::health::Report;
 
 /// How long another broker may take to respond.
 const CALL_TIMEOUT: Duration = Duration::from_millis(600);
@@ -33,6 +34,8 @@ pub(super) trait LocalBroker {
     fn controller(&self) -> Option<BrokerId>;
 
     fn voters(&self) -> Vec<BrokerId>;
+
+    fn health(&self) -> Report;
 
     fn statics(&self) -> &StaticSettings;
 
@@ -104,6 +107,10 @@ impl<R: Runtime> LocalBroker for Local<R> {
         let members = self.server.broker.metadata().quorum().status().members;
         let voters = members.iter().filter(|member| member.is_voter);
         voters.map(|member| member.id).collect()
+    }
+
+    fn health(&self) -> Report {
+        self.server.health()
     }
 
     fn statics(&self) -> &StaticSettings {

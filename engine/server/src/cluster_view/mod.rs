@@ -45,8 +45,10 @@ pub enum ViewError {
     Denied,
     /// It does not exist.
     NotFound,
-    /// The group's coordinator is down or loading, or this broker's metadata may be stale. Retry.
-    Unavailable,
+    /// It is not in this broker's metadata, which may be stale. Ask another broker, or retry.
+    Stale,
+    /// The group's coordinator is down or loading. Retry.
+    CoordinatorUnavailable,
 }
 
 /// Describes the cluster. It belongs to the thread that called [`crate::Server::cluster_view`].

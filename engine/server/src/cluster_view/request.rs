@@ -78,7 +78,7 @@ impl<'a> Request<'a> {
     /// The error for a topic that the metadata does not have.
     pub fn not_found(&self) -> ViewError {
         match self.is_stale {
-            true => ViewError::Unavailable,
+            true => ViewError::Stale,
             false => ViewError::NotFound,
         }
     }
@@ -139,10 +139,10 @@ impl<'a> Request<'a> {
         let partition = self.local.group_partition(id).ok_or(self.not_found())?;
         let partition = self.state.partition_by_id(partition);
         let leader = partition.and_then(|it| it.leader);
-        let leader = leader.ok_or(ViewError::Unavailable)?;
+        let leader = leader.ok_or(ViewError::CoordinatorUnavailable)?;
         match self.call(leader, ViewCall::Group(id.to_owned())).await {
             Some(ViewReply::Group(details)) => Ok((leader, details.ok_or(ViewError::NotFound)?)),
-            _ => Err(ViewError::Unavailable),
+            _ => Err(ViewError::CoordinatorUnavailable),
         }
     }
 

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::request::{Groups, Queries, Replicas, Request};
 use super::rights::Rights;
+use crate::health::PartitionFacts;
 
 /// The topics of the cluster.
 #[derive(Serialize)]
@@ -174,8 +175,10 @@ pub(super) fn list(
             let values = leaders.as_ref()?.iter().map(|it| of(it));
             Some(values.fold(0, u64::saturating_add))
         };
-        let count = |is_counted: fn(&PartitionState) -> bool| {
-            let counted = topic.partitions.iter().filter(|it| is_counted(it));
+        let count = |is_counted: fn(PartitionFacts) -> bool| {
+            // Neither count depends on `min.insync.replicas`.
+            let facts = topic.partitions.iter().map(|it| PartitionFacts::of(it, 1));
+            let counted = facts.filter(|it| is_counted(*it));
             (!request.is_stale).then(|| counted.count())
         };
         let shows_settings = rights.on_topic(Operation::DescribeConfigs, &topic.name);
@@ -190,8 +193,8 @@ pub(super) fn list(
             records: sum(|it| it.high_watermark.since(it.log_start)),
             high_watermarks: sum(|it| it.high_watermark.0),
             bytes: sum(|it| it.bytes).filter(|_| shows_bytes),
-            under_replicated: count(is_under_replicated),
-            offline: count(|it| it.leader.is_none()),
+            under_replicated: count(PartitionFacts::is_under_replicated),
+            offline: count(PartitionFacts::is_offline),
         }
     });
     TopicList {
@@ -236,15 +239,6 @@ pub(super) fn describe(
     }
 }
 
-pub(super) fn is_under_replicated(partition: &PartitionState) -> bool {
-    partition.in_sync.len() < partition.original_replica_count()
-}
-
-/// The ISR size that `partition` needs if `min.insync.replicas` is `setting`.
-pub(super) fn min_isr(partition: &PartitionState, setting: u32) -> usize {
-    partition.original_replica_count().min(setting as usize)
-}
-
 /// The partitions of `topic`, without their groups.
 fn partitions(
     topic: &Topic,
@@ -269,7 +263,7 @@ fn partitions(
             partition: index,
             leader: partition.leader.map(|it| it.0),
             leader_epoch: partition.leader_epoch.0,
-            min_isr: min_isr_setting.map(|setting| min_isr(partition, setting)),
+            min_isr: min_isr_setting.map(|it| partition.original_replica_count().min(it as usize)),
             log_start: leader.map(|it| it.log_start.0),
             last_stable: leader.map(|it| it.last_stable.0),
             high_watermark: leader.map(|it| it.high_watermark.0),

@@ -155,7 +155,7 @@ fn what_only_a_silent_broker_knows_is_unknown() {
         assert!(!list.is_complete);
         assert_eq!(lags(&list), [("b", None)]);
         let error = promptly(&world, view.group(&who, "a")).await.err();
-        assert_eq!(error, Some(ViewError::Unavailable));
+        assert_eq!(error, Some(ViewError::CoordinatorUnavailable));
 
         let metadata = nodes[other as usize - 1].broker.metadata();
         let is_fenced = || metadata.state().broker(BrokerId(silent)).unwrap().fenced;
@@ -226,9 +226,6 @@ fn an_isolated_broker_presents_no_stale_number() {
         let list = promptly(&world, view.groups(&who)).await;
         assert!(!list.is_complete && list.groups.is_empty());
         assert!(view.local_group_lags().await.is_empty());
-        assert_eq!(
-            view.topic(&who, "new").await.err(),
-            Some(ViewError::Unavailable)
-        );
+        assert_eq!(view.topic(&who, "new").await.err(), Some(ViewError::Stale));
     });
 }
