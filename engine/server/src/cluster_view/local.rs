@@ -16,9 +16,6 @@ use super::{BoxFuture, ClusterView};
 use crate::Server;
 use crate::health::Report;
 
-/// How long another broker may take to respond.
-const CALL_TIMEOUT: Duration = Duration::from_millis(600);
-
 pub(super) trait LocalBroker {
     fn id(&self) -> BrokerId;
 
@@ -55,9 +52,14 @@ pub(super) trait LocalBroker {
         decision: Decision<'_>,
     ) -> bool;
 
-    /// Calls the broker `to`, which may be this one. Returns `None` if it rejects the call or does
-    /// not respond in time.
-    fn call(&self, to: BrokerId, call: ViewCall) -> BoxFuture<'_, Option<ViewReply>>;
+    /// Calls the broker `to`, which may be this one. Returns `None` if it rejects the call, or if
+    /// it is another broker and does not respond within `limit`.
+    fn call(
+        &self,
+        to: BrokerId,
+        call: ViewCall,
+        limit: Duration,
+    ) -> BoxFuture<'_, Option<ViewReply>>;
 }
 
 struct Local<R: Runtime> {
@@ -143,11 +145,16 @@ impl<R: Runtime> LocalBroker for Local<R> {
         (self.server.security).enforce(who, operation, resource, decision)
     }
 
-    fn call(&self, to: BrokerId, call: ViewCall) -> BoxFuture<'_, Option<ViewReply>> {
+    fn call(
+        &self,
+        to: BrokerId,
+        call: ViewCall,
+        limit: Duration,
+    ) -> BoxFuture<'_, Option<ViewReply>> {
         if to == self.id() {
             return Arc::clone(&self.server.reporter).report(call);
         }
-        let response = self.router.call(to, Call::View(call), CALL_TIMEOUT);
+        let response = self.router.call(to, Call::View(call), limit);
         Box::pin(async move {
             match response.await {
                 Ok(Reply::View(reply)) => Some(reply),

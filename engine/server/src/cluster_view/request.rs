@@ -22,6 +22,12 @@ use super::{BoxFuture, ViewError};
 /// A call for replicas ends once it has this many partitions and committed offsets.
 const CALL_ENTRIES_MAX: usize = 4_096;
 
+/// Another broker may take what is left of [`WAIT_TIME_MAX`] to respond, within these bounds. So
+/// brokers that are silent in different rounds of one request do not add up to more than a second.
+const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(300);
+const CALL_TIMEOUT_MAX: Duration = Duration::from_millis(600);
+const WAIT_TIME_MAX: Duration = Duration::from_millis(900);
+
 /// No further page of groups is requested after this time.
 const PAGING_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -61,6 +67,7 @@ pub(super) struct Request<'a> {
     pub state: Arc<MetadataState>,
     /// Whether leaders, ISRs and topics may have changed without this broker's knowledge.
     pub is_stale: bool,
+    started: Duration,
     /// Brokers that failed a call are not called again, so each delays the request only once.
     failed: RefCell<BTreeSet<BrokerId>>,
 }
@@ -71,6 +78,7 @@ impl<'a> Request<'a> {
             local,
             state: local.state(),
             is_stale: local.lease_expired(),
+            started: local.mono(),
             failed: RefCell::default(),
         }
     }
@@ -106,7 +114,6 @@ impl<'a> Request<'a> {
 
     /// The groups of all coordinators, or `only` those of one broker.
     pub async fn groups(&self, offsets: OffsetSelection, only: Option<BrokerId>) -> Groups {
-        let deadline = self.local.mono() + PAGING_TIME_MAX;
         let mut by_leader: BTreeMap<_, Vec<u32>> = BTreeMap::new();
         let topic = self.state.topic(OFFSETS_TOPIC);
         for (partition, index) in topic.iter().flat_map(|it| &it.partitions).zip(0..) {
@@ -120,7 +127,7 @@ impl<'a> Request<'a> {
                 after: None,
                 offsets,
             };
-            Box::pin(self.groups_of(leader, query, deadline)) as BoxFuture<'_, Groups>
+            Box::pin(self.groups_of(leader, query)) as BoxFuture<'_, Groups>
         });
         let (mut groups, mut is_complete) = (Vec::new(), topic.is_some() || !self.is_stale);
         for part in join_all(tasks.collect()).await {
@@ -147,14 +154,9 @@ impl<'a> Request<'a> {
     }
 
     /// Requests the pages of `query` from `leader`, one after the other.
-    async fn groups_of(
-        &self,
-        leader: Option<BrokerId>,
-        mut query: GroupsQuery,
-        deadline: Duration,
-    ) -> Groups {
+    async fn groups_of(&self, leader: Option<BrokerId>, mut query: GroupsQuery) -> Groups {
         let (mut groups, mut has_gaps, mut is_at_end) = (Vec::new(), false, false);
-        while let Some(leader) = leader.filter(|_| !is_at_end && self.local.mono() < deadline) {
+        while let Some(leader) = leader.filter(|_| !is_at_end && self.elapsed() < PAGING_TIME_MAX) {
             let call = ViewCall::Groups(Box::new(query.clone()));
             let Some(ViewReply::Groups(page)) = self.call(leader, call).await else {
                 break;
@@ -186,11 +188,17 @@ impl<'a> Request<'a> {
         if (is_fenced && to != self.local.id()) || self.failed.borrow().contains(&to) {
             return None;
         }
-        let reply = self.local.call(to, call).await;
+        let left = WAIT_TIME_MAX.saturating_sub(self.elapsed());
+        let limit = left.clamp(CALL_TIMEOUT_MIN, CALL_TIMEOUT_MAX);
+        let reply = self.local.call(to, call, limit).await;
         if reply.is_none() {
             self.failed.borrow_mut().insert(to);
         }
         reply
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.local.mono().saturating_sub(self.started)
     }
 }
 
@@ -245,4 +253,34 @@ async fn join_all<T>(mut tasks: Vec<BoxFuture<'_, T>>) -> Vec<T> {
     })
     .await;
     results
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol_peer::{Call, Frame};
+    use highwater_types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn many_partitions_are_split_into_small_calls_to_their_own_brokers() {
+        let broker = |index: u32| BrokerId(1 + index % 3);
+        let queries = (0..50_000).map(|index| {
+            let committed = BTreeSet::from([Offset(1), Offset(2)]);
+            ((broker(index), (TopicId::NONE, index)), committed)
+        });
+        let mut asked = Vec::new();
+        for (to, call) in replica_calls(queries.collect()) {
+            let ViewCall::Replicas(queries) = &call else {
+                panic!("{call:?}");
+            };
+            assert!(queries.iter().all(|it| broker(it.partition.1) == to));
+            asked.extend(queries.iter().map(|it| it.partition.1));
+            let call = Call::View(call);
+            let parts = Frame::Call { id: 1, call }.encode().expect("it fits");
+            assert!(parts.iter().map(|it| it.len()).sum::<usize>() < 100_000);
+        }
+        asked.sort_unstable();
+        assert!(asked.into_iter().eq(0..50_000));
+    }
 }

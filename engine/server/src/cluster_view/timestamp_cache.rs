@@ -71,3 +71,22 @@ impl TimestampCache {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn a_full_cache_drops_only_entries_that_are_not_used() {
+        let key = |offset| ((TopicId::NONE, 0), Offset(offset));
+        let (epoch, clean) = (LeaderEpoch(0), Offset::ZERO);
+        let (mut cache, version) = (TimestampCache::default(), LogVersion { epoch, clean });
+        for offset in 0..2 * ENTRIES_MAX as u64 + 10 {
+            cache.put(key(offset), version, Search::Found(7));
+            assert_eq!(cache.get(key(0), version), Search::Found(7));
+        }
+        assert_eq!(cache.get(key(1), version), Search::NoneBefore(Offset(1)));
+    }
+}
