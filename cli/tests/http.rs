@@ -1,5 +1,7 @@
 //! The HTTP listener, against the binary: browser security, logins, limits and probes.
 
+#[path = "http/cluster_view.rs"]
+mod cluster_view;
 mod harness;
 
 use std::fs;
