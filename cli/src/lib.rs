@@ -8,6 +8,7 @@ mod inspect;
 mod login;
 mod mqtt;
 mod sealed;
+mod settings_environment;
 mod settings_file;
 mod units;
 

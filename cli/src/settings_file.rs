@@ -67,7 +67,7 @@ pub enum FileError {
     /// An unknown key or an invalid value.
     #[error("{place}: {error}")]
     Invalid {
-        /// File and line, or the flag.
+        /// File and line, the environment variable, or the flag.
         place: String,
         /// The validation error.
         error: SettingError,
@@ -184,7 +184,7 @@ fn line_of(text: &str, at: usize) -> usize {
         + 1
 }
 
-/// A setting with its origin (file and line, or flag): `(origin, key, value)`.
+/// A setting with its origin (file and line, environment variable, or flag): `(origin, key, value)`.
 pub type LocatedSetting = (String, String, String);
 
 /// The setting of the option `-c KEY=VALUE`, with that option as its location.

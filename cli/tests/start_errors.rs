@@ -269,3 +269,46 @@ highwater: data directory DIR has format version 1: an older release wrote it, a
         assert_eq!(now, content, "{name}");
     }
 }
+
+#[test]
+fn the_environment_overrides_the_file_and_a_flag_overrides_both() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let path = dir.path().join("highwater.toml");
+    let file = "num.partitions = 2\nbroker.rack = \"file\"\nlog.retention.hours = 1";
+    fs::write(&path, file).expect("the file is writable");
+    let (file, flag) = (text(&path), "broker.rack=flag");
+    let args = ["config", "check", &file, "-c", flag, "-o", "json"];
+    let mut check = harness::highwater(&args);
+    check.env("HIGHWATER_NUM_PARTITIONS", "5");
+    check.env("HIGHWATER_BROKER_RACK", "environment");
+    let json = harness::succeeded(&args, check.output().expect("the binary starts"));
+    assert_eq!(
+        serde_json::from_str::<serde_json::Value>(&json).expect("valid JSON"),
+        serde_json::json!({"broker.rack": "flag", "log.retention.hours": "1", "num.partitions": "5"})
+    );
+}
+
+#[test]
+fn a_bad_environment_variable_is_named_and_no_secret_is_shown() {
+    for (name, expected) in [
+        ("HIGHWATER_NUM_PARTITIONS", "Invalid value \"hunter2\""),
+        ("HIGHWATER_SASL_INITIAL_USERS", "Invalid value \"[hidden]\""),
+        (
+            "HIGHWATER_SASL_INITAL_USERS",
+            "no such setting; did you mean HIGHWATER_SASL_INITIAL_USERS?",
+        ),
+    ] {
+        for args in [
+            &["config", "check"][..],
+            &["start", "--data-dir", "/sys/highwater"],
+        ] {
+            let output = harness::highwater(args).env(name, "hunter2").output();
+            let output = output.expect("the binary starts");
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(2), "{message}");
+            let line = format!("environment variable {name}: {expected}");
+            assert!(message.contains(&line), "{message}");
+            assert_eq!(message.contains("hunter2"), !name.contains("SASL"));
+        }
+    }
+}

@@ -15,8 +15,8 @@ use serde_json::json;
 use super::failure::Failure;
 use super::output::{self, Output};
 use super::topic::key_value;
-use crate::settings_file;
 use crate::units::setting::to_readable;
+use crate::{settings_environment, settings_file};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -65,8 +65,8 @@ pub struct DefaultArgs {
 /// Arguments of `config check`.
 #[derive(Args)]
 pub struct CheckArgs {
-    /// The settings file.
-    file: PathBuf,
+    /// The settings file; HIGHWATER_* environment variables override it, as for `start`.
+    file: Option<PathBuf>,
     /// Override a setting of the file; may be repeated.
     #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
     c: Vec<(String, String)>,
@@ -149,12 +149,18 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         .c
         .iter()
         .map(|(key, value)| settings_file::from_flag(key, value));
-    let file = settings_file::read_located(&args.file)
-        .map_err(|error| Failure::usage(error.to_string()))?;
-    let settings = settings_file::check(&[file, flags.collect()]).map_err(|errors| {
-        let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        Failure::usage(lines.join("\n"))
-    })?;
+    let file = match &args.file {
+        Some(path) => {
+            settings_file::read_located(path).map_err(|error| Failure::usage(error.to_string()))?
+        }
+        None => Vec::new(),
+    };
+    let environment = settings_environment::read().map_err(Failure::usage)?;
+    let settings =
+        settings_file::check(&[file, environment, flags.collect()]).map_err(|errors| {
+            let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
+            Failure::usage(lines.join("\n"))
+        })?;
     highwater_real_runtime::process::check_cluster_settings(&settings)?;
     let values = settings.values().iter();
     let values: BTreeMap<_, _> = values

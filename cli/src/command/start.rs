@@ -13,6 +13,7 @@ use highwater_real_runtime::subscriber::LevelFilter;
 
 use super::failure::Failure;
 use super::topic::key_value;
+use crate::settings_environment;
 use crate::settings_file::{self, FileError, LocatedSetting};
 
 const EXAMPLES: &str = "\
@@ -25,8 +26,9 @@ Examples:
   highwater start --nodes 3                                  three brokers, to try a cluster
   highwater start --node-id 1 --cluster 1@a:7001,2@b:7001,3@c:7001 --secret-file cluster.secret
 
-Setting precedence, lowest to highest: default, --config FILE, -c KEY=VALUE, other flags,
-`highwater config set`. Settings use Kafka's names; `highwater config default` lists them all.
+Setting precedence, lowest to highest: default, --config FILE, environment, -c KEY=VALUE, other
+flags, `highwater config set`. Settings use Kafka's names; `highwater config default` lists them
+all. The environment variable for log.retention.ms is HIGHWATER_LOG_RETENTION_MS, and so on.
 SIGTERM or Ctrl-C shuts down cleanly, and a second signal exits immediately. kill -9 loses nothing
 that was acknowledged at durability=fsync. SIGHUP reloads certificates and token keys.
 
@@ -134,13 +136,15 @@ fn log_level() -> impl TypedValueParser<Value = LevelFilter> {
 }
 
 impl StartArgs {
-    /// Merges and validates the settings from the file and the flags, reporting every invalid one.
+    /// Merges and validates the settings from the file, the environment and the flags, reporting
+    /// every invalid one.
     fn settings(&self) -> Result<StaticSettings, Failure> {
         let file = match &self.config {
             Some(path) => settings_file::read_located(path)
                 .map_err(|error| Failure::usage(error.to_string()))?,
             None => Vec::new(),
         };
+        let environment = settings_environment::read().map_err(Failure::usage)?;
         let single = self
             .c
             .iter()
@@ -151,7 +155,7 @@ impl StartArgs {
             named(&self.mqtt_wss, "MQTT_WSS"),
         );
         let https = named(&self.https, "HTTPS");
-        let kafka_name = only_listener_name(&file);
+        let kafka_name = only_listener_name(&[&file[..], &environment].concat());
         let kafka = |list: &Option<String>| match &kafka_name {
             Some(name) => named(list, name),
             None => list.clone(),
@@ -201,11 +205,13 @@ impl StartArgs {
         let flags =
             flags.filter_map(|(flag, key, value)| Some((flag.to_owned(), key.to_owned(), value?)));
         let settings =
-            settings_file::check(&[file, single.collect(), flags.collect()]).map_err(|errors| {
-                let lines: Vec<String> = errors.iter().map(setting_error_text).collect();
-                let all = "`highwater config default` lists every setting.";
-                Failure::usage(format!("{}\n{all}", lines.join("\n")))
-            })?;
+            settings_file::check(&[file, environment, single.collect(), flags.collect()]).map_err(
+                |errors| {
+                    let lines: Vec<String> = errors.iter().map(setting_error_text).collect();
+                    let all = "`highwater config default` lists every setting.";
+                    Failure::usage(format!("{}\n{all}", lines.join("\n")))
+                },
+            )?;
         require_tls("--mqtt-tls", mqtt_tls.as_deref(), &settings)?;
         require_tls("--mqtt-wss", mqtt_wss.as_deref(), &settings)?;
         require_tls("--https", https.as_deref(), &settings)?;
@@ -213,10 +219,10 @@ impl StartArgs {
     }
 }
 
-/// The name of the Kafka listener in `file`, if it has exactly one. `--kafka HOST:PORT` moves that
-/// listener, and does not replace it with one that has neither TLS nor a login.
-fn only_listener_name(file: &[LocatedSetting]) -> Option<String> {
-    let (.., list) = file.iter().find(|(_, key, _)| key == "listeners")?;
+/// The name of the Kafka listener in `settings`, if there is exactly one. `--kafka HOST:PORT` moves
+/// that listener, and does not replace it with one that has neither TLS nor a login.
+fn only_listener_name(settings: &[LocatedSetting]) -> Option<String> {
+    let (.., list) = settings.iter().rfind(|(_, key, _)| key == "listeners")?;
     let (name, _) = list.split_once("://").filter(|_| !list.contains(','))?;
     Some(name.trim().to_owned())
 }
