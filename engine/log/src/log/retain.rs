@@ -269,8 +269,10 @@ impl<R: Runtime> Log<R> {
         let over_size = self.config.retention_bytes.is_some_and(|most| {
             self.segments.len() > 1 && self.size() - self.segments[0].len >= most
         });
+        let first = &self.segments[0];
+        let is_deleted = !first.is_empty() && first.end <= self.start;
         let times = [
-            over_size.then_some(now_ms),
+            (over_size || is_deleted).then_some(now_ms),
             self.idle_roll_due_ms(),
             self.expiry_ms_of_first(),
             self.due_below_start(now_ms),

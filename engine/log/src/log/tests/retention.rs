@@ -148,6 +148,20 @@ fn files_are_removed_only_after_the_delay_and_a_durable_log_start() {
 }
 
 #[test]
+fn the_active_segment_is_due_once_all_its_records_are_deleted() {
+    let rt = TestRuntime::new(1);
+    let mut log = four_segments(&rt, |_| {});
+    log.delete_before(Offset(7)).expect("below the end");
+    assert_eq!(log.apply_retention(log.end(), NOW_MS).segments, 3);
+    assert_ne!(log.due(NOW_MS), Some(NOW_MS));
+
+    log.delete_before(log.end()).expect("the end");
+    assert_eq!(log.due(NOW_MS), Some(NOW_MS));
+    assert!(log.apply_retention(log.end(), NOW_MS).rolled);
+    assert_ne!(log.due(NOW_MS), Some(NOW_MS));
+}
+
+#[test]
 fn a_slice_stays_readable_after_its_segment_is_deleted() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |_| {});
