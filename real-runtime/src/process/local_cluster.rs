@@ -122,6 +122,7 @@ impl LocalCluster<'_> {
         if let Some(ready) = &self.ready {
             ready.write(&brokers.iter().map(|one| &one.bound).collect::<Vec<_>>())?;
         }
+        super::notify::ready();
         let ready_ms = self.began.elapsed().as_millis();
         let text = banner::of_several(self.directory, &self.settings, &brokers, ready_ms);
         banner::print(&text);

@@ -17,6 +17,7 @@ mod local_broker;
 mod local_cluster;
 mod members;
 mod node;
+mod notify;
 mod ports;
 mod ready;
 mod serve;
@@ -193,6 +194,7 @@ impl Startup<'_> {
             ready_ms: self.began.elapsed().as_millis(),
             default_port: self.default_port,
         }));
+        notify::ready();
         let signal = signals.wait().await;
         let stopped = stop(node.stop(), signal, &mut signals).await;
         if let Some(ready) = &self.ready {
