@@ -1,0 +1,148 @@
+"""Tests of the Debian package, its systemd unit, and the tarball."""
+
+import re
+import select
+import shlex
+import socket
+
+from machine import REPOSITORY, Machine, Process, equal, run
+
+SETTINGS = "/etc/highwater/highwater.toml"
+DATA = "/var/lib/highwater"
+
+
+def directives(unit, name):
+    return re.findall(rf"^{name}=(.*)$", unit, re.M)
+
+
+class Service:
+    """Starts a unit as systemd would: its ExecStart, as its user, until it notifies readiness."""
+
+    def __init__(self, machine, unit_path, tracer=()):
+        self.machine, self.unit = machine, machine.path(unit_path).read_text()
+        [start], [user], [group] = (directives(self.unit, name) for name in ("ExecStart", "User", "Group"))
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify:
+            path = machine.path("/run/notify")
+            path.unlink(missing_ok=True)
+            notify.bind(str(path))
+            path.chmod(0o777)
+            command = machine.command(shlex.split(start), f"{user}:{group}", {"NOTIFY_SOCKET": "/run/notify"})
+            self.process = Process([*tracer, *command])
+            self.process.until("readiness", lambda: select.select([notify], [], [], 0)[0])
+            equal(notify.recv(100), b"READY=1")
+        self.pid = int(machine.path(f"{DATA}/LOCK").read_text())
+
+    def stop(self):
+        self.process.stop(self.pid)
+
+
+def system_calls(names):
+    """Expands the groups among `names`."""
+    groups = {}
+    for line in run("systemd-analyze", "syscall-filter").splitlines():
+        if line.startswith("@"):
+            members = groups[line] = []
+        elif re.fullmatch(r"\s+[@\w-]+", line):
+            members.append(line.strip())
+
+    def expand(names):
+        return {call for name in names for call in (expand(groups[name]) if name[0] == "@" else [name])}
+
+    return expand(names)
+
+
+def check_sandbox(unit, trace):
+    """Compares what the broker did with what the unit allows."""
+    trace = trace[trace.index('execve("/usr/bin/highwater"'):]
+    allow, deny = directives(unit, "SystemCallFilter")
+    allowed = system_calls(allow.split()) - system_calls(deny.removeprefix("~").split())
+    called = set(re.findall(r"^\d+ +(\w+)\(", trace, re.M))
+    assert {"fdatasync", "mincore"} <= called and ".sst" in trace, "the workload misses a part of the broker"
+    equal(called - allowed, set())
+    [families] = directives(unit, "RestrictAddressFamilies")
+    equal(set(re.findall(r"\bsocket(?:pair)?\((AF_\w+)", trace)) - set(families.split()), set())
+    equal(re.findall(r".*PROT_WRITE\|PROT_EXEC.*", trace), [])
+    written = re.findall(r'\bopenat\(AT_FDCWD, "([^"]*)", O_(?:WRONLY|RDWR)', trace)
+    equal([path for path in written if not path.startswith(DATA + "/")], [])
+
+
+def exercise_storage(machine):
+    """Rolls segments, which creates the RocksDB store, and reads them."""
+    machine.shell("highwater topic create large -c segment.bytes=1048576")
+    machine.shell("highwater produce large", input=("x" * 9999 + "\n") * 300)
+    equal(len(machine.shell("highwater consume large --offset start -e")), 3_000_000)
+
+
+def the_package_installs_serves_upgrades_and_purges(base, work):
+    [package] = work.glob("*.deb")
+    machine = Machine(work, [base])
+    unit = "/lib/systemd/system/highwater.service"
+    equal(list(machine.root.glob("usr/lib/*/librocksdb*")), [])
+    run("cp", package, machine.path("/tmp/old.deb"))
+    machine.shell("dpkg -i /tmp/old.deb")
+    equal(machine.shell(f"stat -c '%U %a' {DATA}"), "highwater 750\n")
+    machine.shell("test -s /usr/share/man/man1/highwater-start.1.gz")
+    machine.shell("bash -c '. /usr/share/bash-completion/completions/highwater; complete -p highwater'")
+    service = Service(machine, unit)
+    machine.network.check_protocols("one")
+    assert "<html" in machine.network.get("http://127.0.0.1:9640/")
+    listening = {line.split()[3] for line in machine.network.run("ss", "-Hltn").splitlines()}
+    equal(listening, {"127.0.0.1:9092", "127.0.0.1:1883", "127.0.0.1:9640"})
+    exercise_storage(machine)
+
+    machine.shell(f"""
+        echo 'num.partitions = 7' >> {SETTINGS}
+        cd /tmp && dpkg-deb --raw-extract old.deb new
+        sed -i 's/^Version: .*/&+1/' new/DEBIAN/control
+        dpkg-deb -Znone --build new new.deb && dpkg -i new.deb""")
+    machine.network.check_protocols("two", ["one"])
+    service.stop()
+    trace = machine.directory / "trace"
+    service = Service(machine, unit, ["strace", "--follow-forks", "--output", trace])
+    machine.network.check_protocols("three", ["one", "two"])
+    assert re.search(r"\b7\b", machine.shell("highwater config get num.partitions"))
+    equal(len(machine.shell("highwater consume large --offset start -e")), 3_000_000)
+    machine.shell("highwater topic delete large --yes")
+    exercise_storage(machine)
+    [reload] = directives(service.unit, "ExecReload")
+    machine.shell(reload, environment={"MAINPID": service.pid})
+    service.stop()
+    check_sandbox(service.unit, trace.read_text())
+
+    checksums = f"find {DATA} -type f | sort | xargs md5sum"
+    before = machine.shell(checksums)
+    machine.shell(f"dpkg --remove highwater; test ! -e /usr/bin/highwater; test -e {SETTINGS}")
+    machine.shell("dpkg --purge highwater; test ! -e /etc/highwater")
+    equal(machine.shell(checksums), before)
+    machine.shell("dpkg -i /tmp/old.deb")
+    service = Service(machine, unit)
+    machine.network.check_protocols("four", ["one", "two", "three"])
+    service.stop()
+
+
+def lintian_reports_no_errors(_base, work):
+    run("lintian", "--fail-on", "error", *work.glob("*.deb"))
+
+
+def systemd_accepts_the_unit_and_rates_it_as_safe(_base, work):
+    unit = work / "highwater.service"
+    text = (REPOSITORY / "packaging/highwater.service").read_text()
+    unit.write_text(text.replace("=/usr/bin/highwater", f"={work}/stage/out/bin/highwater"))
+    # An unknown directive is only a warning, and the exit code is 0.
+    messages = run("sh", "-c", f"systemd-analyze verify --man=no {unit} 2>&1")
+    equal([line for line in messages.splitlines() if "highwater" in line], [])
+    # An exposure of 2.0 on a scale of 10.
+    run("systemd-analyze", "security", "--offline=true", "--threshold=20", unit)
+
+
+def the_tarball_installs_as_documented(base, work):
+    machine = Machine(work, [base])
+    run("cp", *work.glob("*.tar.gz"), machine.root)
+    page = (REPOSITORY / "docs/install.md").read_text()
+    section = re.search(r"^## Tarball\n(.*?)^## ", page, re.M | re.S)[1]
+    machine.shell("".join(re.findall(r"^```sh\n(.*?)^```", section, re.M | re.S)))
+    # The unit's StateDirectory.
+    machine.shell(f"install -d -o highwater -g highwater {DATA}")
+    service = Service(machine, "/etc/systemd/system/highwater.service")
+    machine.network.check_protocols("one")
+    service.stop()

@@ -1,0 +1,40 @@
+"""Runs the packaging tests concurrently. `packaging/test` starts it, in namespaces of its own.
+
+    main.py BASE WORK      the root of the fresh system, and the directory with the archives
+"""
+
+import sys
+import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import containers
+import debian
+
+CASES = [
+    debian.the_package_installs_serves_upgrades_and_purges,
+    debian.lintian_reports_no_errors,
+    debian.systemd_accepts_the_unit_and_rates_it_as_safe,
+    debian.the_tarball_installs_as_documented,
+    containers.the_image_serves_as_an_ordinary_user_and_keeps_its_volume,
+    containers.the_compose_file_forms_a_cluster_for_the_host_and_for_containers,
+]
+
+
+def passes(case):
+    began, failure = time.monotonic(), ""
+    try:
+        case(*map(Path, sys.argv[1:]))
+    except Exception:
+        failure = "\n" + traceback.format_exc()
+    verdict = "FAILED" if failure else "ok"
+    print(f"{verdict:6} {case.__name__} ({time.monotonic() - began:.0f} s){failure}", flush=True)
+    return not failure
+
+
+if __name__ == "__main__":
+    with ThreadPoolExecutor(len(CASES)) as pool:
+        results = list(pool.map(passes, CASES))
+    print(f"packaging: {sum(results)} of {len(CASES)} passed")
+    sys.exit(0 if all(results) else 1)
