@@ -15,8 +15,8 @@ This page lists every setting that Highwater accepts. Any other key is rejected,
 `cargo run -p highwater-metadata --example configuration > docs/configuration.md`.
 
 A topic's effective value is, in order of precedence: the topic override, the per-broker dynamic value, the
-cluster-wide dynamic value, the config file or command line, the default. Set a broker setting in the config file
-(`--config FILE`, TOML), with `-c KEY=VALUE` or, if the table marks it as dynamic, at runtime with any Kafka tool
+cluster-wide dynamic value, the config file, environment or command line, the default. Set a broker setting in the config file
+(`--config FILE`, TOML), in an [environment variable](install.md#environment-variables), with `-c KEY=VALUE` or, if the table marks it as dynamic, at runtime with any Kafka tool
 (`kafka-configs.sh --alter --entity-type brokers`). Set a topic setting when you create the
 topic or with `kafka-configs.sh --alter --entity-type topics`; changes take effect immediately.
 The config file and the `highwater` commands also accept [durations and sizes](cli.md#durations-and-sizes) such as `7d` and `1GiB`.
