@@ -120,7 +120,7 @@ class Browser:
 
     def open(self, url):
         # By way of another document, so that a URL with a new fragment is loaded again.
-        for address in ("about:blank", url):
+        for address in dict.fromkeys(["about:blank", url]):
             self.is_loaded = False
             self.call("Page.navigate", url=address)
             while not self.is_loaded:

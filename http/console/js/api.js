@@ -83,7 +83,10 @@ async function request(path, options) {
   if (response.status === 204) return null;
   const body = parseJson(text);
   if (response.ok && body) return body;
-  throw new ApiError(response.status, body?.error ?? `Unexpected response (HTTP ${response.status}).`);
+  throw new ApiError(
+    response.status,
+    body?.error ?? `Unexpected response (HTTP ${response.status}).`,
+  );
 }
 
 // A proxy in front of the broker may respond with HTML.

@@ -29,8 +29,12 @@ export function hexDump(array) {
   const rows = [];
   for (let start = 0; start < array.length; start += HEX_ROW_LEN) {
     const row = array.subarray(start, start + HEX_ROW_LEN);
-    const ascii = String.fromCharCode(...row.map((byte) => (byte >= 0x20 && byte < 0x7f ? byte : 0x2e)));
-    rows.push(`${start.toString(16).padStart(4, "0")}  ${toHex(row).padEnd(3 * HEX_ROW_LEN)} ${ascii}`);
+    const ascii = String.fromCharCode(
+      ...row.map((byte) => (byte >= 0x20 && byte < 0x7f ? byte : 0x2e)),
+    );
+    rows.push(
+      `${start.toString(16).padStart(4, "0")}  ${toHex(row).padEnd(3 * HEX_ROW_LEN)} ${ascii}`,
+    );
   }
   return rows.join("\n");
 }
@@ -76,14 +80,17 @@ export function indentJson(text) {
   return parts;
 }
 
-/** The API's INPUT for what the user typed in `encoding`. Throws an Error that says what is wrong. */
+/** The API's INPUT for `text` in `encoding`. Throws an Error that says what is wrong. */
 export function toInput(text, encoding) {
   if (encoding === "null") return null;
   if (encoding === "text") return { text };
   const digits = text.replace(/\s/g, "");
   if (encoding === "hex") {
-    if (/[^0-9a-f]/i.test(digits) || digits.length % 2) throw new Error("Hex needs pairs of the digits 0-9 and a-f.");
-    return { base64: btoa(digits.replace(/../g, (pair) => String.fromCharCode(parseInt(pair, 16)))) };
+    if (/[^0-9a-f]/i.test(digits) || digits.length % 2)
+      throw new Error("Hex needs pairs of the digits 0-9 and a-f.");
+    return {
+      base64: btoa(digits.replace(/../g, (pair) => String.fromCharCode(parseInt(pair, 16)))),
+    };
   }
   try {
     return { base64: btoa(atob(digits)) };

@@ -25,8 +25,10 @@ export function clearThroughput() {
 
 /** The option with which a `highwater` command reaches this cluster, or "" if it needs none. */
 export function addressOption(protocol) {
-  const listeners = clusterQuery().data?.brokers.find((broker) => broker.state === "up")?.listeners ?? [];
-  const isWanted = ({ name }) => (protocol === "mqtt" ? /^MQTT(_TLS)?$/.test(name) : !/^(MQTT|HTTP)/.test(name));
+  const listeners =
+    clusterQuery().data?.brokers.find((broker) => broker.state === "up")?.listeners ?? [];
+  const isWanted = ({ name }) =>
+    protocol === "mqtt" ? /^MQTT(_TLS)?$/.test(name) : !/^(MQTT|HTTP)/.test(name);
   const address = listeners.find(isWanted)?.address;
   if (!address || address === DEFAULT_ADDRESSES[protocol]) return "";
   return ` ${protocol === "mqtt" ? "--mqtt" : "-b"} ${shellWord(address)}`;

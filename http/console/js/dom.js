@@ -41,7 +41,9 @@ export function block(text) {
 export function escaped(text, pattern = INVISIBLE) {
   return text.replace(pattern, (character) => {
     const code = character.codePointAt(0).toString(16);
-    return SHORT_ESCAPES[character] ?? (code.length > 4 ? `\\u{${code}}` : `\\u${code.padStart(4, "0")}`);
+    return (
+      SHORT_ESCAPES[character] ?? (code.length > 4 ? `\\u{${code}}` : `\\u${code.padStart(4, "0")}`)
+    );
   });
 }
 
@@ -85,7 +87,8 @@ function flatten(children, prefix, result) {
     if (given == null || given === false || given === "") return;
     const child = typeof given === "object" ? given : reveal(String(given), INVISIBLE);
     if (Array.isArray(child)) flatten(child, `${prefix}${index}.`, result);
-    else result.push([`${child.tag} ${prefix}${child.key == null ? index : `=${child.key}`}`, child]);
+    else
+      result.push([`${child.tag} ${prefix}${child.key == null ? index : `=${child.key}`}`, child]);
   });
   return result;
 }
@@ -113,7 +116,8 @@ function update(node, description) {
 
 function setAttribute(element, name, value) {
   if (name.startsWith("on")) {
-    element[name] = value ?? null;
+    // A handler that returned false would cancel the default action.
+    element[name] = value ? (event) => void value(event) : null;
   } else if (name === "style") {
     // The content security policy allows the CSSOM, but no style attribute.
     Object.assign(element.style, value);

@@ -3,10 +3,16 @@
 export const UNKNOWN = "–";
 
 const grouped = new Intl.NumberFormat("en-US");
-const abbreviated = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
+const abbreviated = new Intl.NumberFormat("en-US", {
+  notation: "compact",
+  maximumSignificantDigits: 3,
+});
 const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
-const orUnknown = (format) => (value, ...more) => (value == null ? UNKNOWN : format(value, ...more));
+const orUnknown =
+  (format) =>
+  (value, ...more) =>
+    value == null ? UNKNOWN : format(value, ...more);
 const pad = (number, width = 2) => String(number).padStart(width, "0");
 
 /** 1,234,567 */
@@ -37,7 +43,12 @@ export const duration = orUnknown((seconds) => {
   if (seconds < 1) return `${Number((seconds * 1000).toPrecision(seconds < 0.1 ? 2 : 3))} ms`;
   if (seconds < 10) return `${Number(seconds.toFixed(1))} s`;
   const whole = Math.round(seconds);
-  const parts = [[whole / 86400, "d"], [(whole / 3600) % 24, "h"], [(whole / 60) % 60, "min"], [whole % 60, "s"]];
+  const parts = [
+    [whole / 86400, "d"],
+    [(whole / 3600) % 24, "h"],
+    [(whole / 60) % 60, "min"],
+    [whole % 60, "s"],
+  ];
   const first = parts.findIndex(([amount]) => amount >= 1);
   const shown = parts.slice(first, first + 2).filter(([amount]) => amount >= 1);
   return shown.map(([amount, unit]) => `${count(Math.floor(amount))} ${unit}`).join(" ");
@@ -77,7 +88,9 @@ export function ranges(numbers) {
 /** The sum of `value(item)`, or null if any of them is unknown. */
 export function sum(items, value) {
   const values = items.map(value);
-  return values.some((part) => part == null) ? null : values.reduce((total, part) => total + part, 0);
+  return values.some((part) => part == null)
+    ? null
+    : values.reduce((total, part) => total + part, 0);
 }
 
 /** `a - b`, or null if either is unknown. */
@@ -87,5 +100,7 @@ export function difference(a, b) {
 
 /** An API error message as a sentence. */
 export function sentence(message) {
-  return message.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/(?<=[\w)])$/, ".");
+  return message
+    .replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase())
+    .replace(/(?<=[\w)])$/, ".");
 }

@@ -48,12 +48,15 @@ function app() {
 }
 
 function notFoundPage() {
-  const content = h("div.card", emptyState({
-    icon: "search",
-    title: "Page not found",
-    text: "The console has no page at this address.",
-    action: h("a.button", { href: link("/") }, "Go to the overview"),
-  }));
+  const content = h(
+    "div.card",
+    emptyState({
+      icon: "search",
+      title: "Page not found",
+      text: "The console has no page at this address.",
+      action: h("a.button", { href: link("/") }, "Go to the overview"),
+    }),
+  );
   return { title: "Not found", section: null, content };
 }
 

@@ -18,7 +18,9 @@ export function topicsWithRates({ data, earlier }) {
   return data.topics.map((topic) => {
     const old = before.get(topic.name);
     const isComparable = old && !old.offline && !topic.offline;
-    const rate = isComparable ? perSecond(old.high_watermarks, topic.high_watermarks, data.time_ms - earlier.time_ms) : null;
+    const rate = isComparable
+      ? perSecond(old.high_watermarks, topic.high_watermarks, data.time_ms - earlier.time_ms)
+      : null;
     return { ...topic, rate };
   });
 }
@@ -47,12 +49,16 @@ export class Throughput {
     this.brokers = new Map();
     if (Math.abs(cluster.time_ms - previous.time_ms) <= GAP_MS) {
       for (const { id, status } of cluster.brokers) {
-        const rates = brokerRates(previous.brokers.find((broker) => broker.id === id)?.status, status);
+        const rates = brokerRates(
+          previous.brokers.find((broker) => broker.id === id)?.status,
+          status,
+        );
         if (rates) this.brokers.set(id, rates);
       }
     }
     const known = [...this.brokers.values()];
-    const total = (protocol, counter) => known.reduce((all, rates) => all + rates[protocol][counter], 0);
+    const total = (protocol, counter) =>
+      known.reduce((all, rates) => all + rates[protocol][counter], 0);
     this.samples = this.samples.filter((sample) => cluster.time_ms - sample.time_ms < HISTORY_MS);
     this.samples.push({
       time_ms: cluster.time_ms,
@@ -63,7 +69,8 @@ export class Throughput {
 }
 
 function byProtocol(value) {
-  const counters = (protocol) => Object.fromEntries(COUNTERS.map((name) => [name, value(protocol, name)]));
+  const counters = (protocol) =>
+    Object.fromEntries(COUNTERS.map((name) => [name, value(protocol, name)]));
   return Object.fromEntries(PROTOCOLS.map((protocol) => [protocol, counters(protocol)]));
 }
 
@@ -75,5 +82,9 @@ function brokerRates(before, after) {
   const of = (counter) => perSecond(hasRestarted ? 0 : counter(before), counter(after), elapsedMs);
   const traffic = byProtocol((protocol, name) => of((status) => status[protocol][name]));
   if (PROTOCOLS.some((protocol) => Object.values(traffic[protocol]).includes(null))) return null;
-  return { ...traffic, fsyncs: of((status) => status.fsync_count), fsync_seconds: of((status) => status.fsync_seconds) };
+  return {
+    ...traffic,
+    fsyncs: of((status) => status.fsync_count),
+    fsync_seconds: of((status) => status.fsync_seconds),
+  };
 }

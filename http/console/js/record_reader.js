@@ -22,6 +22,7 @@ export class RecordReader {
   dropped = 0;
   unavailablePartitions = [];
   hasResponse = false;
+  readAt = null;
   isAtEnd = false;
   isLoading = false;
   isTailing = false;
@@ -55,7 +56,8 @@ export class RecordReader {
     const signal = this.#startTask({ isTailing: true });
     while (!signal.aborted) {
       const params = this.#cursor === null ? {} : { tail: true, wait_ms: TAIL_WAIT_MS };
-      if (!document.hidden) await this.#read(params, Math.max(TAIL_ROWS_MAX, this.#search.limit), signal);
+      if (!document.hidden)
+        await this.#read(params, Math.max(TAIL_ROWS_MAX, this.#search.limit), signal);
       await sleep(this.error ? RETRY_INTERVAL_MS : TAIL_INTERVAL_MS);
     }
   }
@@ -89,13 +91,16 @@ export class RecordReader {
   #append(response, rowsMax) {
     const { records, skipped } = response;
     if (skipped > 0) this.rows.push({ key: `gap ${this.#gapCount++}`, skipped });
-    this.rows.push(...records.map((record) => ({ key: `${record.partition}:${record.offset}`, record })));
+    this.rows.push(
+      ...records.map((record) => ({ key: `${record.partition}:${record.offset}`, record })),
+    );
     this.dropped += this.rows.splice(0, this.rows.length - rowsMax).length;
     this.scanned += response.scanned;
     this.skipped += skipped;
     this.unavailablePartitions = response.unavailable_partitions;
     this.isAtEnd = response.is_at_end;
     this.hasResponse = true;
+    this.readAt = Date.now();
     this.error = null;
     this.#cursor = response.cursor;
   }

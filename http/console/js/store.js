@@ -23,14 +23,24 @@ export const refresh = { isPaused: false };
 /**
  * The cached response to a GET request, as `{data, earlier, error, receivedAt}`.
  *
- * `data` is null until the first response. It is kept if a later request fails, unless the failure
- * is a 4xx status. `earlier` is a response from up to about ten seconds before, for rates.
- * With `intervalMs: Infinity` the request is made once. `onData` sees every response.
+ * `data` is null until the first response. It is kept if a later request fails, unless the broker
+ * rejects it. `earlier` is a response from up to about ten seconds before, for rates.
+ * With `intervalMs: Infinity` it is repeated only until it succeeds. `onData` sees every response.
  */
 export function query(path, params = {}, { intervalMs = INTERVAL_MS, onData = null } = {}) {
   const key = path + queryString(params);
   if (!entries.has(key)) {
-    entries.set(key, { key, path, params, intervalMs, onData, data: null, error: null, recent: [], dueAt: 0 });
+    entries.set(key, {
+      key,
+      path,
+      params,
+      intervalMs,
+      onData,
+      data: null,
+      error: null,
+      recent: [],
+      dueAt: 0,
+    });
   }
   const entry = entries.get(key);
   entry.shownAt = performance.now();
@@ -74,14 +84,24 @@ async function load(entry) {
   if (entry.isLoading) return;
   entry.isLoading = true;
   const startedAt = performance.now();
-  const intervalMs = entry.dueAt === 0 && entry.intervalMs === INTERVAL_MS ? FIRST_INTERVAL_MS : entry.intervalMs;
-  const [data, error] = await get(entry.path, entry.params).then((body) => [body, null], (failure) => [null, failure]);
+  const intervalMs =
+    entry.dueAt === 0 && entry.intervalMs === INTERVAL_MS ? FIRST_INTERVAL_MS : entry.intervalMs;
+  const [data, error] = await get(entry.path, entry.params).then(
+    (body) => [body, null],
+    (failure) => [null, failure],
+  );
   if (entries.get(entry.key) !== entry) return;
   // A broker that responds slowly is asked less often.
   const backoffMs = Math.min(3 * (performance.now() - startedAt), INTERVAL_MS_MAX);
-  Object.assign(entry, { error, isLoading: false, dueAt: startedAt + Math.max(intervalMs, backoffMs) });
+  const isRejected = error?.status >= 400 && error.status < 500 && error.status !== 429;
+  const delayMs = error && !isRejected ? INTERVAL_MS : intervalMs;
+  Object.assign(entry, {
+    error,
+    isLoading: false,
+    dueAt: startedAt + Math.max(delayMs, backoffMs),
+  });
   if (data) accept(entry, data);
-  else if (error.status >= 400 && error.status < 500) Object.assign(entry, { data: null, earlier: null, recent: [] });
+  else if (isRejected) Object.assign(entry, { data: null, earlier: null, recent: [] });
   redraw();
 }
 

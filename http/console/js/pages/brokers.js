@@ -3,7 +3,16 @@
 import { clusterQuery, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, difference, duration, rate } from "../format.js";
-import { chip, figure, meter, notice, pageHeader, pending, properties, status } from "../ui/widgets.js";
+import {
+  chip,
+  figure,
+  meter,
+  notice,
+  pageHeader,
+  pending,
+  properties,
+  status,
+} from "../ui/widgets.js";
 
 const STATES = {
   up: ["Up", "ok"],
@@ -18,42 +27,85 @@ export function brokersPage() {
   const { data } = cluster;
   const content = [
     pageHeader("Brokers"),
-    data?.brokers.every((broker) => !broker.status) && notice("info", "Load and disk usage need DESCRIBE on the cluster."),
-    data ? h("div.brokers", data.brokers.map((broker) => brokerCard(broker, data))) : h("div.card", pending(cluster)),
+    data?.brokers.every((broker) => !broker.status) &&
+      notice("info", "Load and disk usage need DESCRIBE on the cluster."),
+    data
+      ? h(
+          "div.brokers",
+          data.brokers.map((broker) => brokerCard(broker, data)),
+        )
+      : h("div.card", pending(cluster)),
   ];
   return { title: "Brokers", section: "/brokers", content };
 }
 
 function brokerCard(broker, cluster) {
   const report = broker.status;
-  return h("section.card.broker", { key: broker.id, "data-broker": broker.id },
-    h("header.card-header",
-      h("div.line", h("h2", `Broker ${broker.id}`),
-        broker.id === cluster.controller ? chip("controller", "kafka") : broker.is_voter && chip("voter", "neutral", "Member of the metadata quorum")),
-      status(...(STATES[broker.state] ?? [broker.state, "neutral"]))),
-    h("div.part", properties([
-      ["Leaders", figure(count(broker.leaders))],
-      ["Replicas", figure(count(broker.replicas))],
-      ["Uptime", figure(duration(report && Math.floor((report.time_ms - report.started_ms) / 1000)))],
-      ["Version", report?.version ?? figure(count(null))],
-      ["Rack", broker.rack],
-    ])),
+  return h(
+    "section.card.broker",
+    { key: broker.id, "data-broker": broker.id },
+    h(
+      "header.card-header",
+      h(
+        "div.line",
+        h("h2", `Broker ${broker.id}`),
+        broker.id === cluster.controller
+          ? chip("controller", "kafka")
+          : broker.is_voter && chip("voter", "neutral", "Member of the metadata quorum"),
+      ),
+      status(...(STATES[broker.state] ?? [broker.state, "neutral"])),
+    ),
+    h(
+      "div.part",
+      properties([
+        ["Leaders", figure(count(broker.leaders))],
+        ["Replicas", figure(count(broker.replicas))],
+        [
+          "Uptime",
+          figure(duration(report && Math.floor((report.time_ms - report.started_ms) / 1000))),
+        ],
+        ["Version", report?.version ?? figure(count(null))],
+        ["Rack", broker.rack],
+      ]),
+    ),
     h("div.part", traffic(report, throughput.brokers.get(broker.id))),
     h("div.part", disk(report, throughput.brokers.get(broker.id))),
-    h("div.part", h("header", h("h3", "Listeners")),
-      broker.listeners.length ? properties(broker.listeners.map(({ name, address }) => [name, h("code", address)])) : figure(count(null))));
+    h(
+      "div.part",
+      h("header", h("h3", "Listeners")),
+      broker.listeners.length
+        ? properties(broker.listeners.map(({ name, address }) => [name, h("code", address)]))
+        : figure(count(null)),
+    ),
+  );
 }
 
 function traffic(report, rates) {
-  const row = (label, value) => h("tr", h("th", { scope: "row" }, label),
-    ["kafka", "mqtt"].map((protocol) => h("td.number", figure(value(protocol)))));
-  return h("table.plain",
-    h("thead", h("tr", h("th", h("h3", "Traffic")), h("th.number", chip("Kafka", "kafka")), h("th.number", chip("MQTT", "mqtt")))),
-    h("tbody",
+  const row = (label, value) =>
+    h(
+      "tr",
+      h("th", { scope: "row" }, label),
+      ["kafka", "mqtt"].map((protocol) => h("td.number", figure(value(protocol)))),
+    );
+  return h(
+    "table.plain",
+    h(
+      "thead",
+      h(
+        "tr",
+        h("th", h("h3", "Traffic")),
+        h("th.number", chip("Kafka", "kafka")),
+        h("th.number", chip("MQTT", "mqtt")),
+      ),
+    ),
+    h(
+      "tbody",
       row("Connections", (protocol) => count(report?.[protocol].connections)),
       row("Records in/s", (protocol) => rate(rates?.[protocol].records_in)),
       row("Bytes in", (protocol) => byteRate(rates?.[protocol].bytes_in)),
-      row("Bytes out", (protocol) => byteRate(rates?.[protocol].bytes_out))));
+      row("Bytes out", (protocol) => byteRate(rates?.[protocol].bytes_out)),
+    ),
+  );
 }
 
 function disk(report, rates) {
@@ -61,14 +113,22 @@ function disk(report, rates) {
   const fraction = used == null ? null : used / report.disk_total_bytes;
   const tone = report?.is_disk_full ? "bad" : fraction >= DISK_WARNING_FRACTION ? "warn" : null;
   return [
-    h("header", h("h3", "Disk"), report?.is_disk_full && status("Full", "bad"),
-      used != null && h("span.actions.muted", `${bytes(used)} of ${bytes(report.disk_total_bytes)} used`)),
+    h(
+      "header",
+      h("h3", "Disk"),
+      report?.is_disk_full && status("Full", "bad"),
+      used != null &&
+        h("span.actions.muted", `${bytes(used)} of ${bytes(report.disk_total_bytes)} used`),
+    ),
     meter(fraction, tone),
     properties([
       ["Log size", figure(bytes(report?.log_bytes))],
       ["Free", figure(bytes(report?.disk_free_bytes))],
       ["Fsyncs/s", figure(rate(rates?.fsyncs))],
-      ["Mean fsync time", figure(duration(rates?.fsyncs > 0 ? rates.fsync_seconds / rates.fsyncs : null))],
+      [
+        "Mean fsync time",
+        figure(duration(rates?.fsyncs > 0 ? rates.fsync_seconds / rates.fsyncs : null)),
+      ],
     ]),
   ];
 }

@@ -7,7 +7,20 @@ import { choice, link, param, recordLink } from "../router.js";
 import { query } from "../store.js";
 import { sortedTable } from "../ui/table.js";
 import {
-  chip, emptyState, figure, groupLink, matchesSearch, noMatches, notice, pageHeader, pending, searchField, stats, status, tabs, topicLink,
+  chip,
+  emptyState,
+  figure,
+  groupLink,
+  matchesSearch,
+  noMatches,
+  notice,
+  pageHeader,
+  pending,
+  searchField,
+  stats,
+  status,
+  tabs,
+  topicLink,
 } from "../ui/widgets.js";
 import { groupBar, scaleOf } from "./partitions.js";
 
@@ -15,22 +28,49 @@ const TOPICS_SHOWN = 2;
 const LAG_HINT = "High watermark minus committed offset, in records";
 const TIME_LAG_HINT = "Age of the first record that the group has not committed";
 const LAG_COLUMNS = [
-  { id: "lag", title: "Lag", hint: LAG_HINT, isNumber: true, sort: ({ lag }) => lag, cell: ({ lag }) => figure(count(lag)) },
   {
-    id: "time", title: "Time lag", hint: TIME_LAG_HINT, isNumber: true, sort: ({ lag_seconds }) => lag_seconds,
+    id: "lag",
+    title: "Lag",
+    hint: LAG_HINT,
+    isNumber: true,
+    sort: ({ lag }) => lag,
+    cell: ({ lag }) => figure(count(lag)),
+  },
+  {
+    id: "time",
+    title: "Time lag",
+    hint: TIME_LAG_HINT,
+    isNumber: true,
+    sort: ({ lag_seconds }) => lag_seconds,
     cell: ({ lag_seconds }) => figure(duration(lag_seconds)),
   },
 ];
 
 const COLUMNS = [
-  { id: "name", title: "Group", isWide: true, sort: ({ group }) => group, cell: ({ group }) => groupLink(group) },
+  {
+    id: "name",
+    title: "Group",
+    isWide: true,
+    sort: ({ group }) => group,
+    cell: ({ group }) => groupLink(group),
+  },
   { id: "state", title: "State", sort: ({ state }) => state, cell: stateChip },
   {
     title: "Topics",
-    cell: ({ topics }) => h("div.line.topic-names", topics.slice(0, TOPICS_SHOWN).map(topicLink),
-      topics.length > TOPICS_SHOWN && chip(`+${count(topics.length - TOPICS_SHOWN)}`)),
+    cell: ({ topics }) =>
+      h(
+        "div.line.topic-names",
+        topics.slice(0, TOPICS_SHOWN).map(topicLink),
+        topics.length > TOPICS_SHOWN && chip(`+${count(topics.length - TOPICS_SHOWN)}`),
+      ),
   },
-  { id: "members", title: "Members", isNumber: true, sort: ({ members }) => members, cell: ({ members }) => figure(count(members)) },
+  {
+    id: "members",
+    title: "Members",
+    isNumber: true,
+    sort: ({ members }) => members,
+    cell: ({ members }) => figure(count(members)),
+  },
   { title: "Coordinator", isNumber: true, cell: ({ coordinator }) => figure(count(coordinator)) },
   ...LAG_COLUMNS,
 ];
@@ -38,22 +78,41 @@ const COLUMNS = [
 export function groupsPage() {
   const groups = query("groups");
   const all = groups.data?.groups;
-  const found = all?.filter(({ group, topics }) => matchesSearch(group) || topics.some(matchesSearch));
+  const found = all?.filter(
+    ({ group, topics }) => matchesSearch(group) || topics.some(matchesSearch),
+  );
   const content = [
     pageHeader("Consumer groups"),
-    all?.length > 0 && !groups.data.is_complete && notice("warn", "A coordinator is unavailable, so groups may be missing."),
-    h("section.card",
-      h("div.toolbar", searchField("Search by group or topic"), found && h("span.summary", plural(found.length, "group"))),
-      !all ? pending(groups)
-        : found.length ? sortedTable(COLUMNS, found, ({ group }) => group, "name")
-        : all.length ? noMatches("groups") : noGroups(groups.data.is_complete)),
+    all?.length > 0 &&
+      !groups.data.is_complete &&
+      notice("warn", "A coordinator is unavailable, so groups may be missing."),
+    h(
+      "section.card",
+      h(
+        "div.toolbar",
+        searchField("Search by group or topic"),
+        found && h("span.summary", plural(found.length, "group")),
+      ),
+      !all
+        ? pending(groups)
+        : found.length
+          ? sortedTable(COLUMNS, found, ({ group }) => group, "name")
+          : all.length
+            ? noMatches("groups")
+            : noGroups(groups.data.is_complete),
+    ),
   ];
   return { title: "Consumer groups", section: "/groups", content };
 }
 
 /** The empty state of a list of groups. */
 export function noGroups(isComplete) {
-  if (!isComplete) return emptyState({ icon: "warning", title: "Groups are unknown", text: "A coordinator is unavailable." });
+  if (!isComplete)
+    return emptyState({
+      icon: "warning",
+      title: "Groups are unknown",
+      text: "A coordinator is unavailable.",
+    });
   return emptyState({
     icon: "groups",
     title: "No consumer groups yet",
@@ -65,27 +124,50 @@ export function noGroups(isComplete) {
 export function groupPage() {
   const name = param("name") ?? "";
   const group = query("group", { name });
-  const content = group.data ? loadedGroup(group.data) : [pageHeader(name), h("div.card", pending(group))];
+  const content = group.data
+    ? loadedGroup(group.data)
+    : [pageHeader(name), h("div.card", pending(group))];
   return { title: name, section: "/groups", content };
 }
 
 function stateChip({ state }) {
-  const tone = /^stable$/i.test(state) ? "ok" : /rebalanc|assigning|reconciling/i.test(state) ? "warn" : "neutral";
+  const tone = /^stable$/i.test(state)
+    ? "ok"
+    : /rebalanc|assigning|reconciling/i.test(state)
+      ? "warn"
+      : "neutral";
   return status(state ?? "Unknown", tone);
 }
 
 function loadedGroup(group) {
   const tab = choice("tab", ["offsets", "members"]);
-  const tabOf = (id, label) =>
-    ({ label, count: group[id].length, href: link("/group", { name: group.group, tab: id }), isCurrent: tab === id });
+  const tabOf = (id, label) => ({
+    label,
+    count: group[id].length,
+    href: link("/group", { name: group.group, tab: id }),
+    isCurrent: tab === id,
+  });
   return [
-    pageHeader(group.group, { chips: [stateChip(group), group.protocol_type && chip(group.protocol_type, "neutral", "Protocol type")] }),
+    pageHeader(group.group, {
+      chips: [
+        stateChip(group),
+        group.protocol_type && chip(group.protocol_type, "neutral", "Protocol type"),
+      ],
+    }),
     stats([
       { label: "Lag", value: count(group.lag), note: "Records not committed" },
       { label: "Time lag", value: duration(group.lag_seconds), note: "Age of the oldest of them" },
-      { label: "Members", value: count(group.members.length), note: group.assignor && `Assignor: ${group.assignor}` },
+      {
+        label: "Members",
+        value: count(group.members.length),
+        note: group.assignor && `Assignor: ${group.assignor}`,
+      },
       { label: "Generation", value: count(group.generation) },
-      { label: "Coordinator", value: group.coordinator == null ? UNKNOWN : `Broker ${group.coordinator}`, href: link("/brokers") },
+      {
+        label: "Coordinator",
+        value: group.coordinator == null ? UNKNOWN : `Broker ${group.coordinator}`,
+        href: link("/brokers"),
+      },
     ]),
     tabs([tabOf("offsets", "Offsets"), tabOf("members", "Members")]),
     h("section.card", { key: tab }, tab === "offsets" ? offsets(group) : members(group)),
@@ -93,21 +175,40 @@ function loadedGroup(group) {
 }
 
 function offsets(group) {
-  if (group.offsets.length === 0) return emptyState({ icon: "topics", title: "No committed offsets" });
+  if (group.offsets.length === 0)
+    return emptyState({ icon: "topics", title: "No committed offsets" });
   const clients = new Map(group.members.map((member) => [member.member_id, member.client_id]));
-  const committed = (row) => (row.lag > 0 && row.committed != null
-    ? h("a", { href: recordLink(row.topic, { ...row, offset: Math.max(row.committed, row.log_start) }), title: "Show the next record of this group" },
-      count(row.committed))
-    : figure(count(row.committed)));
+  const committed = (row) =>
+    row.lag > 0 && row.committed != null
+      ? h(
+          "a",
+          {
+            href: recordLink(row.topic, { ...row, offset: Math.max(row.committed, row.log_start) }),
+            title: "Show the next record of this group",
+          },
+          count(row.committed),
+        )
+      : figure(count(row.committed));
   const columns = [
-    { id: "topic", title: "Topic", sort: (row) => `${row.topic} ${row.partition}`, cell: (row) => h("div.line.topic-names", topicLink(row.topic)) },
+    {
+      id: "topic",
+      title: "Topic",
+      sort: (row) => `${row.topic} ${row.partition}`,
+      cell: (row) => h("div.line.topic-names", topicLink(row.topic)),
+    },
     { title: "Partition", isNumber: true, cell: (row) => row.partition },
     {
       title: "Member",
-      cell: ({ member_id }) => (member_id == null ? h("span.absent", "unassigned")
-        : h("div.clipped", { title: member_id }, clients.get(member_id) || member_id)),
+      cell: ({ member_id }) =>
+        member_id == null
+          ? h("span.absent", "unassigned")
+          : h("div.clipped", { title: member_id }, clients.get(member_id) || member_id),
     },
-    { title: "Position in the log", isWide: true, cell: (row) => groupBar(scaleOf([row.log_start, row.committed, row.high_watermark]), row) },
+    {
+      title: "Position in the log",
+      isWide: true,
+      cell: (row) => groupBar(scaleOf([row.log_start, row.committed, row.high_watermark]), row),
+    },
     { title: "Committed", isNumber: true, cell: committed },
     { title: "High watermark", isNumber: true, cell: (row) => figure(count(row.high_watermark)) },
     ...LAG_COLUMNS,
@@ -117,18 +218,40 @@ function offsets(group) {
 
 function members(group) {
   if (group.members.length === 0) {
-    return emptyState({ icon: "groups", title: "No members", text: "No consumer is connected. The committed offsets are kept." });
+    return emptyState({
+      icon: "groups",
+      title: "No members",
+      text: "No consumer is connected. The committed offsets are kept.",
+    });
   }
-  const assignment = (member) => (member.assignment.length === 0 ? h("span.absent", "none")
-    : member.assignment.map(({ topic, partitions }) => h("div.assignment", topicLink(topic), " ", h("span.muted", ranges(partitions)))));
+  const assignment = (member) =>
+    member.assignment.length === 0
+      ? h("span.absent", "none")
+      : member.assignment.map(({ topic, partitions }) =>
+          h("div.assignment", topicLink(topic), " ", h("span.muted", ranges(partitions))),
+        );
   const columns = [
-    { id: "client", title: "Client id", sort: (member) => member.client_id, cell: (member) => h("div.clipped", { title: member.client_id }, member.client_id) },
+    {
+      id: "client",
+      title: "Client id",
+      sort: (member) => member.client_id,
+      cell: (member) => h("div.clipped", { title: member.client_id }, member.client_id),
+    },
     {
       title: "Member id",
-      cell: ({ member_id, instance_id }) => h("div.line", h("code.clipped", { title: member_id }, member_id),
-        instance_id != null && chip("static", "neutral", `group.instance.id=${instance_id}`)),
+      cell: ({ member_id, instance_id }) =>
+        h(
+          "div.line",
+          h("code.clipped", { title: member_id }, member_id),
+          instance_id != null && chip("static", "neutral", `group.instance.id=${instance_id}`),
+        ),
     },
-    { id: "host", title: "Host", sort: (member) => member.host, cell: (member) => h("code", member.host) },
+    {
+      id: "host",
+      title: "Host",
+      sort: (member) => member.host,
+      cell: (member) => h("code", member.host),
+    },
     { title: "Assigned partitions", isWide: true, cell: assignment },
   ];
   return sortedTable(columns, group.members, (member) => member.member_id, "client");

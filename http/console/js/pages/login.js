@@ -9,18 +9,54 @@ import { notice } from "../ui/widgets.js";
 const state = { isBusy: false, error: null };
 
 export function loginPage(session, hasExpired) {
-  return h("main.centered", { key: "login" },
+  return h(
+    "main.centered",
+    { key: "login" },
     brand(),
-    h("form.card.login", { onsubmit: submit },
-      h("div", h("h1", "Log in"), h("p.muted", "Use the same user and password as your Kafka or MQTT clients.")),
-      state.error ? notice("bad", sentence(state.error.message))
+    h(
+      "form.card.login",
+      { onsubmit: submit },
+      h(
+        "div",
+        h("h1", "Log in"),
+        h("p.muted", "Use the same user and password as your Kafka or MQTT clients."),
+      ),
+      state.error
+        ? notice("bad", sentence(state.error.message))
         : hasExpired && notice("info", "Your login has expired or the broker has restarted."),
-      h("label.field", "User",
-        h("input", { name: "user", required: true, autofocus: true, autocomplete: "username", autocapitalize: "none" })),
-      h("label.field", "Password",
-        h("input", { name: "password", type: "password", required: true, autocomplete: "current-password" })),
-      h("button.button.primary", { type: "submit", "aria-disabled": state.isBusy }, state.isBusy ? "Logging in…" : "Log in")),
-    h("div.about", h("span.muted", `v${session.version} · broker ${session.broker}`), themeSwitch()));
+      h(
+        "label.field",
+        "User",
+        h("input", {
+          name: "user",
+          required: true,
+          autofocus: true,
+          autocomplete: "username",
+          autocapitalize: "none",
+        }),
+      ),
+      h(
+        "label.field",
+        "Password",
+        h("input", {
+          name: "password",
+          type: "password",
+          required: true,
+          autocomplete: "current-password",
+        }),
+      ),
+      h(
+        "button.button.primary",
+        { type: "submit", "aria-disabled": state.isBusy },
+        state.isBusy ? "Logging in…" : "Log in",
+      ),
+    ),
+    h(
+      "div.about",
+      h("span.muted", `v${session.version} · broker ${session.broker}`),
+      themeSwitch(),
+    ),
+  );
 }
 
 async function submit(event) {

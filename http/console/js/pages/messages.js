@@ -1,19 +1,27 @@
-// The message browser: a search of a topic's records, and a panel with one record or the publish form.
+// The message browser: a list of records, and a panel with one record or the publish form.
 
 import { addressOption } from "../cluster.js";
 import { h, redraw } from "../dom.js";
-import { bytes, count, plural, ranges, sentence, shortTimestamp, timestamp } from "../format.js";
+import {
+  bytes,
+  clock,
+  count,
+  plural,
+  ranges,
+  sentence,
+  shortTimestamp,
+  timestamp,
+} from "../format.js";
 import { RecordReader } from "../record_reader.js";
-import { choice, linkHere, navigate, param, route } from "../router.js";
+import { linkHere, navigate, param, route } from "../router.js";
 import { query } from "../store.js";
-import { icon } from "../ui/icons.js";
 import { originChip, preview, protocolSections, valueSection } from "../ui/record.js";
-import { emptyState, failure, notice, pending, select, skeleton } from "../ui/widgets.js";
+import { panel, panelLink, split } from "../ui/panel.js";
+import { emptyState, failure, notice, pending, skeleton } from "../ui/widgets.js";
 import { publishForm } from "./publish.js";
+import { currentSearch, seekForm } from "./seek.js";
 
-const LIMITS = ["50", "200", "500"];
-const POSITIONS = [["latest", "Newest"], ["start", "Oldest"], ["offset", "From offset"], ["time", "From time"]];
-const DEFAULT_SEEK_BACK_MS = 15 * 60_000;
+const UNAVAILABLE_SHOWN = 10;
 
 // The reader of the search in the URL, that search, and the record in the panel.
 let reader = null;
@@ -22,15 +30,22 @@ let selected = null;
 
 export function messagesTab(topic) {
   if (!topic.can_read) {
-    const denied = emptyState({ icon: "lock", title: "Not authorized", text: "Browsing messages needs READ on the topic." });
+    const denied = emptyState({
+      icon: "lock",
+      title: "Not authorized",
+      text: "Browsing messages needs READ on the topic.",
+    });
     return split(h("section.card", denied), sidePanel(topic));
   }
   const search = currentSearch(topic);
   follow(search);
   return [
-    toolbar(topic, search),
+    seekForm(topic, search, reloadMessages),
     reader.unavailablePartitions.length > 0 &&
-      notice("warn", `These partitions are unavailable, so their records are missing: ${ranges(reader.unavailablePartitions)}.`),
+      notice(
+        "warn",
+        `Some partitions are unavailable, so their records are missing: ${unavailable()}.`,
+      ),
     reader.error && reader.hasResponse && notice("bad", sentence(reader.error.message)),
     split(h("section.card", results(topic, search)), sidePanel(topic)),
   ];
@@ -51,22 +66,18 @@ export function closeMessages() {
 
 /** Stops reading if the URL is no longer that of the running search. */
 export function closeMessagesUnlessShown() {
-  const isShown = route.path === "/topic" && param("tab") === "messages" && param("name") === readerSearch?.topic;
+  const isShown =
+    route.path === "/topic" && param("tab") === "messages" && param("name") === readerSearch?.topic;
   if (!isShown) closeMessages();
 }
 
-function split(list, panel) {
-  return h("div.split", { class: panel && "open" }, list, panel);
-}
-
-function currentSearch(topic) {
-  return {
-    topic: topic.name,
-    partition: param("partition"),
-    from: (param("tail") !== "1" && param("from")) || "latest",
-    filter: param("filter"),
-    limit: Number(choice("limit", LIMITS)),
-  };
+function unavailable() {
+  const all = reader.unavailablePartitions;
+  const otherCount = all.length - UNAVAILABLE_SHOWN;
+  return (
+    ranges(all.slice(0, UNAVAILABLE_SHOWN)) +
+    (otherCount > 0 ? ` and ${count(otherCount)} more` : "")
+  );
 }
 
 function follow(search) {
@@ -84,57 +95,56 @@ function follow(search) {
   }
 }
 
-function toolbar(topic, search) {
-  const { from } = search;
-  const position = from.startsWith("@") ? "time" : /^\d+$/.test(from) ? "offset" : from === "start" ? from : "latest";
-  const seek = (value) => navigate({ from: value === "latest" ? null : value, tail: null });
-  const firstOffset = topic.partitions.find(({ partition }) => String(partition) === search.partition)?.log_start ?? 0;
-  const defaults = { offset: firstOffset, time: `@${Math.floor((Date.now() - DEFAULT_SEEK_BACK_MS) / 1000) * 1000}` };
-  const onsubmit = (event) => {
-    event.preventDefault();
-    const { filter, offset, time } = event.target.elements;
-    const before = location.hash;
-    navigate({ filter: filter.value || null, ...(offset && { from: offset.value }), ...(time && { from: `@${new Date(time.value).getTime()}` }) });
-    if (location.hash === before) reloadMessages();
-  };
-  const isTailing = param("tail") === "1";
-  return h("form.toolbar.seek", { onsubmit },
-    select({ name: "partition", "aria-label": "Partition", value: search.partition ?? "",
-      onchange: ({ target }) => navigate({ partition: target.value || null }) },
-    [["", "All partitions"], ...topic.partitions.map(({ partition }) => [partition, `Partition ${partition}`])]),
-    select({ name: "position", "aria-label": "Start position", value: position,
-      onchange: ({ target }) => seek(defaults[target.value] ?? target.value) }, POSITIONS),
-    position === "offset" &&
-      h("input.offset", { name: "offset", "aria-label": "Offset", inputmode: "numeric", pattern: "\\d+", required: true, value: from }),
-    position === "time" && h("input", { name: "time", "aria-label": "Local time", type: "datetime-local", step: 1, required: true,
-      value: timestamp(Number(from.slice(1))).slice(0, 19).replace(" ", "T") }),
-    select({ name: "limit", "aria-label": "Records per page", value: String(search.limit),
-      onchange: ({ target }) => navigate({ limit: target.value }) }, LIMITS.map((limit) => [limit, `${limit} records`])),
-    h("label.search", icon("search"),
-      h("input", { type: "search", name: "filter", placeholder: "Filter by key, value or header", "aria-label": "Filter",
-        autocomplete: "off", spellcheck: "false", value: search.filter ?? "",
-        oninput: ({ target }) => target.value === "" && navigate({ filter: null }) }),
-      h("kbd", "/")),
-    h("button.button", { type: "submit" }, "Search"),
-    h("button.button", { id: "tail", type: "button", "aria-pressed": isTailing, onclick: () => navigate({ tail: isTailing ? null : 1, from: null }) },
-      icon(isTailing ? "pause" : "play"), "Live tail"));
-}
-
 function results(topic, search) {
   if (!reader.hasResponse) return reader.error ? failure(reader.error, reloadMessages) : skeleton();
   const isNewestFirst = search.from === "latest";
   const rows = isNewestFirst ? reader.rows.toReversed() : reader.rows;
-  const moreLabel = isNewestFirst && reader.isAtEnd ? "Load newer records" : reader.isAtEnd ? "Check for more" : "Load more";
-  const more = !reader.isTailing && (reader.isLoading
-    ? h("button.button.small", { id: "more", type: "button", onclick: () => reader.stop() }, "Stop searching")
-    : h("button.button.small", { id: "more", type: "button", onclick: () => reader.readPage() }, moreLabel));
+  const moreLabel =
+    isNewestFirst && reader.isAtEnd
+      ? "Load newer records"
+      : reader.isAtEnd
+        ? "Check for more"
+        : "Load more";
+  const more =
+    !reader.isTailing &&
+    (reader.isLoading
+      ? h(
+          "button.button.small",
+          { id: "more", type: "button", onclick: () => reader.stop() },
+          "Stop searching",
+        )
+      : h(
+          "button.button.small",
+          { id: "more", type: "button", onclick: () => reader.readPage() },
+          moreLabel,
+        ));
   return [
     h("div.progress", progress(search, isNewestFirst), isNewestFirst && more),
-    rows.length === 0 ? noRecords(topic, search) : h("div.scroller", h("table.records",
-      h("thead", h("tr",
-        h("th", "Time"), h("th.number", "Partition"), h("th.number", "Offset"), h("th.optional", "Origin"),
-        h("th.key", "Key"), h("th.wide", "Value"), h("th.number.optional", "Size"))),
-      h("tbody", rows.map((row) => (row.record ? recordRow(row) : gapRow(row)))))),
+    rows.length === 0
+      ? noRecords(topic, search)
+      : h(
+          "div.scroller",
+          h(
+            "table.records",
+            h(
+              "thead",
+              h(
+                "tr",
+                h("th", "Time"),
+                h("th.number", "Partition"),
+                h("th.number", "Offset"),
+                h("th.optional", "Origin"),
+                h("th.key", "Key"),
+                h("th.wide", "Value"),
+                h("th.number.optional", "Size"),
+              ),
+            ),
+            h(
+              "tbody",
+              rows.map((row) => (row.record ? recordRow(row) : gapRow(row))),
+            ),
+          ),
+        ),
     !isNewestFirst && h("footer.pager", h("span.muted", reader.isAtEnd && "End of the log"), more),
   ];
 }
@@ -143,60 +153,92 @@ function progress(search, isNewestFirst) {
   const shown = reader.rows.filter((row) => row.record).length;
   const parts = [
     `${plural(shown, "record")}, ${isNewestFirst ? "newest" : "oldest"} first`,
+    !reader.isTailing && `as of ${clock(reader.readAt)}`,
     search.filter && `${count(reader.scanned)} scanned`,
     reader.skipped > 0 && `skipped ${count(reader.skipped)}`,
     reader.dropped > 0 && !reader.isTailing && "earlier rows were removed from the list",
   ];
-  return h("span.muted", reader.isTailing && h("b.live", "Live"), parts.filter(Boolean).join(" · "));
+  return h(
+    "span.muted",
+    reader.isTailing && h("b.live", "Live"),
+    parts.filter(Boolean).join(" · "),
+  );
 }
 
 function recordRow({ key, record }) {
   const isSelected = param("record") === key;
   const changes = { record: key, publish: null, full: null };
   // A click that ends a text selection does not open the record.
-  const onclick = ({ target }) => !target.closest("a") && getSelection().isCollapsed && navigate(changes);
-  return h("tr", { key, "data-record": key, class: isSelected && "selected", onclick },
-    h("td", h("a", { href: linkHere(changes), "aria-current": isSelected, title: timestamp(record.timestamp_ms) }, shortTimestamp(record.timestamp_ms))),
+  const onclick = ({ target }) =>
+    !target.closest("a") && getSelection().isCollapsed && navigate(changes);
+  return h(
+    "tr",
+    { key, "data-record": key, class: isSelected && "selected", onclick },
+    h(
+      "td",
+      h(
+        "a",
+        {
+          ...panelLink(changes),
+          "aria-current": isSelected,
+          title: timestamp(record.timestamp_ms),
+        },
+        shortTimestamp(record.timestamp_ms),
+      ),
+    ),
     h("td.number", record.partition),
     h("td.number", count(record.offset)),
     h("td.optional", originChip(record)),
     h("td.key", h("code", preview(record.kafka.key))),
     h("td.wide", h("code", preview(record.value))),
-    h("td.number.optional.muted", record.value && bytes(record.value.len)));
+    h("td.number.optional.muted", record.value && bytes(record.value.len)),
+  );
 }
 
 function gapRow({ key, skipped }) {
-  return h("tr.gap", { key }, h("td", { colspan: 7 }, `skipped ${plural(skipped, "record")} to keep up`));
+  return h(
+    "tr.gap",
+    { key },
+    h("td", { colspan: 7 }, `skipped ${plural(skipped, "record")} to keep up`),
+  );
 }
 
 function noRecords(topic, search) {
   if (reader.isLoading) return skeleton();
   if (search.filter && !reader.isTailing) {
     const text = `None of the ${plural(reader.scanned, "scanned record")} contains “${search.filter}”.`;
-    const action = search.from === "latest" && h("a.button", { href: linkHere({ from: "start" }) }, "Search from the oldest record");
+    const action =
+      search.from === "latest" &&
+      h("a.button", { href: linkHere({ from: "start" }) }, "Search from the oldest record");
     return emptyState({ icon: "search", title: "No records match", text, action });
   }
   if (search.from !== "latest" && search.from !== "start") {
     return emptyState({ icon: "messages", title: "No records from this position on" });
   }
-  const mqtt = topic.mqtt_filters?.includes("#") && `highwater pub sensors/kitchen 21.5${addressOption("mqtt")}`;
+  const mqtt =
+    topic.mqtt_filters?.includes("#") &&
+    `highwater pub sensors/kitchen 21.5${addressOption("mqtt")}`;
   return emptyState({
     icon: "messages",
     title: reader.isTailing ? "Waiting for records" : "No records",
     text: "Only committed records are shown.",
-    commands: topic.is_internal ? [] : [mqtt || `echo hello | highwater produce ${topic.name}${addressOption("kafka")}`],
+    commands: topic.is_internal
+      ? []
+      : [mqtt || `echo hello | highwater produce ${topic.name}${addressOption("kafka")}`],
   });
 }
 
 function sidePanel(topic) {
-  const panel = (key, title, content) => h("aside.card.panel", { key, "aria-label": title },
-    h("header.card-header", h("h2", title),
-      h("a.icon-button.close", { href: linkHere({ record: null, full: null, publish: null }), title: "Close", "aria-label": "Close" }, icon("close"))),
-    content);
-  if (param("publish")) return panel("publish", "Publish a record", publishForm(topic, reloadMessages));
+  const closed = linkHere({ record: null, full: null, publish: null });
+  if (param("publish"))
+    return panel("Publish a record", closed, publishForm(topic, reloadMessages));
   const [, partition, offset] = /^(\d+):(\d+)$/.exec(param("record")) ?? [];
   if (!offset || !topic.can_read) return null;
-  return panel("record", `Partition ${partition}, offset ${count(Number(offset))}`, recordDetails(topic, partition, offset));
+  return panel(
+    `Partition ${partition}, offset ${count(Number(offset))}`,
+    closed,
+    recordDetails(topic, partition, offset),
+  );
 }
 
 function recordDetails(topic, partition, offset) {
@@ -208,16 +250,25 @@ function recordDetails(topic, partition, offset) {
     selected = record ? { topic: topic.name, record } : null;
   }
   const full = param("full") === "1" || null;
-  const single = (full || !selected) &&
-    query("records", { topic: topic.name, partition, from: offset, limit: 1, full }, { intervalMs: Infinity });
+  const single =
+    (full || !selected) &&
+    query(
+      "records",
+      { topic: topic.name, partition, from: offset, limit: 1, full },
+      { intervalMs: Infinity },
+    );
   const record = (single && single.data?.records.find(isWanted)) || selected?.record;
   if (!record) {
     if (!single.data) return pending(single);
-    const text = single.data.unavailable_partitions.length ? "The partition is unavailable."
+    const text = single.data.unavailable_partitions.length
+      ? "The partition is unavailable."
       : "The record was deleted, compacted or is not committed.";
     return emptyState({ icon: "search", title: "No record at this offset", text });
   }
-  const loadAction = !full ? h("a", { id: "full", href: linkHere({ full: 1 }) }, "Load the full value")
-    : single.error ? sentence(single.error.message) : !single.data && "Loading…";
+  const loadAction = !full
+    ? h("a", { id: "full", href: linkHere({ full: 1 }) }, "Load the full value")
+    : single.error
+      ? sentence(single.error.message)
+      : !single.data && "Loading…";
   return [valueSection(record, loadAction), protocolSections(record)];
 }

@@ -5,9 +5,18 @@ import { h } from "../dom.js";
 import { count, plural, sentence } from "../format.js";
 import { linkHere, navigate, param, recordLink, route } from "../router.js";
 import { query } from "../store.js";
-import { icon } from "../ui/icons.js";
+import { panel, panelLink, split } from "../ui/panel.js";
 import { preview, protocolSections, valueSection } from "../ui/record.js";
-import { chip, emptyState, figure, iconButton, notice, pageHeader, pending, sessionLink } from "../ui/widgets.js";
+import {
+  chip,
+  emptyState,
+  figure,
+  iconButton,
+  notice,
+  pageHeader,
+  pending,
+  sessionLink,
+} from "../ui/widgets.js";
 
 const PAGE_LEN = 100;
 const INTERVAL_MS = 4000;
@@ -19,10 +28,16 @@ export function mqttTreePage() {
   const path = param("path");
   const content = [
     pageHeader("MQTT topic tree", { text: "Retained messages and subscriptions, by topic level." }),
-    root.data && !root.data.is_complete && notice("warn", "A broker is unavailable, so parts of the tree may be missing."),
-    h("div.split", { class: path !== null && "open" },
-      h("section.card", !root.data ? pending(root) : root.data.children.length ? tree() : emptyTree()),
-      path !== null && details(path)),
+    root.data &&
+      !root.data.is_complete &&
+      notice("warn", "A broker is unavailable, so parts of the tree may be missing."),
+    split(
+      h(
+        "section.card",
+        !root.data ? pending(root) : root.data.children.length ? tree() : emptyTree(),
+      ),
+      path !== null && details(path),
+    ),
   ];
   return { title: "Topic tree", section: "/mqtt/tree", content };
 }
@@ -35,15 +50,30 @@ function level(path, after = null) {
 // The levels in the parameter `open` are expanded, and so are the ancestors of the selected level.
 function openPaths() {
   const levels = param("path")?.split("/") ?? [];
-  return new Set([...route.params.getAll("open"), ...levels.slice(1).map((_, index) => levels.slice(0, index + 1).join("/"))]);
+  return new Set([
+    ...route.params.getAll("open"),
+    ...levels.slice(1).map((_, index) => levels.slice(0, index + 1).join("/")),
+  ]);
 }
 
 function tree() {
-  return h("div.scroller", h("table.tree",
-    h("thead", h("tr", h("th", "Topic level"), h("th.wide", "Retained message"),
-      h("th.number", { title: "Retained messages at and below this level" }, "Retained"),
-      h("th.number", { title: "Subscriptions at and below this level" }, "Subscriptions"))),
-    h("tbody", rows(null, 0, openPaths()))));
+  return h(
+    "div.scroller",
+    h(
+      "table.tree",
+      h(
+        "thead",
+        h(
+          "tr",
+          h("th", "Topic level"),
+          h("th.wide", "Retained message"),
+          h("th.number", { title: "Retained messages at and below this level" }, "Retained"),
+          h("th.number", { title: "Subscriptions at and below this level" }, "Subscriptions"),
+        ),
+      ),
+      h("tbody", rows(null, 0, openPaths())),
+    ),
+  );
 }
 
 // The parameter `more` has one entry for each further page of a level that is shown.
@@ -51,7 +81,12 @@ function rows(path, depth, open) {
   const id = path === null ? "" : `/${path}`;
   const more = route.params.getAll("more");
   const indent = { paddingLeft: `${depth * INDENT_PX}px` };
-  const remark = (content) => h("tr", { key: `remark ${id}` }, h("td", { colspan: 4 }, h("div.line.muted", { style: indent }, h("span.leaf"), content)));
+  const remark = (content) =>
+    h(
+      "tr",
+      { key: `remark ${id}` },
+      h("td", { colspan: 4 }, h("div.line.muted", { style: indent }, h("span.leaf"), content)),
+    );
   const result = [];
   let after = null;
   for (let page = 0; page <= more.filter((entry) => entry === id).length; page++) {
@@ -59,7 +94,10 @@ function rows(path, depth, open) {
     if (!data) return [...result, remark(error ? sentence(error.message) : "Loading…")];
     for (const child of data.children) {
       const isOpen = child.has_children && open.has(child.path);
-      result.push(row(child, indent, isOpen, open), ...(isOpen ? rows(child.path, depth + 1, open) : []));
+      result.push(
+        row(child, indent, isOpen, open),
+        ...(isOpen ? rows(child.path, depth + 1, open) : []),
+      );
     }
     after = data.next;
     if (after == null) return result;
@@ -70,19 +108,50 @@ function rows(path, depth, open) {
 function row(child, indent, isOpen, open) {
   const { path } = child;
   const isBelow = (other) => other.startsWith(`${path}/`);
-  const toggle = () => navigate(isOpen
-    ? { open: [...open].filter((other) => other !== path && !isBelow(other)), path: isBelow(param("path") ?? "") ? null : param("path") }
-    : { open: [...open, path] }, { replace: true });
-  const href = linkHere({ path, open: [...new Set(child.has_children ? [...open, path] : open)] });
+  const toggle = () =>
+    navigate(
+      isOpen
+        ? {
+            open: [...open].filter((other) => other !== path && !isBelow(other)),
+            path: isBelow(param("path") ?? "") ? null : param("path"),
+          }
+        : { open: [...open, path] },
+      { replace: true },
+    );
+  const target = panelLink({
+    path,
+    open: [...new Set(child.has_children ? [...open, path] : open)],
+  });
   const isSelected = param("path") === path;
-  return h("tr", { key: `level ${path}`, class: isSelected && "selected" },
-    h("td", h("div.line", { style: indent },
-      child.has_children ? iconButton(isOpen ? "down" : "right", isOpen ? "Collapse" : "Expand", toggle, { "aria-expanded": isOpen }) : h("span.leaf"),
-      h("a.name.clipped", { href, title: path, "aria-current": isSelected, class: ["+", "#"].includes(child.level) && "wildcard" },
-        child.level || h("span.absent", "empty level")))),
+  return h(
+    "tr",
+    { key: `level ${path}`, class: isSelected && "selected" },
+    h(
+      "td",
+      h(
+        "div.line",
+        { style: indent },
+        child.has_children
+          ? iconButton(isOpen ? "down" : "right", isOpen ? "Collapse" : "Expand", toggle, {
+              "aria-expanded": isOpen,
+            })
+          : h("span.leaf"),
+        h(
+          "a.name.clipped",
+          {
+            ...target,
+            title: path,
+            "aria-current": isSelected,
+            class: ["+", "#"].includes(child.level) && "wildcard",
+          },
+          child.level || h("span.absent", "empty level"),
+        ),
+      ),
+    ),
     h("td.wide", child.preview && h("code", preview(child.preview))),
     h("td.number", figure(count(child.retained))),
-    h("td.number", figure(count(child.subscriptions))));
+    h("td.number", figure(count(child.subscriptions))),
+  );
 }
 
 function emptyTree() {
@@ -100,18 +169,44 @@ function emptyTree() {
 function details(path) {
   const node = level(path);
   const { message, kafka_topic, subscribers } = node.data ?? {};
-  const browse = message?.kafka && kafka_topic && ((label) => h("a", { href: recordLink(kafka_topic, message) }, label));
+  const browse =
+    message?.kafka &&
+    kafka_topic &&
+    ((label) => h("a", { href: recordLink(kafka_topic, message) }, label));
   const close = linkHere({ path: null, open: [...openPaths()] });
-  return h("aside.card.panel", { "aria-label": "Topic" },
-    h("header.card-header", h("h2", h("code", path || "(empty level)")),
-      h("a.icon-button.close", { href: close, title: "Close", "aria-label": "Close" }, icon("close"))),
-    !node.data ? pending(node) : [
-      message ? [valueSection(message, browse && browse("Open the record")), protocolSections(message), browse && h("section.part", browse(`Show the record in ${kafka_topic}`))]
-        : h("section.part", h("p.muted", "This topic has no retained message.")),
-      h("section.part.subscribers",
-        h("header", h("h3", "Subscribers of exactly this filter"), h("span.muted", count(subscribers?.length))),
-        subscribers?.slice(0, SUBSCRIBERS_SHOWN).map(({ client_id, qos, share }) =>
-          h("div.line", sessionLink(client_id), chip(`QoS ${qos}`), share != null && chip(`$share/${share}`, "mqtt", "Shared subscription"))),
-        subscribers?.length > SUBSCRIBERS_SHOWN && h("p.remark", `And ${plural(subscribers.length - SUBSCRIBERS_SHOWN, "other")}.`)),
-    ]);
+  return panel(
+    h("code", path || "(empty level)"),
+    close,
+    !node.data
+      ? pending(node)
+      : [
+          message
+            ? [
+                valueSection(message, browse && browse("Open the record")),
+                protocolSections(message),
+                browse && h("section.part", browse(`Show the record in ${kafka_topic}`)),
+              ]
+            : h("section.part", h("p.muted", "This topic has no retained message.")),
+          h(
+            "section.part.subscribers",
+            h(
+              "header",
+              h("h3", "Subscribers of exactly this filter"),
+              h("span.muted", count(subscribers?.length)),
+            ),
+            subscribers
+              ?.slice(0, SUBSCRIBERS_SHOWN)
+              .map(({ client_id, qos, share }) =>
+                h(
+                  "div.line",
+                  sessionLink(client_id),
+                  chip(`QoS ${qos}`),
+                  share != null && chip(`$share/${share}`, "mqtt", "Shared subscription"),
+                ),
+              ),
+            subscribers?.length > SUBSCRIBERS_SHOWN &&
+              h("p.remark", `And ${plural(subscribers.length - SUBSCRIBERS_SHOWN, "other")}.`),
+          ),
+        ],
+  );
 }

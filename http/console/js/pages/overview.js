@@ -9,7 +9,17 @@ import { query } from "../store.js";
 import { chart } from "../ui/chart.js";
 import { icon } from "../ui/icons.js";
 import { sorted, table } from "../ui/table.js";
-import { card, emptyState, figure, groupLink, pageHeader, pending, segments, stats, topicLink } from "../ui/widgets.js";
+import {
+  card,
+  emptyState,
+  figure,
+  groupLink,
+  pageHeader,
+  pending,
+  segments,
+  stats,
+  topicLink,
+} from "../ui/widgets.js";
 import { noGroups } from "./groups.js";
 import { topicChips } from "./topics.js";
 
@@ -30,52 +40,101 @@ export function overviewPage() {
   const content = [
     pageHeader("Overview", {
       actions: [
-        segments("unit", unit, [["bytes", "Bytes"], ["records", "Records"]]),
-        segments("span", span, [["1m", "1 min"], ["5m", "5 min"], ["15m", "15 min"]]),
+        segments("unit", unit, [
+          ["bytes", "Bytes"],
+          ["records", "Records"],
+        ]),
+        segments("span", span, [
+          ["1m", "1 min"],
+          ["5m", "5 min"],
+          ["15m", "15 min"],
+        ]),
       ],
     }),
-    data ? [
-      !cluster.error && health(data),
-      keyFigures(data, topics.data),
-      h("div.columns", ["kafka", "mqtt"].map((protocol) => traffic(data, protocol, unit, SPANS_MS[span]))),
-      h("div.columns", busiestTopics(topics), slowestGroups(groups)),
-    ] : h("div.card", pending(cluster)),
+    data
+      ? [
+          !cluster.error && health(data),
+          keyFigures(data, topics.data),
+          h(
+            "div.columns",
+            ["kafka", "mqtt"].map((protocol) => traffic(data, protocol, unit, SPANS_MS[span])),
+          ),
+          h("div.columns", busiestTopics(topics), slowestGroups(groups)),
+        ]
+      : h("div.card", pending(cluster)),
   ];
   return { title: "Overview", section: "/", content };
 }
 
 function health({ health: { status, reasons }, cluster_id }) {
   const { tone, icon: name, title } = HEALTH[status];
-  return h("section.health", { class: tone, role: "status" },
+  return h(
+    "section.health",
+    { class: tone, role: "status" },
     icon(name),
-    h("div", h("h2", title),
-      reasons.length > 0 && h("ul", reasons.map(({ code, message }) => h("li", sentence(message), " ", h("code.muted", code))))),
-    cluster_id && h("span.cluster-id.muted", "Cluster ", h("code", cluster_id)));
+    h(
+      "div",
+      h("h2", title),
+      reasons.length > 0 &&
+        h(
+          "ul",
+          reasons.map(({ code, message }) =>
+            h("li", sentence(message), " ", h("code.muted", code)),
+          ),
+        ),
+    ),
+    cluster_id && h("span.cluster-id.muted", "Cluster ", h("code", cluster_id)),
+  );
 }
 
 function keyFigures(cluster, topics) {
   const internalCount = topics?.topics.filter((topic) => topic.is_internal).length;
   const { brokers } = cluster;
   const running = brokers.filter(({ state }) => state === "up" || state === "draining");
-  const problem = [[cluster.offline, "offline", "bad"], [cluster.under_min_isr, "under min ISR", "bad"],
-    [cluster.under_replicated, "under-replicated", "warn"]].find(([amount]) => amount > 0);
+  const problem = [
+    [cluster.offline, "offline", "bad"],
+    [cluster.under_min_isr, "under min ISR", "bad"],
+    [cluster.under_replicated, "under-replicated", "warn"],
+  ].find(([amount]) => amount > 0);
   const reporting = brokers.filter((broker) => broker.status);
   const isComplete = reporting.length === brokers.length;
   return stats([
     {
-      label: "Brokers", href: link("/brokers"), value: [running.length, h("small", ` / ${brokers.length}`)],
-      ...(running.length < brokers.length ? { note: `${brokers.length - running.length} down`, tone: "bad" }
-        : { note: cluster.controller == null ? "No controller" : `Broker ${cluster.controller} is the controller` }),
+      label: "Brokers",
+      href: link("/brokers"),
+      value: [running.length, h("small", ` / ${brokers.length}`)],
+      ...(running.length < brokers.length
+        ? { note: `${brokers.length - running.length} down`, tone: "bad" }
+        : {
+            note:
+              cluster.controller == null
+                ? "No controller"
+                : `Broker ${cluster.controller} is the controller`,
+          }),
     },
-    { label: "Topics", href: link("/topics"), value: count(cluster.topics), note: internalCount > 0 && `${internalCount} of them internal` },
     {
-      label: "Partitions", href: link("/topics", problem ? { sort: "-health", internal: 1 } : {}), value: count(cluster.partitions),
-      note: problem ? `${count(problem[0])} ${problem[1]}` : cluster.partitions > 0 && cluster.under_replicated === 0 && "All replicas in sync", tone: problem?.[2],
+      label: "Topics",
+      href: link("/topics"),
+      value: count(cluster.topics),
+      note: internalCount > 0 && `${internalCount} of them internal`,
+    },
+    {
+      label: "Partitions",
+      href: link("/topics", problem ? { sort: "-health", internal: 1 } : {}),
+      value: count(cluster.partitions),
+      note: problem
+        ? `${count(problem[0])} ${problem[1]}`
+        : cluster.partitions > 0 && cluster.under_replicated === 0 && "All replicas in sync",
+      tone: problem?.[2],
     },
     { label: "Consumer groups", href: link("/groups"), value: count(cluster.groups) },
     {
-      label: "Log size", href: link("/brokers"), value: bytes(reporting.length ? sum(reporting, ({ status }) => status.log_bytes) : null),
-      note: reporting.length > 0 && (isComplete ? "All replicas" : `On ${reporting.length} of ${brokers.length} brokers`),
+      label: "Log size",
+      href: link("/brokers"),
+      value: bytes(reporting.length ? sum(reporting, ({ status }) => status.log_bytes) : null),
+      note:
+        reporting.length > 0 &&
+        (isComplete ? "All replicas" : `On ${reporting.length} of ${brokers.length} brokers`),
     },
   ]);
 }
@@ -89,20 +148,52 @@ function traffic(cluster, protocol, unit, spanMs) {
     return card(title, null, emptyState({ icon: "lock", title: "Throughput is unknown", text }));
   }
   const latest = throughput.samples.at(-1)?.[protocol];
-  const line = (label, counter, className) => ({ label, class: className, value: (sample) => sample[protocol]?.[counter] });
+  const line = (label, counter, className) => ({
+    label,
+    class: className,
+    value: (sample) => sample[protocol]?.[counter],
+  });
   const isBytes = unit === "bytes";
-  const series = isBytes ? [line("In", "bytes_in", protocol), line("Out", "bytes_out", "out")] : [line("In", "records_in", protocol)];
+  const series = isBytes
+    ? [line("In", "bytes_in", protocol), line("Out", "bytes_out", "out")]
+    : [line("In", "records_in", protocol)];
   const reading = (label, value, swatch) =>
-    h("div.reading", h("span.label", swatch && h("i.swatch", { class: swatch }), label), h("span.value", value));
-  const connections = plural(sum(reporting, ({ status }) => status[protocol].connections), "connection");
-  const scope = reporting.length < cluster.brokers.length && ` on ${reporting.length} of ${cluster.brokers.length} brokers`;
-  return card(title, h("span.muted", connections, scope),
-    h("div.readings", { "data-protocol": protocol },
-      reading(protocol === "kafka" ? "Records in" : "Messages in", latest ? `${rate(latest.records_in)}/s` : rate(null), !isBytes && protocol),
+    h(
+      "div.reading",
+      h("span.label", swatch && h("i.swatch", { class: swatch }), label),
+      h("span.value", value),
+    );
+  const connections = plural(
+    sum(reporting, ({ status }) => status[protocol].connections),
+    "connection",
+  );
+  const scope =
+    reporting.length < cluster.brokers.length &&
+    ` on ${reporting.length} of ${cluster.brokers.length} brokers`;
+  return card(
+    title,
+    h("span.muted", connections, scope),
+    h(
+      "div.readings",
+      { "data-protocol": protocol },
+      reading(
+        protocol === "kafka" ? "Records in" : "Messages in",
+        latest ? `${rate(latest.records_in)}/s` : rate(null),
+        !isBytes && protocol,
+      ),
       reading("Bytes in", byteRate(latest?.bytes_in), isBytes && protocol),
-      reading("Bytes out", byteRate(latest?.bytes_out), isBytes && "out")),
-    chart({ label: `${name} ${unit} per second`, samples: throughput.samples, series, endMs: cluster.time_ms, spanMs, isBytes,
-      placeholder: "Measuring…" }));
+      reading("Bytes out", byteRate(latest?.bytes_out), isBytes && "out"),
+    ),
+    chart({
+      label: `${name} ${unit} per second`,
+      samples: throughput.samples,
+      series,
+      endMs: cluster.time_ms,
+      spanMs,
+      isBytes,
+      placeholder: "Measuring…",
+    }),
+  );
 }
 
 function viewAll(path, params) {
@@ -112,21 +203,37 @@ function viewAll(path, params) {
 function busiestTopics(topics) {
   const all = topics.data && topicsWithRates(topics).filter((topic) => !topic.is_internal);
   const columns = [
-    { title: "Topic", isWide: true, cell: (topic) => h("div.line", topicLink(topic.name), topicChips(topic)) },
+    {
+      title: "Topic",
+      isWide: true,
+      cell: (topic) => h("div.line", topicLink(topic.name), topicChips(topic)),
+    },
     { title: "Records/s", isNumber: true, cell: (topic) => figure(rate(topic.rate)) },
     { title: "Size", isNumber: true, cell: (topic) => figure(bytes(topic.bytes)) },
   ];
-  const top = () => sorted(sorted(all, (topic) => topic.bytes, true), (topic) => topic.rate, true).slice(0, TOP_COUNT);
-  return card("Busiest topics", viewAll("/topics", { sort: "-rate" }),
-    !all ? pending(topics) : all.length ? table(columns, top(), (topic) => topic.name) : emptyState({
-      icon: "topics",
-      title: "No topics yet",
-      text: "Write a first record with either protocol.",
-      commands: [
-        `echo hello | highwater produce greetings${addressOption("kafka")}`,
-        `highwater pub sensors/kitchen 21.5${addressOption("mqtt")}`,
-      ],
-    }));
+  const top = () =>
+    sorted(
+      sorted(all, (topic) => topic.bytes, true),
+      (topic) => topic.rate,
+      true,
+    ).slice(0, TOP_COUNT);
+  return card(
+    "Busiest topics",
+    viewAll("/topics", { sort: "-rate" }),
+    !all
+      ? pending(topics)
+      : all.length
+        ? table(columns, top(), (topic) => topic.name)
+        : emptyState({
+            icon: "topics",
+            title: "No topics yet",
+            text: "Write a first record with either protocol.",
+            commands: [
+              `echo hello | highwater produce greetings${addressOption("kafka")}`,
+              `highwater pub sensors/kitchen 21.5${addressOption("mqtt")}`,
+            ],
+          }),
+  );
 }
 
 function slowestGroups(groups) {
@@ -136,9 +243,20 @@ function slowestGroups(groups) {
     { title: "Lag", isNumber: true, cell: ({ lag }) => figure(count(lag)) },
     { title: "Time lag", isNumber: true, cell: ({ lag_seconds }) => figure(duration(lag_seconds)) },
   ];
-  return card("Consumer lag", viewAll("/groups", { sort: "-lag" }),
-    !all ? pending(groups)
-      : all.length ? table(columns, sorted(all, ({ lag }) => lag, true).slice(0, TOP_COUNT), ({ group }) => group)
-      : noGroups(groups.data.is_complete),
-    all?.length > 0 && !groups.data.is_complete && h("p.remark.padded", "A coordinator is unavailable, so groups may be missing."));
+  return card(
+    "Consumer lag",
+    viewAll("/groups", { sort: "-lag" }),
+    !all
+      ? pending(groups)
+      : all.length
+        ? table(
+            columns,
+            sorted(all, ({ lag }) => lag, true).slice(0, TOP_COUNT),
+            ({ group }) => group,
+          )
+        : noGroups(groups.data.is_complete),
+    all?.length > 0 &&
+      !groups.data.is_complete &&
+      h("p.remark.padded", "A coordinator is unavailable, so groups may be missing."),
+  );
 }

@@ -25,27 +25,62 @@ export function isUnderReplicated(partition) {
 }
 
 export function partitionsTab(topic) {
-  const listed = topic.partitions.filter((partition) =>
-    param("unhealthy") !== "1" || isOffline(partition) || isUnderReplicated(partition));
+  const listed = topic.partitions.filter(
+    (partition) =>
+      param("unhealthy") !== "1" || isOffline(partition) || isUnderReplicated(partition),
+  );
   const { items, footer } = paged(listed, PAGE_LEN);
-  return h("section.card",
-    h("div.toolbar", toggle("unhealthy", "Unhealthy only"),
-      h("ul.legend", LEGEND.map(([name, label]) => h("li", h("i", { class: name }), label)))),
-    listed.length === 0 ? emptyState({ icon: "check", title: "All partitions are in sync" }) : h("div.scroller", h("table.partitions",
-      h("thead", h("tr",
-        h("th", "Partition"), h("th", "Replica or group"), h("th.wide", "Offsets"),
-        ["Log start", "High watermark", "Log end", "Size"].map((title) => h("th.number", title)))),
-      items.map((partition) => partitionRows(topic, partition)))),
-    footer);
+  return h(
+    "section.card",
+    h(
+      "div.toolbar",
+      toggle("unhealthy", "Unhealthy only"),
+      h(
+        "ul.legend",
+        LEGEND.map(([name, label]) => h("li", h("i", { class: name }), label)),
+      ),
+    ),
+    listed.length === 0
+      ? emptyState({ icon: "check", title: "All partitions are in sync" })
+      : h(
+          "div.scroller",
+          h(
+            "table.partitions",
+            h(
+              "thead",
+              h(
+                "tr",
+                h("th", "Partition"),
+                h("th", "Replica or group"),
+                h("th.wide", "Offsets"),
+                ["Log start", "High watermark", "Log end", "Size"].map((title) =>
+                  h("th.number", title),
+                ),
+              ),
+            ),
+            items.map((partition) => partitionRows(topic, partition)),
+          ),
+        ),
+    footer,
+  );
 }
 
 /** The bar of a group on a scale from `scale.start` to `scale.end`. */
 export function groupBar(scale, { log_start, committed, high_watermark }) {
   if (committed == null || high_watermark == null) return h("div.bar.unknown");
-  return h("div.bar.group", { role: "img", "aria-label": `Committed offset ${committed}, high watermark ${high_watermark}` },
+  return h(
+    "div.bar.group",
+    {
+      role: "img",
+      "aria-label": `Committed offset ${committed}, high watermark ${high_watermark}`,
+    },
     segment(scale, "consumed", log_start, committed),
     segment(scale, "lag", committed, high_watermark),
-    h("i.position", { style: { left: percent(scale, committed) }, title: `Committed offset ${count(committed)}` }));
+    h("i.position", {
+      style: { left: percent(scale, committed) },
+      title: `Committed offset ${count(committed)}`,
+    }),
+  );
 }
 
 /** The scale that contains all known `offsets`. */
@@ -61,44 +96,101 @@ function percent({ start, end }, offset) {
 // A segment has a minimum width, so that one record in a million is visible. It grows to the left.
 function segment(scale, name, from, to) {
   if (from == null || to == null || to <= from) return null;
-  const style = { right: `calc(100% - ${percent(scale, to)})`, width: percent(scale, scale.start + to - from) };
+  const style = {
+    right: `calc(100% - ${percent(scale, to)})`,
+    width: percent(scale, scale.start + to - from),
+  };
   return h("i", { class: name, style, title: `${count(from)} to ${count(to)}` });
 }
 
 function partitionRows(topic, partition) {
   const scale = scaleOf([
-    partition.log_start, partition.log_end,
+    partition.log_start,
+    partition.log_end,
     ...partition.replicas.flatMap((replica) => [replica.log_start, replica.log_end]),
     ...partition.groups.map((group) => group.committed),
   ]);
   const isExpanded = param("expand") === String(partition.partition);
   const hiddenCount = isExpanded ? 0 : partition.groups.length - GROUPS_SHOWN;
   // The groups with the most lag are selected, but ordered by name so that rows do not swap.
-  const groups = hiddenCount > 0 ? sorted(partition.groups, ({ lag }) => lag, true).slice(0, GROUPS_SHOWN) : partition.groups;
+  const groups =
+    hiddenCount > 0
+      ? sorted(partition.groups, ({ lag }) => lag, true).slice(0, GROUPS_SHOWN)
+      : partition.groups;
   const rows = [
-    ...partition.replicas.map((replica) => [`replica ${replica.broker}`, replicaCells(partition, replica, scale)]),
-    ...sorted(groups, ({ group }) => group).map((group) => [`group ${group.group}`, groupCells(partition, group, scale)]),
+    ...partition.replicas.map((replica) => [
+      `replica ${replica.broker}`,
+      replicaCells(partition, replica, scale),
+    ]),
+    ...sorted(groups, ({ group }) => group).map((group) => [
+      `group ${group.group}`,
+      groupCells(partition, group, scale),
+    ]),
   ];
   if (hiddenCount > 0) {
-    rows.push(["more", h("td", { colspan: 6 }, h("a.more", { href: linkHere({ expand: partition.partition }) }, `Show ${count(hiddenCount)} more`))]);
+    rows.push([
+      "more",
+      h(
+        "td",
+        { colspan: 6 },
+        h(
+          "a.more",
+          { href: linkHere({ expand: partition.partition }) },
+          `Show ${count(hiddenCount)} more`,
+        ),
+      ),
+    ]);
   }
-  return h("tbody", { key: partition.partition }, rows.map(([key, cells], index) =>
-    h("tr", { key }, index === 0 && h("th", { scope: "rowgroup", rowspan: rows.length }, summary(topic, partition)), cells)));
+  return h(
+    "tbody",
+    { key: partition.partition },
+    rows.map(([key, cells], index) =>
+      h(
+        "tr",
+        { key },
+        index === 0 &&
+          h("th", { scope: "rowgroup", rowspan: rows.length }, summary(topic, partition)),
+        cells,
+      ),
+    ),
+  );
 }
 
 function summary(topic, partition) {
   const inSyncCount = partition.replicas.filter((replica) => replica.is_in_sync).length;
-  const href = link("/topic", { name: topic.name, tab: "messages", partition: partition.partition });
-  const problem = isOffline(partition) ? status("Offline", "bad") : inSyncCount < partition.min_isr && status("Under min ISR", "bad");
+  const href = link("/topic", {
+    name: topic.name,
+    tab: "messages",
+    partition: partition.partition,
+  });
+  const problem = isOffline(partition)
+    ? status("Offline", "bad")
+    : inSyncCount < partition.min_isr && status("Under min ISR", "bad");
   return [
-    h("div.line",
+    h(
+      "div.line",
       h("a.name", { href, title: "Browse the messages of this partition" }, partition.partition),
-      h("span.muted", { title: "Leader epoch" }, `epoch ${count(partition.leader_epoch)}`)),
-    h("div.line.isr", h("span.muted", "ISR"), partition.replicas.map(({ broker, is_in_sync }) =>
-      chip(broker, is_in_sync ? "ok" : "bad struck", `Broker ${broker} is ${is_in_sync ? "in" : "not in"} the ISR`))),
+      h("span.muted", { title: "Leader epoch" }, `epoch ${count(partition.leader_epoch)}`),
+    ),
+    h(
+      "div.line.isr",
+      h("span.muted", "ISR"),
+      partition.replicas.map(({ broker, is_in_sync }) =>
+        chip(
+          broker,
+          is_in_sync ? "ok" : "bad struck",
+          `Broker ${broker} is ${is_in_sync ? "in" : "not in"} the ISR`,
+        ),
+      ),
+    ),
     problem && h("div.line", problem),
-    partition.last_stable != null && partition.last_stable < partition.high_watermark &&
-      h("div.line.muted", { title: "Last stable offset: a transaction is open from here" }, `LSO ${count(partition.last_stable)}`),
+    partition.last_stable != null &&
+      partition.last_stable < partition.high_watermark &&
+      h(
+        "div.line.muted",
+        { title: "Last stable offset: a transaction is open from here" },
+        `LSO ${count(partition.last_stable)}`,
+      ),
   ];
 }
 
@@ -106,13 +198,30 @@ function replicaCells(partition, replica, scale) {
   const { broker, log_start, high_watermark, log_end } = replica;
   const label = `Log start ${count(log_start)}, high watermark ${count(high_watermark)}, log end ${count(log_end)}`;
   return [
-    h("td", h("div.line", `Broker ${broker}`,
-      broker === partition.leader ? chip("leader", "kafka") : !replica.is_in_sync && chip("out of sync", "bad"))),
-    h("td.wide", log_end == null ? h("div.bar.unknown", { title: "The broker did not report its offsets" })
-      : h("div.bar", { class: broker !== partition.leader && "follower", role: "img", "aria-label": label },
-        segment(scale, "committed", log_start, high_watermark),
-        segment(scale, "uncommitted", high_watermark, log_end))),
-    [count(log_start), count(high_watermark), count(log_end), bytes(replica.bytes)].map((text) => h("td.number", figure(text))),
+    h(
+      "td",
+      h(
+        "div.line",
+        `Broker ${broker}`,
+        broker === partition.leader
+          ? chip("leader", "kafka")
+          : !replica.is_in_sync && chip("out of sync", "bad"),
+      ),
+    ),
+    h(
+      "td.wide",
+      log_end == null
+        ? h("div.bar.unknown", { title: "The broker did not report its offsets" })
+        : h(
+            "div.bar",
+            { class: broker !== partition.leader && "follower", role: "img", "aria-label": label },
+            segment(scale, "committed", log_start, high_watermark),
+            segment(scale, "uncommitted", high_watermark, log_end),
+          ),
+    ),
+    [count(log_start), count(high_watermark), count(log_end), bytes(replica.bytes)].map((text) =>
+      h("td.number", figure(text)),
+    ),
   ];
 }
 

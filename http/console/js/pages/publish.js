@@ -8,8 +8,16 @@ import { choice, link, navigate, param } from "../router.js";
 import { icon } from "../ui/icons.js";
 import { iconButton, notice, segments, select } from "../ui/widgets.js";
 
-const ENCODINGS = [["text", "Text"], ["hex", "Hex"], ["base64", "Base64"]];
-const QOS_LEVELS = [[0, "0: at most once"], [1, "1: at least once"], [2, "2: exactly once"]];
+const ENCODINGS = [
+  ["text", "Text"],
+  ["hex", "Hex"],
+  ["base64", "Base64"],
+];
+const QOS_LEVELS = [
+  [0, "0: at most once"],
+  [1, "1: at least once"],
+  [2, "2: exactly once"],
+];
 
 // What the user has typed. It is kept while the form is closed, but is not put in the URL, because
 // a payload may be large or secret.
@@ -18,8 +26,21 @@ let draft = null;
 /** The form for `topic`. `onPublished` is called before the new record is shown. */
 export function publishForm(topic, onPublished) {
   if (draft?.topic !== topic.name) {
-    draft = { topic: topic.name, key: "", partition: "", value: "", encoding: "text", mqttTopic: "", qos: "1",
-      retain: false, contentType: "", pairs: [], isBusy: false, error: null, written: null };
+    draft = {
+      topic: topic.name,
+      key: "",
+      toPartition: "",
+      value: "",
+      encoding: "text",
+      mqttTopic: "",
+      qos: "1",
+      retain: false,
+      contentType: "",
+      pairs: [],
+      isBusy: false,
+      error: null,
+      written: null,
+    };
   }
   const hasMqtt = mayHoldMqtt(topic);
   const isMqtt = hasMqtt && choice("publish", ["kafka", "mqtt"]) === "mqtt";
@@ -28,20 +49,46 @@ export function publishForm(topic, onPublished) {
     event.preventDefault();
     if (!draft.isBusy) publish(draft, topic, isMqtt, onPublished);
   };
-  return h("form.publish", { onsubmit },
-    hasMqtt && segments("publish", isMqtt ? "mqtt" : "kafka", [["mqtt", "As an MQTT client"], ["kafka", "As a Kafka producer"]]),
+  return h(
+    "form.publish",
+    { onsubmit },
+    hasMqtt &&
+      segments("publish", isMqtt ? "mqtt" : "kafka", [
+        ["mqtt", "As an MQTT client"],
+        ["kafka", "As a Kafka producer"],
+      ]),
     isMqtt ? mqttFields() : kafkaFields(topic),
-    h("div.field",
-      h("div.line", h("label", { for: "value" }, isMqtt ? "Payload" : "Value"),
-        select({ ...bind(draft, "encoding"), class: "small", "aria-label": "Encoding" },
-          isMqtt ? ENCODINGS : [...ENCODINGS, ["null", "Null (tombstone)"]])),
-      h("textarea", { ...bind(draft, "value"), id: "value", rows: 7, disabled: draft.encoding === "null" })),
+    h(
+      "div.field",
+      h(
+        "div.line",
+        h("label", { for: "value" }, isMqtt ? "Payload" : "Value"),
+        select(
+          { ...bind(draft, "encoding"), class: "small", "aria-label": "Encoding" },
+          isMqtt ? ENCODINGS : [...ENCODINGS, ["null", "Null (tombstone)"]],
+        ),
+      ),
+      h("textarea", {
+        ...bind(draft, "value"),
+        id: "value",
+        rows: 7,
+        disabled: draft.encoding === "null",
+      }),
+    ),
     pairFields(isMqtt ? "user property" : "header"),
     draft.error && notice("bad", draft.error),
     draft.written && notice("info", draft.written),
-    h("div.line",
-      h("button.button.primary", { type: "submit", "aria-disabled": draft.isBusy }, icon("send"), draft.isBusy ? "Publishing…" : "Publish"),
-      !isMqtt && h("span.muted", "Waits for all in-sync replicas")));
+    h(
+      "div.line",
+      h(
+        "button.button.primary",
+        { type: "submit", "aria-disabled": draft.isBusy },
+        icon("send"),
+        draft.isBusy ? "Publishing…" : "Publish",
+      ),
+      !isMqtt && h("span.muted", "Waits for all in-sync replicas"),
+    ),
+  );
 }
 
 /** Whether MQTT messages are stored in `topic`, or the user may not see whether they are. */
@@ -63,20 +110,55 @@ function bind(object, name) {
 }
 
 function kafkaFields(topic) {
-  return h("div.fields", { key: "kafka" },
-    h("label.field.grow", "Key", h("input", { ...bind(draft, "key"), placeholder: topic.mqtt_filters?.length ? "The MQTT topic" : "null" })),
-    h("label.field", "Partition",
-      select(bind(draft, "partition"), [["", "Automatic"], ...topic.partitions.map(({ partition }) => [partition, partition])])));
+  return h(
+    "div.fields",
+    { key: "kafka" },
+    h(
+      "label.field.grow",
+      "Key",
+      h("input", {
+        ...bind(draft, "key"),
+        placeholder: topic.mqtt_filters?.length ? "The MQTT topic" : "null",
+      }),
+    ),
+    h(
+      "label.field",
+      "Partition",
+      select(bind(draft, "toPartition"), [
+        ["", "Automatic"],
+        ...topic.partitions.map(({ partition }) => [partition, partition]),
+      ]),
+    ),
+  );
 }
 
 function mqttFields() {
-  return h("div.fields", { key: "mqtt" },
-    h("label.field.whole", "MQTT topic", h("input", { ...bind(draft, "mqttTopic"), required: true, placeholder: "sensors/kitchen" })),
-    h("label.field.grow", "Content type", h("input", { ...bind(draft, "contentType"), placeholder: "Optional" })),
+  return h(
+    "div.fields",
+    { key: "mqtt" },
+    h(
+      "label.field.whole",
+      "MQTT topic",
+      h("input", { ...bind(draft, "mqttTopic"), required: true, placeholder: "sensors/kitchen" }),
+    ),
+    h(
+      "label.field.grow",
+      "Content type",
+      h("input", { ...bind(draft, "contentType"), placeholder: "Optional" }),
+    ),
     h("label.field", "QoS", select(bind(draft, "qos"), QOS_LEVELS)),
-    h("label.toggle",
-      h("input", { type: "checkbox", role: "switch", name: "retain", checked: draft.retain, onchange: ({ target }) => (draft.retain = target.checked) }),
-      "Retain"));
+    h(
+      "label.toggle",
+      h("input", {
+        type: "checkbox",
+        role: "switch",
+        name: "retain",
+        checked: draft.retain,
+        onchange: ({ target }) => (draft.retain = target.checked),
+      }),
+      "Retain",
+    ),
+  );
 }
 
 function pairFields(noun) {
@@ -85,12 +167,38 @@ function pairFields(noun) {
     redraw();
   };
   const added = { id: (draft.pairs.at(-1)?.id ?? 0) + 1, pairKey: "", pairValue: "" };
-  return h("div.field",
-    draft.pairs.map((pair) => h("div.line.pair", { key: pair.id },
-      h("input", { ...bind(pair, "pairKey"), required: true, placeholder: "Name", "aria-label": `Name of the ${noun}` }),
-      h("input", { ...bind(pair, "pairValue"), placeholder: "Value", "aria-label": `Value of the ${noun}` }),
-      iconButton("close", `Remove the ${noun}`, () => change(draft.pairs.filter((other) => other !== pair))))),
-    h("div", h("button.button.small", { id: "add-pair", type: "button", onclick: () => change([...draft.pairs, added]) }, icon("plus"), `Add a ${noun}`)));
+  return h(
+    "div.field",
+    draft.pairs.map((pair) =>
+      h(
+        "div.line.pair",
+        { key: pair.id },
+        h("input", {
+          ...bind(pair, "pairKey"),
+          required: true,
+          placeholder: "Name",
+          "aria-label": `Name of the ${noun}`,
+        }),
+        h("input", {
+          ...bind(pair, "pairValue"),
+          placeholder: "Value",
+          "aria-label": `Value of the ${noun}`,
+        }),
+        iconButton("close", `Remove the ${noun}`, () =>
+          change(draft.pairs.filter((other) => other !== pair)),
+        ),
+      ),
+    ),
+    h(
+      "div",
+      h(
+        "button.button.small",
+        { id: "add-pair", type: "button", onclick: () => change([...draft.pairs, added]) },
+        icon("plus"),
+        `Add a ${noun}`,
+      ),
+    ),
+  );
 }
 
 function send(form, isMqtt) {
@@ -107,7 +215,7 @@ function send(form, isMqtt) {
   }
   return post("records", {
     topic: form.topic,
-    partition: form.partition === "" ? undefined : Number(form.partition),
+    partition: form.toPartition === "" ? undefined : Number(form.toPartition),
     key: form.key === "" ? null : { text: form.key },
     value,
     headers: form.pairs.map((pair) => ({ key: pair.pairKey, value: { text: pair.pairValue } })),
@@ -131,7 +239,9 @@ async function publish(form, topic, isMqtt, onPublished) {
       location.hash = link("/topic", { name: written.topic, tab: "messages", record });
     }
   } catch (error) {
-    form.error = sentence(error.message) + (error.status === 0 ? " The record may or may not have been written." : "");
+    form.error =
+      sentence(error.message) +
+      (error.status === 0 ? " The record may or may not have been written." : "");
   }
   form.isBusy = false;
   redraw();

@@ -8,7 +8,19 @@ import { query } from "../store.js";
 import { icon } from "../ui/icons.js";
 import { pageLink, paged, table } from "../ui/table.js";
 import {
-  card, chip, emptyState, figure, noMatches, notice, pageHeader, pending, properties, searchField, sessionLink, stats, status,
+  card,
+  chip,
+  emptyState,
+  figure,
+  noMatches,
+  notice,
+  pageHeader,
+  pending,
+  properties,
+  searchField,
+  sessionLink,
+  stats,
+  status,
 } from "../ui/widgets.js";
 
 const PAGE_LEN = 50;
@@ -17,32 +29,74 @@ const SEARCH_DELAY_MS = 200;
 const NEVER_EXPIRES_S = 0xffffffff;
 
 const COLUMNS = [
-  { title: "Client id", isWide: true, cell: (session) => h("div.line", sessionLink(session.client_id), sessionChips(session)) },
+  {
+    title: "Client id",
+    isWide: true,
+    cell: (session) => h("div.line", sessionLink(session.client_id), sessionChips(session)),
+  },
   { title: "State", cell: stateChip },
   { title: "User", cell: ({ user }) => h("div.clipped.muted", user ?? UNKNOWN) },
   { title: "Version", cell: (session) => figure(version(session)) },
   { title: "Broker", isNumber: true, cell: ({ broker }) => figure(count(broker)) },
-  { title: "Subscriptions", isNumber: true, cell: ({ subscriptions }) => figure(count(subscriptions?.length)) },
-  { title: "In flight", hint: "Messages sent and not acknowledged", isNumber: true, cell: ({ in_flight }) => figure(count(in_flight)) },
-  { title: "Backlog", hint: "Records that the session has not read", isNumber: true, cell: (session) => figure(backlog(session)) },
+  {
+    title: "Subscriptions",
+    isNumber: true,
+    cell: ({ subscriptions }) => figure(count(subscriptions?.length)),
+  },
+  {
+    title: "In flight",
+    hint: "Messages sent and not acknowledged",
+    isNumber: true,
+    cell: ({ in_flight }) => figure(count(in_flight)),
+  },
+  {
+    title: "Backlog",
+    hint: "Records that the session has not read",
+    isNumber: true,
+    cell: (session) => figure(backlog(session)),
+  },
 ];
 
 export function sessionsPage() {
-  const sessions = query("mqtt/sessions", { filter: param("q"), after: param("after"), limit: PAGE_LEN });
+  const sessions = query("mqtt/sessions", {
+    filter: param("q"),
+    after: param("after"),
+    limit: PAGE_LEN,
+  });
   const { data } = sessions;
   const isPaged = data && (data.next != null || param("after") !== null);
   const content = [
     pageHeader("MQTT sessions"),
-    data && !data.is_complete && notice("warn", "A broker is unavailable, so sessions may be missing."),
-    h("section.card",
-      h("div.toolbar", searchField("Search by client id", SEARCH_DELAY_MS),
-        data && h("span.summary", plural(data.sessions.length, "session"), isPaged && " on this page")),
-      !data ? pending(sessions)
-        : data.sessions.length ? table(COLUMNS, data.sessions, (session) => session.client_id)
-        : param("q") ? noMatches("sessions") : noSessions(),
-      isPaged && h("footer.pager", h("span.muted", "Ordered by client id"),
-        pageLink("First", param("after") === null ? null : linkHere({ after: null })),
-        pageLink(["Next", icon("right")], data.next == null ? null : linkHere({ after: data.next }), "next"))),
+    data &&
+      !data.is_complete &&
+      notice("warn", "A broker is unavailable, so sessions may be missing."),
+    h(
+      "section.card",
+      h(
+        "div.toolbar",
+        searchField("Search by client id", SEARCH_DELAY_MS),
+        data &&
+          h("span.summary", plural(data.sessions.length, "session"), isPaged && " on this page"),
+      ),
+      !data
+        ? pending(sessions)
+        : data.sessions.length
+          ? table(COLUMNS, data.sessions, (session) => session.client_id)
+          : param("q")
+            ? noMatches("sessions")
+            : noSessions(),
+      isPaged &&
+        h(
+          "footer.pager",
+          h("span.muted", "Ordered by client id"),
+          pageLink("First", param("after") === null ? null : linkHere({ after: null })),
+          pageLink(
+            ["Next", icon("right")],
+            data.next == null ? null : linkHere({ after: data.next }),
+            "next",
+          ),
+        ),
+    ),
   ];
   return { title: "Sessions", section: "/mqtt/sessions", content };
 }
@@ -50,16 +104,23 @@ export function sessionsPage() {
 export function sessionPage() {
   const id = param("client_id") ?? "";
   const session = query("mqtt/session", { client_id: id });
-  const content = session.data ? loadedSession(session.data) : [pageHeader(id), h("div.card", pending(session))];
+  const content = session.data
+    ? loadedSession(session.data)
+    : [pageHeader(id), h("div.card", pending(session))];
   return { title: id, section: "/mqtt/sessions", content };
 }
 
 function stateChip({ is_connected }) {
-  return is_connected ? status("Connected", "ok") : status(is_connected === false ? "Offline" : "Unknown", "neutral");
+  return is_connected
+    ? status("Connected", "ok")
+    : status(is_connected === false ? "Offline" : "Unknown", "neutral");
 }
 
 function sessionChips({ is_stored, has_will }) {
-  return [is_stored && chip("stored", "mqtt", "The session outlives its connection"), has_will && chip("will", "neutral", "Has a will message")];
+  return [
+    is_stored && chip("stored", "mqtt", "The session outlives its connection"),
+    has_will && chip("will", "neutral", "Has a will message"),
+  ];
 }
 
 function version({ protocol_version }) {
@@ -83,14 +144,21 @@ function noSessions() {
 function expiry({ is_stored, expiry_s }) {
   if (!is_stored) return "When the connection closes";
   if (expiry_s == null) return UNKNOWN;
-  return expiry_s >= NEVER_EXPIRES_S ? "Never" : `${duration(expiry_s)} after the connection closes`;
+  return expiry_s >= NEVER_EXPIRES_S
+    ? "Never"
+    : `${duration(expiry_s)} after the connection closes`;
 }
 
 function loadedSession(session) {
   const subscriptions = session.subscriptions ?? [];
-  const treeLink = (filter) => link("/mqtt/tree", { path: filter.replace(/^\$share\/[^/]+\//, "") });
+  const treeLink = (filter) =>
+    link("/mqtt/tree", { path: filter.replace(/^\$share\/[^/]+\//, "") });
   const columns = [
-    { title: "Topic filter", isWide: true, cell: ({ filter }) => h("a", { href: treeLink(filter), title: filter }, h("code", filter)) },
+    {
+      title: "Topic filter",
+      isWide: true,
+      cell: ({ filter }) => h("a", { href: treeLink(filter), title: filter }, h("code", filter)),
+    },
     { title: "Maximum QoS", isNumber: true, cell: ({ qos }) => qos },
   ];
   const { items, footer } = paged(subscriptions);
@@ -101,17 +169,32 @@ function loadedSession(session) {
       { label: "In flight", value: count(session.in_flight), note: "Sent and not acknowledged" },
       { label: "Backlog", value: backlog(session), note: "Records not read" },
     ]),
-    h("div.columns.top",
-      card("Subscriptions", null,
-        items.length ? table(columns, items, ({ filter }) => filter) : emptyState({ icon: "tree", title: "No subscriptions" }), footer),
-      card("Session", null, h("div.part", properties([
-        ["User", session.user],
-        ["Broker", session.broker],
-        ["Address", session.address && h("code", session.address)],
-        ["MQTT version", figure(version(session))],
-        ["Disconnected", !session.is_connected && figure(timestamp(session.disconnected_ms))],
-        ["Expires", expiry(session)],
-        ["Will message", session.has_will ? "Yes" : "No"],
-      ])))),
+    h(
+      "div.columns.top",
+      card(
+        "Subscriptions",
+        null,
+        items.length
+          ? table(columns, items, ({ filter }) => filter)
+          : emptyState({ icon: "tree", title: "No subscriptions" }),
+        footer,
+      ),
+      card(
+        "Session",
+        null,
+        h(
+          "div.part",
+          properties([
+            ["User", session.user],
+            ["Broker", session.broker],
+            ["Address", session.address && h("code", session.address)],
+            ["MQTT version", figure(version(session))],
+            ["Disconnected", !session.is_connected && figure(timestamp(session.disconnected_ms))],
+            ["Expires", expiry(session)],
+            ["Will message", session.has_will ? "Yes" : "No"],
+          ]),
+        ),
+      ),
+    ),
   ];
 }

@@ -4,12 +4,25 @@ import { addressOption, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference, duration, plural, rate, sum } from "../format.js";
 import { perSecond } from "../rates.js";
-import { choice, link, linkHere, param } from "../router.js";
+import { choice, link, param } from "../router.js";
 import { query } from "../store.js";
 import { icon } from "../ui/icons.js";
+import { panelLink } from "../ui/panel.js";
 import { sortedTable, table } from "../ui/table.js";
 import {
-  chip, emptyState, figure, groupLink, matchesSearch, noMatches, notice, pageHeader, pending, searchField, stats, tabs, toggle,
+  chip,
+  emptyState,
+  figure,
+  groupLink,
+  matchesSearch,
+  noMatches,
+  notice,
+  pageHeader,
+  pending,
+  searchField,
+  stats,
+  tabs,
+  toggle,
 } from "../ui/widgets.js";
 import { messagesTab } from "./messages.js";
 import { isOffline, isUnderReplicated, partitionsTab } from "./partitions.js";
@@ -21,7 +34,9 @@ const SOURCES = { topic: ["Topic", "kafka"], broker: ["Broker", "neutral"] };
 export function topicPage() {
   const name = param("name") ?? "";
   const topic = query("topic", { name });
-  const content = topic.data ? loadedTopic(topic) : [pageHeader(name), h("div.card", pending(topic))];
+  const content = topic.data
+    ? loadedTopic(topic)
+    : [pageHeader(name), h("div.card", pending(topic))];
   return { title: name, section: "/topics", content };
 }
 
@@ -29,32 +44,75 @@ function loadedTopic({ data: topic, earlier }) {
   const { name, partitions } = topic;
   const groups = groupsOf(topic);
   const all = [
-    { id: "partitions", label: "Partitions", count: partitions.length, content: () => [keyFigures(topic, earlier), partitionsTab(topic)] },
+    {
+      id: "partitions",
+      label: "Partitions",
+      count: partitions.length,
+      content: () => [keyFigures(topic, earlier), partitionsTab(topic)],
+    },
     { id: "messages", label: "Messages", content: () => messagesTab(topic) },
-    { id: "groups", label: "Consumer groups", count: groups.length, content: () => groupsTab(topic, groups) },
+    {
+      id: "groups",
+      label: "Consumer groups",
+      count: groups.length,
+      content: () => groupsTab(topic, groups),
+    },
     { id: "settings", label: "Settings", content: () => settingsTab(topic) },
   ];
-  const current = choice("tab", all.map(({ id }) => id));
+  const current = choice(
+    "tab",
+    all.map(({ id }) => id),
+  );
   const chips = [
-    healthChip({ offline: partitions.filter(isOffline).length, under_replicated: partitions.filter(isUnderReplicated).length }),
-    topicChips({ ...topic, is_mqtt: topic.mqtt_filters?.length > 0, cleanup_policy: setting(topic, "cleanup.policy") }),
+    healthChip({
+      offline: partitions.filter(isOffline).length,
+      under_replicated: partitions.filter(isUnderReplicated).length,
+    }),
+    topicChips({
+      ...topic,
+      is_mqtt: topic.mqtt_filters?.length > 0,
+      cleanup_policy: setting(topic, "cleanup.policy"),
+    }),
   ];
-  const text = topic.mqtt_filters?.length > 0 &&
-    ["Stores MQTT messages that match ", topic.mqtt_filters.map((filter, index) => [index > 0 && ", ", h("code", filter)])];
+  const text = topic.mqtt_filters?.length > 0 && [
+    "Stores MQTT messages that match ",
+    topic.mqtt_filters.map((filter, index) => [index > 0 && ", ", h("code", filter)]),
+  ];
   return [
     pageHeader(name, { chips, text, actions: publishButton(topic, current) }),
-    tabs(all.map((tab) => ({ ...tab, href: link("/topic", { name, tab: tab.id }), isCurrent: tab.id === current }))),
-    !topic.is_complete && ["partitions", "groups"].includes(current) && notice("warn", "A broker is unavailable, so offsets and groups may be missing."),
+    tabs(
+      all.map((tab) => ({
+        ...tab,
+        href: link("/topic", { name, tab: tab.id }),
+        isCurrent: tab.id === current,
+      })),
+    ),
+    !topic.is_complete &&
+      ["partitions", "groups"].includes(current) &&
+      notice("warn", "A broker is unavailable, so offsets and groups may be missing."),
     h("div.tab", { key: `${current} ${name}` }, all.find(({ id }) => id === current).content()),
   ];
 }
 
 function publishButton(topic, tab) {
   // MQTT has its own ACLs, so a user without WRITE on the topic may still be allowed to publish.
-  if (sessionQuery().data.mode !== "write" || topic.is_internal || !(topic.can_write || mayHoldMqtt(topic))) return null;
+  if (
+    sessionQuery().data.mode !== "write" ||
+    topic.is_internal ||
+    !(topic.can_write || mayHoldMqtt(topic))
+  )
+    return null;
   const publish = topic.mqtt_filters?.length > 0 || !topic.can_write ? "mqtt" : "kafka";
-  const href = tab === "messages" ? linkHere({ publish, record: null }) : link("/topic", { name: topic.name, tab: "messages", publish });
-  return h("a.button", { id: "publish", class: !param("publish") && "primary", href }, icon("send"), "Publish");
+  const target =
+    tab === "messages"
+      ? panelLink({ publish, record: null })
+      : { href: link("/topic", { name: topic.name, tab: "messages", publish }) };
+  return h(
+    "a.button",
+    { id: "publish", class: !param("publish") && "primary", ...target },
+    icon("send"),
+    "Publish",
+  );
 }
 
 function setting(topic, name) {
@@ -63,18 +121,40 @@ function setting(topic, name) {
 
 function keyFigures(topic, earlier) {
   const { partitions } = topic;
-  const watermarks = (response) => response && sum(response.partitions, (partition) => partition.high_watermark);
-  const leaderBytes = ({ replicas, leader }) => replicas.find(({ broker }) => broker === leader)?.bytes;
+  const watermarks = (response) =>
+    response && sum(response.partitions, (partition) => partition.high_watermark);
+  const leaderBytes = ({ replicas, leader }) =>
+    replicas.find(({ broker }) => broker === leader)?.bytes;
   const retentionMs = setting(topic, "retention.ms");
   const isCompactedOnly = setting(topic, "cleanup.policy") === "compact";
   return stats([
-    { label: "Records", value: count(sum(partitions, (partition) => difference(partition.high_watermark, partition.log_start))) },
-    { label: "Records/s", value: rate(perSecond(watermarks(earlier), watermarks(topic), topic.time_ms - earlier?.time_ms)) },
+    {
+      label: "Records",
+      value: count(
+        sum(partitions, (partition) => difference(partition.high_watermark, partition.log_start)),
+      ),
+    },
+    {
+      label: "Records/s",
+      value: rate(
+        perSecond(watermarks(earlier), watermarks(topic), topic.time_ms - earlier?.time_ms),
+      ),
+    },
     { label: "Size", value: bytes(sum(partitions, leaderBytes)) },
-    { label: "Replicas", value: [count(partitions[0]?.replicas.length), h("small", ` min ISR ${count(partitions[0]?.min_isr)}`)] },
+    {
+      label: "Replicas",
+      value: [
+        count(partitions[0]?.replicas.length),
+        h("small", ` min ISR ${count(partitions[0]?.min_isr)}`),
+      ],
+    },
     {
       label: "Retention",
-      value: isCompactedOnly ? "By key" : retentionMs === "-1" ? "Unlimited" : duration(retentionMs && retentionMs / 1000),
+      value: isCompactedOnly
+        ? "By key"
+        : retentionMs === "-1"
+          ? "Unlimited"
+          : duration(retentionMs && retentionMs / 1000),
     },
   ]);
 }
@@ -85,38 +165,90 @@ function groupsOf(topic) {
     if (!positions.has(position.group)) positions.set(position.group, []);
     positions.get(position.group).push(position);
   }
-  return [...positions].map(([group, own]) => ({ group, partitions: own.length, lag: sum(own, ({ lag }) => lag) }));
+  return [...positions].map(([group, own]) => ({
+    group,
+    partitions: own.length,
+    lag: sum(own, ({ lag }) => lag),
+  }));
 }
 
 function groupsTab(topic, groups) {
   const columns = [
-    { id: "name", title: "Group", isWide: true, sort: ({ group }) => group, cell: ({ group }) => groupLink(group) },
-    { title: "Partitions with an offset", isNumber: true, cell: ({ partitions }) => count(partitions) },
-    { id: "lag", title: "Lag", isNumber: true, sort: ({ lag }) => lag, cell: ({ lag }) => figure(count(lag)) },
+    {
+      id: "name",
+      title: "Group",
+      isWide: true,
+      sort: ({ group }) => group,
+      cell: ({ group }) => groupLink(group),
+    },
+    {
+      title: "Partitions with an offset",
+      isNumber: true,
+      cell: ({ partitions }) => count(partitions),
+    },
+    {
+      id: "lag",
+      title: "Lag",
+      isNumber: true,
+      sort: ({ lag }) => lag,
+      cell: ({ lag }) => figure(count(lag)),
+    },
   ];
-  return h("section.card", groups.length ? sortedTable(columns, groups, ({ group }) => group, "name") : emptyState({
-    icon: "groups",
-    title: "No consumer groups",
-    text: "A group appears here when it commits an offset for this topic.",
-    commands: [`highwater consume ${topic.name} --group example --offset start${addressOption("kafka")}`],
-  }));
+  return h(
+    "section.card",
+    groups.length
+      ? sortedTable(columns, groups, ({ group }) => group, "name")
+      : emptyState({
+          icon: "groups",
+          title: "No consumer groups",
+          text: "A group appears here when it commits an offset for this topic.",
+          commands: [
+            `highwater consume ${topic.name} --group example --offset start${addressOption("kafka")}`,
+          ],
+        }),
+  );
 }
 
 function settingsTab({ settings }) {
   if (!settings) {
-    return h("section.card", emptyState({ icon: "lock", title: "Not authorized", text: "Settings need DESCRIBE_CONFIGS on the topic." }));
+    return h(
+      "section.card",
+      emptyState({
+        icon: "lock",
+        title: "Not authorized",
+        text: "Settings need DESCRIBE_CONFIGS on the topic.",
+      }),
+    );
   }
   const listed = settings.filter(({ source }) => source !== "default" || param("changed") !== "1");
   const found = listed.filter(({ name }) => matchesSearch(name));
   const columns = [
     { title: "Setting", cell: ({ name }) => h("code", name) },
-    { title: "Value", isWide: true, cell: (one) => [h("code", one.value ?? "null"), h("span.muted.gloss", readable(one))] },
-    { title: "Source", cell: ({ source }) => (SOURCES[source] ? chip(...SOURCES[source]) : h("span.muted", "Default")) },
+    {
+      title: "Value",
+      isWide: true,
+      cell: (one) => [h("code", one.value ?? "null"), h("span.muted.gloss", readable(one))],
+    },
+    {
+      title: "Source",
+      cell: ({ source }) =>
+        SOURCES[source] ? chip(...SOURCES[source]) : h("span.muted", "Default"),
+    },
   ];
-  return h("section.card",
-    h("div.toolbar", searchField("Search settings"), toggle("changed", "Hide defaults"), h("span.summary", plural(found.length, "setting"))),
-    found.length ? table(columns, found, ({ name }) => name)
-      : listed.length ? noMatches("settings") : emptyState({ icon: "check", title: "All settings have their default value" }));
+  return h(
+    "section.card",
+    h(
+      "div.toolbar",
+      searchField("Search settings"),
+      toggle("changed", "Hide defaults"),
+      h("span.summary", plural(found.length, "setting")),
+    ),
+    found.length
+      ? table(columns, found, ({ name }) => name)
+      : listed.length
+        ? noMatches("settings")
+        : emptyState({ icon: "check", title: "All settings have their default value" }),
+  );
 }
 
 // A duration or size in larger units, where that helps.

@@ -9,29 +9,66 @@ import { query } from "../store.js";
 import { icon } from "../ui/icons.js";
 import { sortedTable } from "../ui/table.js";
 import {
-  chip, emptyState, figure, matchesSearch, noMatches, pageHeader, pending, searchField, status, toggle, topicLink,
+  chip,
+  emptyState,
+  figure,
+  matchesSearch,
+  noMatches,
+  pageHeader,
+  pending,
+  searchField,
+  status,
+  toggle,
+  topicLink,
 } from "../ui/widgets.js";
 
-const numberColumn = (id, title, field, format, hint) =>
-  ({ id, title, hint, isNumber: true, sort: (topic) => topic[field], cell: (topic) => figure(format(topic[field])) });
+const numberColumn = (id, title, field, format, hint) => ({
+  id,
+  title,
+  hint,
+  isNumber: true,
+  sort: (topic) => topic[field],
+  cell: (topic) => figure(format(topic[field])),
+});
 
 const COLUMNS = [
   {
-    id: "name", title: "Topic", isWide: true, sort: (topic) => topic.name,
+    id: "name",
+    title: "Topic",
+    isWide: true,
+    sort: (topic) => topic.name,
     cell: (topic) => h("div.line", topicLink(topic.name), topicChips(topic)),
   },
   // Offline partitions sort before any number of under-replicated ones.
-  { id: "health", title: "Health", sort: (topic) => topic.offline * 1e6 + topic.under_replicated, cell: healthChip },
+  {
+    id: "health",
+    title: "Health",
+    sort: (topic) => topic.offline * 1e6 + topic.under_replicated,
+    cell: healthChip,
+  },
   numberColumn("partitions", "Partitions", "partitions", count),
   numberColumn("replicas", "Replicas", "replication_factor", count, "Replication factor"),
   numberColumn("records", "Records", "records", count, "High watermark minus log start offset"),
-  numberColumn("rate", "Records/s", "rate", rate, "Growth of the high watermarks over the last ten seconds"),
+  numberColumn(
+    "rate",
+    "Records/s",
+    "rate",
+    rate,
+    "Growth of the high watermarks over the last ten seconds",
+  ),
   numberColumn("size", "Size", "bytes", bytes, "Size of the leaders' replicas"),
   {
     title: h("span.hidden", "Messages"),
-    cell: ({ name }) => h("a.icon-button", {
-      href: link("/topic", { name, tab: "messages" }), title: "Browse messages", "aria-label": `Browse the messages of ${name}`,
-    }, icon("messages")),
+    cell: ({ name }) =>
+      h(
+        "a.icon-button",
+        {
+          href: link("/topic", { name, tab: "messages" }),
+          title: "Browse messages",
+          "aria-label": `Browse the messages of ${name}`,
+        },
+        icon("messages"),
+      ),
   },
 ];
 
@@ -42,12 +79,22 @@ export function topicsPage() {
   const found = listed?.filter((topic) => matchesSearch(topic.name));
   const content = [
     pageHeader("Topics"),
-    h("section.card",
-      h("div.toolbar", searchField("Search topics"), toggle("internal", "Internal topics"),
-        found && h("span.summary", plural(found.length, "topic"))),
-      !all ? pending(topics)
-        : found.length ? sortedTable(COLUMNS, found, (topic) => topic.name, "name")
-        : listed.length ? noMatches("topics") : noTopics()),
+    h(
+      "section.card",
+      h(
+        "div.toolbar",
+        searchField("Search topics"),
+        toggle("internal", "Internal topics"),
+        found && h("span.summary", plural(found.length, "topic")),
+      ),
+      !all
+        ? pending(topics)
+        : found.length
+          ? sortedTable(COLUMNS, found, (topic) => topic.name, "name")
+          : listed.length
+            ? noMatches("topics")
+            : noTopics(),
+    ),
   ];
   return { title: "Topics", section: "/topics", content };
 }
@@ -57,7 +104,8 @@ export function topicChips(topic) {
   return [
     topic.is_mqtt && chip("MQTT", "mqtt", "Stores MQTT messages"),
     topic.is_internal && chip("internal"),
-    topic.cleanup_policy?.includes("compact") && chip("compacted", "neutral", `cleanup.policy=${topic.cleanup_policy}`),
+    topic.cleanup_policy?.includes("compact") &&
+      chip("compacted", "neutral", `cleanup.policy=${topic.cleanup_policy}`),
   ];
 }
 

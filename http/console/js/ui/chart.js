@@ -28,17 +28,45 @@ export function chart({ label, samples: all, series, endMs, spanMs, isBytes, pla
   const x = (sample) => (position(sample) * WIDTH).toFixed(1);
   const y = (value) => (HEIGHT * (1 - value / (step * GRID_STEPS))).toFixed(2);
 
-  return h("div.chart", { role: "img", "aria-label": label },
-    h("div.y-axis", steps(GRID_STEPS).reverse().map((index) => h("span", index ? format(index * step) : "0"))),
-    h("div.plot", { onpointermove: movePointer, onpointerleave: movePointer },
-      h("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
-        h("path.partial", { d: samples.map((sample, index) =>
-          (sample.isPartial && index ? `M${x(samples[index - 1])} 0H${x(sample)}V${HEIGHT}H${x(samples[index - 1])}z` : "")).join("") }),
-        h("path.grid", { d: steps(GRID_STEPS).map((index) => `M0 ${y(index * step)}H${WIDTH}`).join("") }),
-        series.map((one) => lines(one, samples, x, y))),
+  return h(
+    "div.chart",
+    { role: "img", "aria-label": label },
+    h(
+      "div.y-axis",
+      steps(GRID_STEPS)
+        .reverse()
+        .map((index) => h("span", index ? format(index * step) : "0")),
+    ),
+    h(
+      "div.plot",
+      { onpointermove: movePointer, onpointerleave: movePointer },
+      h(
+        "svg",
+        { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
+        h("path.partial", {
+          d: samples
+            .map((sample, index) =>
+              sample.isPartial && index
+                ? `M${x(samples[index - 1])} 0H${x(sample)}V${HEIGHT}H${x(samples[index - 1])}z`
+                : "",
+            )
+            .join(""),
+        }),
+        h("path.grid", {
+          d: steps(GRID_STEPS)
+            .map((index) => `M0 ${y(index * step)}H${WIDTH}`)
+            .join(""),
+        }),
+        series.map((one) => lines(one, samples, x, y)),
+      ),
       values.length === 0 && h("p.placeholder", placeholder),
-      tooltip(samples, series, position, format)),
-    h("div.x-axis", steps(TIME_STEPS).map((index) => h("span", clock(endMs - spanMs * (1 - index / TIME_STEPS))))));
+      tooltip(samples, series, position, format),
+    ),
+    h(
+      "div.x-axis",
+      steps(TIME_STEPS).map((index) => h("span", clock(endMs - spanMs * (1 - index / TIME_STEPS)))),
+    ),
+  );
 }
 
 function steps(last) {
@@ -49,7 +77,8 @@ function steps(last) {
 function gridStep(largest, isBytes) {
   const least = Math.max((largest * 1.05) / GRID_STEPS, isBytes ? 256 : 1);
   const unit = isBytes ? 1024 ** Math.floor(Math.log2(least) / 10) : 1;
-  if (isBytes && least / unit > 250) return unit * [256, 512, 1024].find((size) => size >= least / unit);
+  if (isBytes && least / unit > 250)
+    return unit * [256, 512, 1024].find((size) => size >= least / unit);
   const magnitude = unit * 10 ** Math.floor(Math.log10(least / unit));
   return magnitude * [1, 1.5, 2, 2.5, 5, 10].find((factor) => factor * magnitude >= least);
 }
@@ -80,11 +109,29 @@ function movePointer(event) {
 function tooltip(samples, series, position, format) {
   if (hover === null) return null;
   const distance = (sample) => Math.abs(position(sample) - hover);
-  const near = samples.filter((sample) => position(sample) >= 0 && distance(sample) < HOVER_DISTANCE_MAX);
+  const near = samples.filter(
+    (sample) => position(sample) >= 0 && distance(sample) < HOVER_DISTANCE_MAX,
+  );
   const [sample] = near.sort((a, b) => distance(a) - distance(b));
-  return sample && h("div.crosshair", { style: { left: `${position(sample) * 100}%` } },
-    h("div.tooltip", { class: position(sample) > 0.5 && "flipped" },
-      h("div.muted", clock(sample.time_ms)),
-      series.map((one) => h("div", h("i.swatch", { class: one.class }), one.label, h("b", format(one.value(sample))))),
-      sample.isPartial && h("div.muted", "Not all brokers reported")));
+  return (
+    sample &&
+    h(
+      "div.crosshair",
+      { style: { left: `${position(sample) * 100}%` } },
+      h(
+        "div.tooltip",
+        { class: position(sample) > 0.5 && "flipped" },
+        h("div.muted", clock(sample.time_ms)),
+        series.map((one) =>
+          h(
+            "div",
+            h("i.swatch", { class: one.class }),
+            one.label,
+            h("b", format(one.value(sample))),
+          ),
+        ),
+        sample.isPartial && h("div.muted", "Not all brokers reported"),
+      ),
+    )
+  );
 }

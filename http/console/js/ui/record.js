@@ -11,7 +11,11 @@ const PREVIEW_LEN = 200;
 const TEXT_LEN_MAX = 512 * 1024;
 const HEX_LEN_MAX = 64 * 1024;
 const HIGHLIGHTED_TOKENS_MAX = 20_000;
-const FORMATS = [["json", "JSON"], ["text", "Text"], ["hex", "Hex"]];
+const FORMATS = [
+  ["json", "JSON"],
+  ["text", "Text"],
+  ["hex", "Hex"],
+];
 
 // Formatting a large value is too slow to repeat on each redraw.
 const formatted = new WeakMap();
@@ -21,7 +25,10 @@ export function preview(bytes, lenMax = PREVIEW_LEN) {
   if (bytes == null) return h("span.absent", "null");
   if (bytes.len === 0) return h("span.absent", "empty");
   if (bytes.text != null) {
-    return [bytes.text.slice(0, lenMax), (bytes.text.length > lenMax || bytes.is_truncated === true) && "…"];
+    return [
+      bytes.text.slice(0, lenMax),
+      (bytes.text.length > lenMax || bytes.is_truncated === true) && "…",
+    ];
   }
   // Four characters of Base64 are three bytes.
   const array = toArray({ base64: bytes.base64.slice(0, 4 * Math.ceil(lenMax / 9)) });
@@ -38,52 +45,90 @@ export function originChip({ origin }) {
 export function valueSection(record, loadAction) {
   const { value } = record;
   if (value == null) {
-    return h("section.part", h("header", h("h3", "Value")), h("pre.payload", h("span.absent", "null (a tombstone)")));
+    return h(
+      "section.part",
+      h("header", h("h3", "Value")),
+      h("pre.payload", h("span.absent", "null (a tombstone)")),
+    );
   }
   if (!formatted.has(value)) formatted.set(value, { isJson: isJson(value) });
   const cache = formatted.get(value);
   const detected = cache.isJson ? "json" : value.text != null ? "text" : "hex";
   const current = choice("format", [detected, ...FORMATS.map(([name]) => name)]);
   cache[current] ??= payload(value, current, cache.isJson);
-  return h("section.part",
-    h("header",
-      h("h3", "Value"), h("span.muted", format.bytes(value.len)),
-      h("div.actions",
+  return h(
+    "section.part",
+    h(
+      "header",
+      h("h3", "Value"),
+      h("span.muted", format.bytes(value.len)),
+      h(
+        "div.actions",
         segments("format", current, FORMATS),
         !value.is_truncated && [
           value.text != null && copyButton(value.text, "Copy the value"),
-          iconButton("download", "Download the value", () => download(value, `${record.partition}-${record.offset}`)),
-        ])),
+          iconButton("download", "Download the value", () =>
+            download(value, `${record.partition}-${record.offset}`),
+          ),
+        ],
+      ),
+    ),
     cache[current],
-    value.is_truncated && h("p.remark", "Only the start of the value is shown. ", loadAction));
+    value.is_truncated && h("p.remark", "Only the start of the value is shown. ", loadAction),
+  );
 }
 
 /** What a Kafka consumer and an MQTT subscriber receive of a record. */
 export function protocolSections(record) {
   return [
-    h("section.part.as-kafka", h("header", chip("Kafka", "kafka"), h("h3", "What a consumer receives")),
-      record.kafka ? kafkaView(record) : h("p.muted", "The record was deleted, or you may not read its topic.")),
-    h("section.part.as-mqtt", h("header", chip("MQTT", "mqtt"), h("h3", "What a subscriber receives")),
-      record.mqtt ? mqttView(record.mqtt) : h("p.muted", "Nothing. ", format.sentence(record.mqtt_absent ?? ""))),
+    h(
+      "section.part.as-kafka",
+      h("header", chip("Kafka", "kafka"), h("h3", "What a consumer receives")),
+      record.kafka
+        ? kafkaView(record)
+        : h("p.muted", "The record was deleted, or you may not read its topic."),
+    ),
+    h(
+      "section.part.as-mqtt",
+      h("header", chip("MQTT", "mqtt"), h("h3", "What a subscriber receives")),
+      record.mqtt
+        ? mqttView(record.mqtt)
+        : h("p.muted", "Nothing. ", format.sentence(record.mqtt_absent ?? "")),
+    ),
   ];
 }
 
 function payload(value, name, isValidJson) {
   const pre = (content, remark) => [
-    h("pre.payload", { class: name, tabindex: 0, "aria-label": "Value" }, value.len ? content : h("span.absent", "empty")),
+    h(
+      "pre.payload",
+      { class: name, tabindex: 0, "aria-label": "Value" },
+      value.len ? content : h("span.absent", "empty"),
+    ),
     remark && h("p.remark", remark),
   ];
-  const cutAt = (len) => `The first ${format.bytes(len)} are shown. Download the value to see all of it.`;
+  const cutAt = (len) =>
+    `The first ${format.bytes(len)} are shown. Download the value to see all of it.`;
   if (name === "hex") {
     const array = toArray(value);
-    return pre(block(hexDump(array.subarray(0, HEX_LEN_MAX))), array.length > HEX_LEN_MAX && cutAt(HEX_LEN_MAX));
+    return pre(
+      block(hexDump(array.subarray(0, HEX_LEN_MAX))),
+      array.length > HEX_LEN_MAX && cutAt(HEX_LEN_MAX),
+    );
   }
   const text = toText(value);
-  if (text.length > TEXT_LEN_MAX) return pre(block(text.slice(0, TEXT_LEN_MAX)), cutAt(TEXT_LEN_MAX));
-  if (name === "text") return pre(block(text), value.text == null && "The value is not valid UTF-8.");
-  if (!isValidJson) return pre(block(text), !value.is_truncated && "The value is not valid JSON, and is shown as text.");
+  if (text.length > TEXT_LEN_MAX)
+    return pre(block(text.slice(0, TEXT_LEN_MAX)), cutAt(TEXT_LEN_MAX));
+  if (name === "text")
+    return pre(block(text), value.text == null && "The value is not valid UTF-8.");
+  if (!isValidJson)
+    return pre(
+      block(text),
+      !value.is_truncated && "The value is not valid JSON, and is shown as text.",
+    );
   const parts = indentJson(text);
-  if (parts.length > HIGHLIGHTED_TOKENS_MAX) return pre(block(parts.map(([, part]) => part).join("")));
+  if (parts.length > HIGHLIGHTED_TOKENS_MAX)
+    return pre(block(parts.map(([, part]) => part).join("")));
   return pre(parts.map(([kind, part]) => h("span", { class: `json-${kind}` }, block(part))));
 }
 
@@ -104,16 +149,29 @@ function whole(bytes) {
 
 function pairs(items) {
   if (items.length === 0) return h("span.absent", "none");
-  return h("ol.pairs", items.map(([key, value]) => h("li", h("code.muted", key), h("code", value))));
+  return h(
+    "ol.pairs",
+    items.map(([key, value]) => h("li", h("code.muted", key), h("code", value))),
+  );
 }
 
 function kafkaView({ partition, offset, timestamp_ms, kafka }) {
   return properties([
     ["Key", code(whole(kafka.key))],
     ["Position", `partition ${partition}, offset ${format.count(offset)}`],
-    ["Timestamp", h("span", { title: `${timestamp_ms} ms since 1970` }, format.timestamp(timestamp_ms))],
-    ["Producer id", kafka.producer_id != null && kafka.producer_id >= 0 &&
-      [kafka.producer_id, " ", kafka.is_transactional && chip("transactional")]],
+    [
+      "Timestamp",
+      h("span", { title: `${timestamp_ms} ms since 1970` }, format.timestamp(timestamp_ms)),
+    ],
+    [
+      "Producer id",
+      kafka.producer_id != null &&
+        kafka.producer_id >= 0 && [
+          kafka.producer_id,
+          " ",
+          kafka.is_transactional && chip("transactional"),
+        ],
+    ],
     ["Headers", pairs(kafka.headers.map(({ key, value }) => [whole(key), whole(value)]))],
     ["Not shown", kafka.omitted_headers > 0 && format.plural(kafka.omitted_headers, "header")],
   ]);
@@ -125,7 +183,10 @@ function mqttView(mqtt) {
     ["Delivery", `QoS ${mqtt.qos}${mqtt.retain ? ", retained" : ""}`],
     ["Publisher", code(mqtt.client_id)],
     ["Content type", code(mqtt.content_type)],
-    ["Payload format", mqtt.payload_format != null && (Number(mqtt.payload_format) ? "UTF-8" : "bytes")],
+    [
+      "Payload format",
+      mqtt.payload_format != null && (Number(mqtt.payload_format) ? "UTF-8" : "bytes"),
+    ],
     ["Response topic", code(mqtt.response_topic)],
     ["Correlation data", mqtt.correlation_data && code(whole(mqtt.correlation_data))],
     ["Expires", mqtt.expires_ms != null && format.timestamp(mqtt.expires_ms)],

@@ -14,18 +14,32 @@ const THEMES = { system: "Follow the system's theme", light: "Light theme", dark
 const HEALTH = { ok: ["Healthy", "ok"], degraded: ["Degraded", "warn"], down: ["Down", "bad"] };
 
 const NAVIGATION = [
-  ["Cluster", [
-    { path: "/", label: "Overview", icon: "overview" },
-    { path: "/brokers", label: "Brokers", icon: "brokers", count: (cluster) => cluster.brokers.length },
-  ]],
-  ["Kafka", [
-    { path: "/topics", label: "Topics", icon: "topics" },
-    { path: "/groups", label: "Consumer groups", icon: "groups" },
-  ]],
-  ["MQTT", [
-    { path: "/mqtt/sessions", label: "Sessions", icon: "sessions" },
-    { path: "/mqtt/tree", label: "Topic tree", icon: "tree" },
-  ]],
+  [
+    "Cluster",
+    [
+      { path: "/", label: "Overview", icon: "overview" },
+      {
+        path: "/brokers",
+        label: "Brokers",
+        icon: "brokers",
+        count: (cluster) => cluster.brokers.length,
+      },
+    ],
+  ],
+  [
+    "Kafka",
+    [
+      { path: "/topics", label: "Topics", icon: "topics" },
+      { path: "/groups", label: "Consumer groups", icon: "groups" },
+    ],
+  ],
+  [
+    "MQTT",
+    [
+      { path: "/mqtt/sessions", label: "Sessions", icon: "sessions" },
+      { path: "/mqtt/tree", label: "Topic tree", icon: "tree" },
+    ],
+  ],
 ];
 
 document.documentElement.dataset.theme = storage.getItem(THEME_KEY) ?? "system";
@@ -34,19 +48,35 @@ document.documentElement.dataset.theme = storage.getItem(THEME_KEY) ?? "system";
 export function shell(page, session, reload) {
   const cluster = clusterQuery();
   const { ageMs, error } = freshness();
-  return h("div.shell",
-    h("button.button.skip", { type: "button", onclick: () => document.querySelector("main").focus() }, "Skip to content"),
+  return h(
+    "div.shell",
+    h(
+      "button.button.skip",
+      { type: "button", onclick: () => document.querySelector("main").focus() },
+      "Skip to content",
+    ),
     h("aside.sidebar", brand(), navigation(page, cluster.data), account(session)),
-    h("div.workspace",
+    h(
+      "div.workspace",
       h("header.topbar", breadcrumbs(page), refreshControls(ageMs, reload), healthChip(cluster)),
-      h("main", { tabindex: -1 },
+      h(
+        "main",
+        { tabindex: -1 },
         error && notice("bad", sentence(error.message), " The data on this page is not current."),
-        h("div.page", { key: route.path }, page.content))));
+        h("div.page", { key: route.path }, page.content),
+      ),
+    ),
+  );
 }
 
 /** The logo and the name. */
 export function brand() {
-  return h("a.brand", { href: link("/") }, h("img", { src: "logo.svg", alt: "", width: 28, height: 28 }), "Highwater");
+  return h(
+    "a.brand",
+    { href: link("/") },
+    h("img", { src: "logo.svg", alt: "", width: 28, height: 28 }),
+    "Highwater",
+  );
 }
 
 /** The buttons that select the theme. */
@@ -57,37 +87,68 @@ export function themeSwitch() {
     root.dataset.theme = theme;
     redraw();
   };
-  return h("div.themes", { role: "group", "aria-label": "Theme" }, Object.entries(THEMES).map(([theme, label]) =>
-    iconButton(theme, label, () => apply(theme), { "data-value": theme, "aria-pressed": root.dataset.theme === theme })));
+  return h(
+    "div.themes",
+    { role: "group", "aria-label": "Theme" },
+    Object.entries(THEMES).map(([theme, label]) =>
+      iconButton(theme, label, () => apply(theme), {
+        "data-value": theme,
+        "aria-pressed": root.dataset.theme === theme,
+      }),
+    ),
+  );
 }
 
 function navigation(page, cluster) {
-  return h("nav", { "aria-label": "Pages" }, NAVIGATION.map(([heading, items]) => [
-    h("div.heading", heading),
-    items.map((item) => h("a", { href: link(item.path), "aria-current": item.path === page.section && "page" },
-      icon(item.icon), item.label, cluster && item.count && h("span.count", count(item.count(cluster))))),
-  ]));
+  return h(
+    "nav",
+    { "aria-label": "Pages" },
+    NAVIGATION.map(([heading, items]) => [
+      h("div.heading", heading),
+      items.map((item) =>
+        h(
+          "a",
+          { href: link(item.path), "aria-current": item.path === page.section && "page" },
+          icon(item.icon),
+          item.label,
+          cluster && item.count && h("span.count", count(item.count(cluster))),
+        ),
+      ),
+    ]),
+  );
 }
 
 function account(session) {
-  return h("footer",
-    session.login_required && h("div.account",
-      h("span.avatar", { "aria-hidden": true }, [...session.user][0]),
-      h("span.user", { title: session.user }, session.user),
-      iconButton("logout", "Log out", logOut, { id: "logout" })),
-    h("div.about",
+  return h(
+    "footer",
+    session.login_required &&
+      h(
+        "div.account",
+        h("span.avatar", { "aria-hidden": true }, [...session.user][0]),
+        h("span.user", { title: session.user }, session.user),
+        iconButton("logout", "Log out", logOut, { id: "logout" }),
+      ),
+    h(
+      "div.about",
       h("span.version", `v${session.version}`, h("br"), `via broker ${session.broker}`),
-      themeSwitch()),
-    session.mode === "read" && chip("Read-only", "neutral", "console.mode=read"));
+      themeSwitch(),
+    ),
+    session.mode === "read" && chip("Read-only", "neutral", "console.mode=read"),
+  );
 }
 
 function breadcrumbs(page) {
-  const [heading, items] = NAVIGATION.find(([, all]) => all.some(({ path }) => path === page.section)) ?? [];
+  const [heading, items] =
+    NAVIGATION.find(([, all]) => all.some(({ path }) => path === page.section)) ?? [];
   const item = items?.find(({ path }) => path === page.section);
-  return h("nav.breadcrumbs", { "aria-label": "Breadcrumbs" },
+  return h(
+    "nav.breadcrumbs",
+    { "aria-label": "Breadcrumbs" },
     heading && [h("span.muted", heading), icon("right")],
-    item && item.path !== route.path && [h("a", { href: link(item.path) }, item.label), icon("right")],
-    h("span.current", page.title));
+    item &&
+      item.path !== route.path && [h("a", { href: link(item.path) }, item.label), icon("right")],
+    h("span.current", page.title),
+  );
 }
 
 function refreshControls(ageMs, reload) {
@@ -96,14 +157,23 @@ function refreshControls(ageMs, reload) {
     redraw();
   };
   const age = ageMs < 3000 ? "just now" : `${duration(Math.floor(ageMs / 1000))} ago`;
-  return h("div.refresh",
+  return h(
+    "div.refresh",
     h("span.age", refresh.isPaused && h("b", "Paused · "), ageMs !== null && `Updated ${age}`),
-    iconButton(refresh.isPaused ? "play" : "pause", refresh.isPaused ? "Resume auto-refresh" : "Pause auto-refresh",
-      togglePause, { id: "pause" }),
-    iconButton("refresh", "Refresh now", reload, { id: "reload" }));
+    iconButton(
+      refresh.isPaused ? "play" : "pause",
+      refresh.isPaused ? "Resume auto-refresh" : "Pause auto-refresh",
+      togglePause,
+      { id: "pause" },
+    ),
+    iconButton("refresh", "Refresh now", reload, { id: "reload" }),
+  );
 }
 
 function healthChip({ data, error }) {
   const health = error ? ["Unknown", "neutral"] : HEALTH[data?.health.status];
-  return health && h("a", { id: "health", href: link("/"), title: "Health of the cluster" }, status(...health));
+  return (
+    health &&
+    h("a", { id: "health", href: link("/"), title: "Health of the cluster" }, status(...health))
+  );
 }

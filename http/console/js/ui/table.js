@@ -16,10 +16,29 @@ const collator = new Intl.Collator("en", { numeric: true });
  */
 export function table(columns, rows, key, order = null) {
   const classOf = (column) => (column.isNumber ? "number" : column.isWide ? "wide" : null);
-  return h("div.scroller", h("table",
-    h("thead", h("tr", columns.map((column) => heading(column, classOf(column), order)))),
-    h("tbody", rows.map((row) =>
-      h("tr", { key: key(row) }, columns.map((column) => h("td", { class: classOf(column) }, column.cell(row))))))));
+  return h(
+    "div.scroller",
+    h(
+      "table",
+      h(
+        "thead",
+        h(
+          "tr",
+          columns.map((column) => heading(column, classOf(column), order)),
+        ),
+      ),
+      h(
+        "tbody",
+        rows.map((row) =>
+          h(
+            "tr",
+            { key: key(row) },
+            columns.map((column) => h("td", { class: classOf(column) }, column.cell(row))),
+          ),
+        ),
+      ),
+    ),
+  );
 }
 
 /** A table with sorting and paging. `defaultSort` is a column's id, after "-" for descending. */
@@ -35,7 +54,10 @@ export function sorted(rows, value, isDescending = false) {
     if (a == null || b == null) return (a == null) - (b == null);
     return (typeof a === "string" ? collator.compare(a, b) : a - b) * (isDescending ? -1 : 1);
   };
-  return rows.map((row) => [value(row), row]).sort(compare).map(([, row]) => row);
+  return rows
+    .map((row) => [value(row), row])
+    .sort(compare)
+    .map(([, row]) => row);
 }
 
 /** The items on the page that the URL selects, and a footer with links to the adjacent pages. */
@@ -44,13 +66,18 @@ export function paged(all, pageLen = PAGE_LEN) {
   const page = Math.min(Math.max(parseInt(param("page"), 10) || 1, 1), pageCount);
   const start = (page - 1) * pageLen;
   const items = all.slice(start, start + pageLen);
-  const to = (number) => (number === page || number < 1 || number > pageCount ? null : linkHere({ page: number }));
-  const footer = pageCount > 1 && h("footer.pager",
-    h("span.muted", `${count(start + 1)}–${count(start + items.length)} of ${count(all.length)}`),
-    pageLink("First", to(1)),
-    pageLink([icon("left"), "Previous"], to(page - 1), "prev"),
-    pageLink(["Next", icon("right")], to(page + 1), "next"),
-    pageLink("Last", to(pageCount)));
+  const to = (number) =>
+    number === page || number < 1 || number > pageCount ? null : linkHere({ page: number });
+  const footer =
+    pageCount > 1 &&
+    h(
+      "footer.pager",
+      h("span.muted", `${count(start + 1)}–${count(start + items.length)} of ${count(all.length)}`),
+      pageLink("First", to(1)),
+      pageLink([icon("left"), "Previous"], to(page - 1), "prev"),
+      pageLink(["Next", icon("right")], to(page + 1), "next"),
+      pageLink("Last", to(pageCount)),
+    );
   return { items, footer };
 }
 
@@ -70,6 +97,17 @@ function heading(column, className, order) {
   const isCurrent = order.column === column;
   const isNextDescending = isCurrent ? !order.isDescending : column.isNumber;
   const href = linkHere({ sort: (isNextDescending ? "-" : "") + column.id, page: null });
-  return h("th", { ...attributes, "aria-sort": isCurrent ? (order.isDescending ? "descending" : "ascending") : null },
-    h("a", { href, "data-sort": column.id }, column.title, isCurrent && icon(order.isDescending ? "down" : "up")));
+  return h(
+    "th",
+    {
+      ...attributes,
+      "aria-sort": isCurrent ? (order.isDescending ? "descending" : "ascending") : null,
+    },
+    h(
+      "a",
+      { href, "data-sort": column.id },
+      column.title,
+      isCurrent && icon(order.isDescending ? "down" : "up"),
+    ),
+  );
 }

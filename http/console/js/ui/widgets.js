@@ -37,14 +37,20 @@ export function groupLink(name) {
 
 /** A link to the page of an MQTT session. */
 export function sessionLink(id) {
-  return h("a.name", { href: link("/mqtt/session", { client_id: id }), title: id }, id || "(empty id)");
+  return h(
+    "a.name",
+    { href: link("/mqtt/session", { client_id: id }), title: id },
+    id || "(empty id)",
+  );
 }
 
 /** The heading of a page. */
 export function pageHeader(title, { chips, text, actions } = {}) {
-  return h("header.page-header",
+  return h(
+    "header.page-header",
     h("div.titles", h("div.title", h("h1", title), chips), text && h("p.muted", text)),
-    actions && h("div.actions", actions));
+    actions && h("div.actions", actions),
+  );
 }
 
 /** A card with a heading, and `aside` at the right of the heading. */
@@ -54,28 +60,47 @@ export function card(title, aside, ...content) {
 
 /** A row of key figures, each `{label, value, note, tone, href}`; `tone` colours the note. */
 export function stats(items) {
-  return h("div.stats", items.map(({ label, value, note, tone, href }) =>
-    h(href ? "a.stat" : "div.stat", { href },
-      h("span.label", label),
-      h("span.value", value === UNKNOWN ? figure(value) : value),
-      note && h("span.note", { class: tone }, note))));
+  return h(
+    "div.stats",
+    items.map(({ label, value, note, tone, href }) =>
+      h(
+        href ? "a.stat" : "div.stat",
+        { href },
+        h("span.label", label),
+        h("span.value", value === UNKNOWN ? figure(value) : value),
+        note && h("span.note", { class: tone }, note),
+      ),
+    ),
+  );
 }
 
 /** A list of `[name, value]`. Pairs whose value is null or false are left out. */
 export function properties(pairs) {
-  return h("dl.properties", pairs.map(([name, value]) =>
-    value != null && value !== false && [h("dt", name), h("dd", value)]));
+  return h(
+    "dl.properties",
+    pairs.map(
+      ([name, value]) => value != null && value !== false && [h("dt", name), h("dd", value)],
+    ),
+  );
 }
 
 /** A message across the page. `tone` is info, warn or bad. */
 export function notice(tone, ...content) {
-  return h("div.notice", { class: tone, role: tone === "bad" ? "alert" : "status" },
-    icon(tone === "info" ? "info" : "warning"), h("div", content));
+  return h(
+    "div.notice",
+    { class: tone, role: tone === "bad" ? "alert" : "status" },
+    icon(tone === "info" ? "info" : "warning"),
+    h("div", content),
+  );
 }
 
 /** A button that shows only an icon. */
 export function iconButton(name, label, onclick, attributes = {}) {
-  return h("button.icon-button", { type: "button", title: label, "aria-label": label, onclick, ...attributes }, icon(name));
+  return h(
+    "button.icon-button",
+    { type: "button", title: label, "aria-label": label, onclick, ...attributes },
+    icon(name),
+  );
 }
 
 /** A button that copies `text`. Browsers offer the clipboard only over HTTPS and on loopback. */
@@ -85,8 +110,12 @@ export function copyButton(text, label = "Copy") {
     lastCopy = { text, at: Date.now() };
     redraw();
   };
-  return navigator.clipboard && iconButton(isCopied ? "check" : "copy", isCopied ? "Copied" : label,
-    () => navigator.clipboard.writeText(text).then(copied, () => {}));
+  return (
+    navigator.clipboard &&
+    iconButton(isCopied ? "check" : "copy", isCopied ? "Copied" : label, () =>
+      navigator.clipboard.writeText(text).then(copied, () => {}),
+    )
+  );
 }
 
 /** A shell command to try. */
@@ -96,13 +125,21 @@ export function command(text) {
 
 /** Says why there is nothing to show, and what to try. */
 export function emptyState({ icon: name, title, text, commands = [], action, tone }) {
-  return h("div.empty", { class: tone },
-    h("div.badge", icon(name)), h("h3", title), text && h("p.muted", text), commands.map(command), action);
+  return h(
+    "div.empty",
+    { class: tone },
+    h("div.badge", icon(name)),
+    h("h3", title),
+    text && h("p.muted", text),
+    commands.map(command),
+    action,
+  );
 }
 
 /** Explains a failed request. */
 export function failure(error, retry = reloadShown) {
-  const [name, title] = { 403: ["lock", "Not authorized"], 404: ["search", "Not found"] }[error.status] ?? [];
+  const [name, title] =
+    { 403: ["lock", "Not authorized"], 404: ["search", "Not found"] }[error.status] ?? [];
   return emptyState({
     icon: name ?? "warning",
     tone: title ? "denied" : "failed",
@@ -114,7 +151,11 @@ export function failure(error, retry = reloadShown) {
 
 /** A placeholder for rows that are being loaded. */
 export function skeleton() {
-  return h("div.skeleton", { role: "status", "aria-label": "Loading" }, [1, 2, 3, 4].map(() => h("div")));
+  return h(
+    "div.skeleton",
+    { role: "status", "aria-label": "Loading" },
+    [1, 2, 3, 4].map(() => h("div")),
+  );
 }
 
 /** The placeholder or the error of a query that has no data. */
@@ -125,16 +166,31 @@ export function pending({ error }) {
 /** A search field for the URL parameter `q`. A change returns to the first page. */
 export function searchField(label, delayMs = 0) {
   const oninput = ({ target }) => {
-    const apply = () => target.isConnected &&
-      navigate({ q: target.value || null, page: null, after: null }, { replace: param("q") !== null });
+    const apply = () =>
+      target.isConnected &&
+      navigate(
+        { q: target.value || null, page: null, after: null },
+        { replace: param("q") !== null },
+      );
     clearTimeout(target.timer);
     if (delayMs) target.timer = setTimeout(apply, delayMs);
     else apply();
   };
-  return h("label.search", icon("search"),
-    h("input", { type: "search", name: "q", placeholder: label, "aria-label": label, autocomplete: "off",
-      spellcheck: "false", value: param("q") ?? "", oninput }),
-    h("kbd", "/"));
+  return h(
+    "label.search",
+    icon("search"),
+    h("input", {
+      type: "search",
+      name: "q",
+      placeholder: label,
+      "aria-label": label,
+      autocomplete: "off",
+      spellcheck: "false",
+      value: param("q") ?? "",
+      oninput,
+    }),
+    h("kbd", "/"),
+  );
 }
 
 /** Whether `text` contains the text of the search field, ignoring case. */
@@ -144,32 +200,71 @@ export function matchesSearch(text) {
 
 /** The empty state of a search without results. */
 export function noMatches(noun) {
-  const action = h("a.button", { href: linkHere({ q: null, page: null, after: null }) }, "Clear the search");
-  return emptyState({ icon: "search", title: `No ${noun} match`, text: `Nothing contains “${param("q")}”.`, action });
+  const action = h(
+    "a.button",
+    { href: linkHere({ q: null, page: null, after: null }) },
+    "Clear the search",
+  );
+  return emptyState({
+    icon: "search",
+    title: `No ${noun} match`,
+    text: `Nothing contains “${param("q")}”.`,
+    action,
+  });
 }
 
 /** A switch for a URL parameter that is 1 or absent. */
 export function toggle(name, label) {
   const onchange = ({ target }) => navigate({ [name]: target.checked ? 1 : null, page: null });
-  return h("label.toggle", h("input", { type: "checkbox", role: "switch", name, checked: param(name) === "1", onchange }), label);
+  return h(
+    "label.toggle",
+    h("input", { type: "checkbox", role: "switch", name, checked: param(name) === "1", onchange }),
+    label,
+  );
 }
 
 /** A drop-down list of `[value, label]`. */
 export function select(attributes, options) {
-  return h("select", attributes, options.map(([value, label]) => h("option", { key: value, value: String(value) }, label)));
+  return h(
+    "select",
+    attributes,
+    options.map(([value, label]) => h("option", { key: value, value: String(value) }, label)),
+  );
 }
 
 /** Adjacent links that set the URL parameter `name` to one of `[value, label]`. */
 export function segments(name, current, options) {
-  return h("div.segments", { role: "group", "aria-label": name }, options.map(([value, label]) =>
-    h("a", { href: linkHere({ [name]: value }), "data-value": value, "aria-current": value === current }, label)));
+  return h(
+    "div.segments",
+    { role: "group", "aria-label": name },
+    options.map(([value, label]) =>
+      h(
+        "a",
+        {
+          href: linkHere({ [name]: value }),
+          "data-value": value,
+          "aria-current": value === current,
+        },
+        label,
+      ),
+    ),
+  );
 }
 
 /** The tabs of a page, each `{label, href, isCurrent, count}`. */
 export function tabs(items) {
-  return h("nav.tabs", { "aria-label": "Sections" }, items.map((item) =>
-    h("a", { href: item.href, "aria-current": item.isCurrent && "page" },
-      item.label, item.count != null && h("span.count", count(item.count)))));
+  return h(
+    "nav.tabs",
+    { "aria-label": "Sections" },
+    items.map((item) =>
+      h(
+        "a",
+        { href: item.href, "aria-current": item.isCurrent && "page" },
+        item.label,
+        item.count != null && h("span.count", count(item.count)),
+      ),
+    ),
+  );
 }
 
 /** A bar that is filled to `fraction`, from 0 to 1. */

@@ -1,0 +1,96 @@
+"""1,000 topics, groups, MQTT sessions and retained messages, and a topic with 1,000 partitions."""
+
+import statistics
+
+import wire
+from brokers import eventually
+from console import IS_LOADED, address
+
+COUNT = 1000
+TOPICS = [f"fleet.{n:04}" for n in range(COUNT)]
+MEASUREMENT_COUNT = 5
+PAGES = [
+    ("overview", "/", {}, ["The cluster is healthy", "Busiest topics"]),
+    ("brokers", "/brokers", {}, ["Broker 3"]),
+    ("topics", "/topics", {}, ["fleet.0000", "1–50 of 1,0"]),
+    ("topic", "/topic", {"name": "wide"}, ["1–20 of 1,000"]),
+    ("messages", "/topic", {"name": "wide", "tab": "messages"}, ["in the last partition"]),
+    ("groups", "/groups", {}, ["1–50 of 1,0"]),
+    ("group", "/group", {"name": "wide-reader"}, ["1–50 of 1,000"]),
+    ("sessions", "/mqtt/sessions", {}, ["device-0000", "50 sessions on this page"]),
+    ("session", "/mqtt/session", {"client_id": "device-0999"}, ["devices/0999/commands"]),
+    ("tree", "/mqtt/tree", {"path": "devices/0000/state"}, ["0099", "Show more", "online"]),
+]
+
+
+def prepare(brokers):
+    for start in range(0, COUNT, 250):
+        brokers.run("topic", "create", *TOPICS[start : start + 250], "-r", 3)
+    # With one replica, these partitions go offline when a broker is killed.
+    brokers.run("topic", "create", "wide", "-p", COUNT, "-r", 1)
+    brokers.produce("wide", [{"value": "in the last partition"}], COUNT - 1)
+    eventually("all replicas", lambda: brokers.api("cluster")[1]["health"]["status"] == "ok")
+    brokers.run("group", "reset", "wide-reader", "--topic", "wide", "--to", "start")
+    wire.commit_offsets(brokers.ready["brokers"], [(f"reader-{n:04}", topic, 0) for n, topic in enumerate(TOPICS)])
+    retain = [{"key": "mqtt.retain", "value": "1"}]
+    brokers.produce(
+        "mqtt.messages", [{"key": f"devices/{n:04}/state", "value": "online", "headers": retain} for n in range(COUNT)]
+    )
+    wire.store_sessions(brokers.ready["mqtt"], [(f"device-{n:04}", f"devices/{n:04}/commands") for n in range(COUNT)])
+
+
+def test_every_page_opens_in_a_large_cluster(tab, brokers):
+    for name, path, params, texts in PAGES:
+        tab.go(path, **params)
+        tab.sees(*texts)
+        tab.save(f"large-{name}")
+        tab.check_clean()
+
+
+def test_long_lists_are_paged(tab, brokers):
+    tab.go("/topics", q="fleet.")
+    tab.activate("a[rel=next]")
+    tab.rows(lambda rows: [row[0] for row in rows] == TOPICS[50:100])
+    tab.fill("q", "fleet.099")
+    tab.rows(lambda rows: [row[0] for row in rows] == TOPICS[990:])
+    tab.go("/topic", name="wide", page=50)
+    tab.sees("981–1,000 of 1,000", "wide-reader", "lag 1")
+    tab.go("/mqtt/sessions", q="device-")
+    tab.sees("device-0049")
+    tab.activate("a[rel=next]")
+    tab.rows(lambda rows: [row[0] for row in rows] == [f"device-{n:04}stored" for n in range(50, 100)])
+    tab.fill("q", "device-0777")
+    tab.rows(lambda rows: [row[0] for row in rows] == ["device-0777stored"])
+    tab.go("/mqtt/tree", open="devices")
+    tab.activate(".tree a[href*=more]")
+    tab.sees("0000", "0199")
+
+
+def test_every_broker_shows_the_whole_cluster(tab, brokers):
+    for broker in (2, 3, 1):
+        tab.connect(brokers.url(broker))
+        tab.sees(f"via broker {broker}", within=".sidebar")
+        tab.go("/groups", q="reader-")
+        tab.sees("1,000 groups")
+        tab.check_clean()
+
+
+def measure(tab):
+    """Prints the time from the start of a navigation until the frame that has the page's data."""
+    script = tab.call(
+        "Page.addScriptToEvaluateOnNewDocument",
+        source=f"""new MutationObserver((_, observer) => {{
+        if (!({IS_LOADED})) return;
+        observer.disconnect();
+        requestAnimationFrame(() => setTimeout(() => window.openedMs = performance.now()));
+    }}).observe(document, {{ childList: true, subtree: true }})""",
+    )
+    print(f"      new document, empty cache, {MEASUREMENT_COUNT} times: median and maximum")
+    for name, path, params, _ in PAGES:
+        times = []
+        for _ in range(MEASUREMENT_COUNT):
+            tab.call("Network.clearBrowserCache")
+            tab.open(tab.base + address(path, **params))
+            times.append(tab.wait("window.openedMs"))
+        print(f"      {name:10}{statistics.median(times):6.0f} ms{max(times):6.0f} ms", flush=True)
+    tab.call("Page.removeScriptToEvaluateOnNewDocument", identifier=script["identifier"])
