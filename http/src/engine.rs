@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
+use highwater_server::browser::{MqttBrowser, RecordBrowser};
 use highwater_server::cluster_view::ClusterView;
 use highwater_server::logins::Logins;
 use tokio::sync::{mpsc, oneshot};
@@ -17,6 +18,10 @@ pub struct Engine {
     pub cluster: ClusterView,
     /// Passwords, tokens and sessions.
     pub logins: Box<dyn Logins>,
+    /// The records of Kafka topics.
+    pub records: Box<dyn RecordBrowser>,
+    /// MQTT publishes, sessions and the topic tree.
+    pub mqtt: Box<dyn MqttBrowser>,
 }
 
 type Job = Box<dyn FnOnce(Rc<Engine>) + Send>;

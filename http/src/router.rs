@@ -19,6 +19,8 @@ pub(crate) fn router(state: AppState) -> Router {
     Router::new()
         .merge(api::cluster::routes())
         .merge(api::groups::routes())
+        .merge(api::mqtt::routes())
+        .merge(api::records::routes())
         .merge(api::session::routes())
         .merge(api::topics::routes())
         .with_state(state)

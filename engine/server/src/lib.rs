@@ -3,6 +3,7 @@
 //! The production process and the simulator both run a [`Server`]. This is the only engine crate
 //! that knows every front end, so a new client protocol is added here.
 
+pub mod browser;
 pub mod cluster_view;
 pub mod health;
 pub mod logins;
@@ -31,6 +32,7 @@ use crate::cluster_view::Reporter;
 pub struct Server<R: Runtime> {
     broker: Arc<Broker<R>>,
     security: Arc<Security<R>>,
+    quotas: Arc<ClientQuotas<R>>,
     kafka: Arc<KafkaFrontend<R>>,
     mqtt: Arc<MqttFrontend<R>>,
     reporter: Arc<Reporter<R>>,
@@ -68,7 +70,11 @@ impl<R: Runtime> Server<R> {
             Arc::clone(&security),
             Arc::clone(&quotas),
         );
-        let mqtt = MqttFrontend::new(Arc::clone(&broker), Arc::clone(&security), quotas);
+        let mqtt = MqttFrontend::new(
+            Arc::clone(&broker),
+            Arc::clone(&security),
+            Arc::clone(&quotas),
+        );
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
         let frontends: [Arc<dyn Frontend>; 3] = [kafka.clone(), mqtt.clone(), reporter.clone()];
         let report = startup.run(&frontends, on_registered).await;
@@ -77,6 +83,7 @@ impl<R: Runtime> Server<R> {
             Self {
                 broker,
                 security,
+                quotas,
                 kafka,
                 mqtt,
                 reporter,

@@ -2,5 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod groups;
+pub(crate) mod mqtt;
+pub(crate) mod records;
 pub(crate) mod session;
 pub(crate) mod topics;

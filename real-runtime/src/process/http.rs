@@ -35,6 +35,8 @@ fn engine(server: &Server<RealRuntime>) -> Engine {
     Engine {
         cluster: server.cluster_view(),
         logins: server.logins(),
+        records: server.record_browser(),
+        mqtt: server.mqtt_browser(),
     }
 }
 

@@ -10,6 +10,7 @@
 //! A [`Router`] and its writers belong to one core.
 
 mod append;
+mod browse;
 mod controller;
 mod read;
 mod router;
@@ -25,6 +26,8 @@ use highwater_types::Offset;
 
 pub(crate) use append::handle_append;
 pub use append::{AppendRejection, append_to_leader};
+pub use browse::{BROWSER_CLIENT_ID, BrowseError, WRITE_TIMEOUT, await_quota};
+pub(crate) use browse::{handle_append_once, handle_seek};
 pub(crate) use controller::handle_create_topics;
 pub use controller::{ProducerIdError, create_topics, next_producer_id};
 pub use read::{ReadFailure, Records, read_local};

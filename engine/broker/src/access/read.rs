@@ -130,7 +130,7 @@ impl<R: Runtime> Router<R> {
         bytes_max: u32,
         wait: Duration,
     ) -> Result<Records, ReadFailure> {
-        let (broker, seed) = (&self.broker, CrcSeed::new(partition.0, partition.1));
+        let broker = &self.broker;
         let replica = broker.catalog().with_key(partition).cloned();
         if let Some(replica) = replica
             && let Some(records) = read_local(broker, &replica, from, bytes_max, wait).await
@@ -138,6 +138,22 @@ impl<R: Runtime> Router<R> {
             return Ok(records);
         }
         broker.runtime.mark("access.read-from-leader");
+        self.read_from_leader(partition, from, bytes_max, wait)
+            .await
+    }
+
+    /// Like [`Router::read`], but never from a follower, whose high watermark may be behind.
+    ///
+    /// # Errors
+    /// [`ReadFailure`].
+    pub async fn read_from_leader(
+        &self,
+        partition: PartitionKey,
+        from: Offset,
+        bytes_max: u32,
+        wait: Duration,
+    ) -> Result<Records, ReadFailure> {
+        let seed = CrcSeed::new(partition.0, partition.1);
         let call = Call::Read {
             partition,
             from,

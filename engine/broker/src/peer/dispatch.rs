@@ -76,6 +76,8 @@ impl<R: Runtime> Broker<R> {
                 | Call::CompactedRecords { .. }
                 | Call::LogEndOffsets(_)
                 | Call::Append { .. }
+                | Call::AppendOnce { .. }
+                | Call::Seek(_)
                 | Call::Read { .. }
                 | Call::CommittedEnd(_)
                 | Call::NextSequence { .. }
@@ -120,6 +122,10 @@ impl<R: Runtime> Broker<R> {
             Call::Append { partition, batch } => {
                 Box::pin(access::handle_append(self, partition, batch)).await
             }
+            Call::AppendOnce { partition, batch } => {
+                Box::pin(access::handle_append_once(self, partition, batch)).await
+            }
+            Call::Seek(query) => Box::pin(access::handle_seek(self, query)).await,
             Call::Read {
                 partition,
                 from,

@@ -27,5 +27,6 @@ mod throttles;
 mod transactions;
 mod unsupported;
 
+pub use forward::SingleRecord;
 pub use frontend::KafkaFrontend;
 pub use metrics::{ApiTotals, KafkaCounters, RecordTotals, TransactionTotals};

@@ -16,6 +16,7 @@ use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, Runtime, warn};
 use highwater_types::{Offset, TopicId};
 
+use crate::browse::{Mailboxes, Query};
 use crate::client_log::ClientLog;
 use crate::registry::ClientRegistry;
 use crate::retained::{self, RetainedStore};
@@ -45,6 +46,7 @@ pub struct MqttFrontend<R: Runtime> {
     /// Whether a listener can have clients that are not anonymous.
     has_users: AtomicBool,
     pub(crate) registry: ClientRegistry,
+    pub(crate) mailboxes: Mailboxes,
     pub(crate) missed_claims: MissedClaims,
     pub(crate) retained: RetainedStore<R>,
     pub(crate) store: SessionStore<R>,
@@ -86,6 +88,7 @@ impl<R: Runtime> MqttFrontend<R> {
             security,
             quotas,
             has_users: AtomicBool::new(false),
+            mailboxes: Mailboxes::default(),
             missed_claims: MissedClaims::default(),
             retained: RetainedStore::default(),
             stats: MqttStats::default(),
@@ -287,6 +290,8 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
                 MqttCall::ListSessions { partition, after } => {
                     self.store.handle_list(partition, &after)
                 }
+                MqttCall::Sessions(it) => Box::pin(self.handle_browse(Query::Sessions(it))).await,
+                MqttCall::Tree(it) => Box::pin(self.handle_browse(Query::Tree(it))).await,
                 MqttCall::Share(call) => ShareDispatchers::handle(&self, &call).await,
             }
         }))

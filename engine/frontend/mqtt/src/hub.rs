@@ -16,11 +16,12 @@ use highwater_runtime::{Listener, Runtime};
 use highwater_types::{Offset, SessionUser};
 
 use crate::authorization::AclCache;
+use crate::browse::Mailbox;
 use crate::catch_up::CatchUp;
 use crate::memory::DeliveryMemory;
 use crate::offsets::StartOffsets;
 use crate::publisher::{Blocked, Publisher};
-use crate::session::{Session, Subscription};
+use crate::session::{ConnectionState, Session, Subscription};
 use crate::store::SessionHandle;
 use crate::sys::CoreCounters;
 use crate::tailer::Tailer;
@@ -59,7 +60,8 @@ pub struct Hub<R: Runtime> {
     pub(crate) retained_reads: Semaphore,
     topic_creation: Semaphore,
     publisher: RefCell<Publisher>,
-    sessions: RefCell<BTreeMap<u64, Rc<Session>>>,
+    pub(crate) mailbox: Arc<Mailbox>,
+    pub(crate) sessions: RefCell<BTreeMap<u64, Rc<Session>>>,
     next_session_id: Cell<u64>,
     /// Whether the task of [`Hub::run_checks`] is running.
     is_checking: Cell<bool>,
@@ -84,6 +86,7 @@ impl<R: Runtime> Hub<R> {
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
             topic_creation: Semaphore::new(1),
             publisher: RefCell::default(),
+            mailbox: frontend.mailboxes.add(),
             sessions: RefCell::default(),
             next_session_id: Cell::new(0),
             is_checking: Cell::new(false),
@@ -165,13 +168,15 @@ impl<R: Runtime> Hub<R> {
     pub(crate) fn add_session(
         self: &Rc<Self>,
         client: (Identity, Arc<str>),
+        connection: ConnectionState,
         waker: Waker,
     ) -> Rc<Session> {
         let id = self.next_session_id.replace(self.next_session_id.get() + 1);
-        let session = Session::new(id, client, waker);
+        let session = Session::new(id, client, connection, waker);
         self.sessions.borrow_mut().insert(id, Rc::clone(&session));
         self.frontend.sys.client_connected();
         if !self.is_checking.replace(true) {
+            self.mailbox.open();
             self.runtime()
                 .spawn("mqtt hub", Rc::clone(self).run_checks());
         }
@@ -268,7 +273,7 @@ impl<R: Runtime> Hub<R> {
     /// Runs the periodic checks for as long as there are sessions or cached records.
     async fn run_checks(self: Rc<Self>) {
         loop {
-            self.runtime().sleep(CHECK_INTERVAL).await;
+            self.serve_queries_for(CHECK_INTERVAL).await;
             let partitions = match self.trie.borrow().is_empty() {
                 true => Vec::new(),
                 false => topics::mapped_partitions(&self.frontend.broker),
@@ -286,6 +291,7 @@ impl<R: Runtime> Hub<R> {
             self.acls.release();
             let has_no_caches = self.catch_up.release_idle(self.runtime().mono());
             if has_no_caches && self.sessions.borrow().is_empty() {
+                self.mailbox.close();
                 return self.is_checking.set(false);
             }
         }

@@ -23,11 +23,13 @@
 //! | `registry`, `takeover` | one connection per client id, on this broker and in the cluster |
 //! | `rules`, `routes`, `source` | mapping rules: activation, routing of publishes, reading |
 //! | `sys`, `metrics` | the counters, and their values for the `$SYS` topics and for metrics |
+//! | `browse` | sessions, the topic tree and single publishes, for the console |
 //! | `websocket` | the upgrade handshake, and frames as a byte stream |
 //!
 //! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
 
 mod authorization;
+mod browse;
 mod catch_up;
 mod client_log;
 mod connection;
@@ -58,6 +60,10 @@ mod topics;
 mod trie;
 mod websocket;
 
+pub use browse::{
+    MessageView, MessageViewer, RetainedMessage, SessionList, SessionView, SingleMessage,
+    SubscriptionView,
+};
 pub use frontend::MqttFrontend;
 pub use hub::Hub;
 pub use metrics::{MqttTotals, PublishTotals};

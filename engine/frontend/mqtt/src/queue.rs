@@ -141,6 +141,11 @@ impl DeliveryQueue {
         self.live_len
     }
 
+    /// The number of queued live messages.
+    pub(crate) fn live_count(&self) -> usize {
+        self.live.iter().map(|it| it.deliveries.list.len()).sum()
+    }
+
     pub(crate) fn push(&mut self, queued: QueuedSet) {
         self.live_len += queued.memory_len();
         self.live.push_back(queued);

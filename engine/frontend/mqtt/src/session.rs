@@ -16,9 +16,10 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use highwater_metadata::acl::Identity;
-use highwater_protocol_mqtt::{ReasonCode, SubscriptionOptions};
+use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions, Version};
 
 use crate::catch_up::ReadMode;
+use crate::connection::InFlight;
 use crate::offsets::StartOffsets;
 use crate::queue::DeliveryQueue;
 use crate::share::Membership;
@@ -29,6 +30,7 @@ pub(crate) struct Session {
     pub(crate) id: u64,
     pub(crate) client_id: Arc<str>,
     pub(crate) identity: Identity,
+    pub(crate) connection: ConnectionState,
     pub(crate) has_logged_denial: Cell<bool>,
     pub(crate) subscriptions: RefCell<BTreeMap<Box<str>, Rc<Subscription>>>,
     /// The shared subscriptions.
@@ -44,6 +46,14 @@ pub(crate) struct Session {
     /// While a write keeps a message set in memory: how often the hub has found memory exhausted.
     pub(crate) blocked_checks: Cell<Option<u32>>,
     waker: Waker,
+}
+
+/// What a listing of the sessions shows of a connection.
+pub(crate) struct ConnectionState {
+    /// The client's port.
+    pub(crate) port: u16,
+    pub(crate) version: Version,
+    pub(crate) in_flight: Rc<RefCell<InFlight>>,
 }
 
 /// One topic filter of a session.
@@ -65,12 +75,14 @@ impl Session {
     pub(crate) fn new(
         id: u64,
         (identity, client_id): (Identity, Arc<str>),
+        connection: ConnectionState,
         waker: Waker,
     ) -> Rc<Self> {
         Rc::new(Self {
             id,
             client_id,
             identity,
+            connection,
             has_logged_denial: Cell::new(false),
             subscriptions: RefCell::default(),
             memberships: RefCell::default(),
@@ -96,6 +108,16 @@ impl Session {
             .iter()
             .find(|it| it.id == member)
             .cloned()
+    }
+
+    /// Passes each topic filter, shared or not, to `visit` with its granted QoS.
+    pub(crate) fn for_each_filter(&self, visit: &mut dyn FnMut(&str, QoS)) {
+        for (filter, subscription) in &*self.subscriptions.borrow() {
+            visit(filter, subscription.options.qos);
+        }
+        for membership in &*self.memberships.borrow() {
+            visit(&membership.filter, membership.options.get().0.qos);
+        }
     }
 
     /// Wakes the connection's task.

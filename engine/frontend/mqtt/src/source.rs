@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router};
+use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules, TopicHistory};
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
@@ -29,9 +30,16 @@ pub(crate) struct RecordMapper {
 }
 
 impl RecordMapper {
-    pub(crate) fn new<R: Runtime>(broker: &Broker<R>, (topic, partition): PartitionKey) -> Self {
+    /// Why a record that no rule applies to is not a message.
+    pub(crate) const UNMAPPED: &str = "no mapping rule used its topic when it was written";
+
+    pub(crate) fn new<R: Runtime>(broker: &Broker<R>, partition: PartitionKey) -> Self {
+        Self::of(&broker.metadata().state(), partition)
+    }
+
+    pub(crate) fn of(state: &MetadataState, (topic, partition): PartitionKey) -> Self {
         Self {
-            history: broker.metadata().state().topic_history(topic),
+            history: state.topic_history(topic),
             partition,
             names: String::new(),
         }
@@ -86,6 +94,25 @@ impl RecordMapper {
     pub(crate) fn keyed_topic(&self, offset: Offset) -> Option<&str> {
         let (rules, topic) = self.rules_at(offset)?;
         rules.exposed_as(topic).is_none().then_some(topic)
+    }
+
+    /// Whether subscriptions read the record at `offset` at all.
+    pub(crate) fn is_read(&self, offset: Offset) -> bool {
+        self.history.is_some() && self.next_mapped(offset) == Some(offset)
+    }
+
+    /// The reason, as a clause, if `frame` is not among the [`RecordMapper::messages`].
+    pub(crate) fn why_no_message(&self, frame: &FrameView<'_>) -> &'static str {
+        let is_keyed = self.keyed_topic(frame.offset).is_some();
+        match (frame.key, frame.value) {
+            _ if self.rules_at(frame.offset).is_none() => Self::UNMAPPED,
+            (None, _) if is_keyed => "it has no key; set the key to the MQTT topic name",
+            (_, None) => "its value is null",
+            _ if !is_keyed || Message::from_record(frame).is_some() => {
+                "the mapping rules map its key to another topic; see `highwater map test`"
+            }
+            _ => "its key is not an MQTT topic name (UTF-8, not empty, no + or #, not $SYS)",
+        }
     }
 
     /// Appends the topic name of `frame` to `names` if the record is exposed.

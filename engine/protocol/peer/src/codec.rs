@@ -13,6 +13,10 @@ use highwater_types::{
 };
 
 use super::admin::{AccessQuery, AdminCall, MappingStatus, SessionDescription};
+use super::browse::{
+    ConnectedClient, SeekQuery, SeekResult, SeekTarget, SessionPage, SessionQuery, TreeChild,
+    TreeLevel, TreeQuery, TreeSubscriber,
+};
 use super::fields::{Field, Input, Output, Tagged};
 use super::view::{
     GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery, OffsetSelection, ReplicaQuery,
@@ -123,6 +127,8 @@ tagged!(Call {
     22 CompactedRecords { partition, from, resolve_below },
     23 NextSequence { partition, producer },
     24 View(call),
+    28 Seek(query),
+    29 AppendOnce { partition, batch },
 });
 
 tagged!(Reply {
@@ -156,6 +162,10 @@ tagged!(Reply {
     93 SessionDeleted(existed),
     94 Denied(operation),
     95 View(reply),
+    99 Positions(results),
+    100 Unacknowledged(why),
+    101 SessionPage(page),
+    102 Tree(level),
 });
 
 tagged!(TransactionCall {
@@ -193,6 +203,8 @@ tagged!(MqttCall {
     5 ListSessions { partition, after },
     6 Share(call),
     7 CheckUser { client_id, user },
+    8 Sessions(query),
+    9 Tree(query),
     10 Admin(call),
 });
 
@@ -315,6 +327,83 @@ fields!(Assignment {
 });
 
 boxed!(SessionRequest, SessionInfo, ShareCall);
+boxed!(SeekQuery, SessionQuery, SessionPage, TreeQuery, TreeLevel);
+
+tagged!(SeekTarget {
+    1 Offset(offset),
+    2 End,
+    3 Time(timestamp),
+});
+
+fields!(SeekQuery {
+    topic: TopicId,
+    partitions: Vec<(u32, SeekTarget)>,
+    is_backward: bool,
+    wait_ms: u32,
+});
+
+fields!(SeekResult {
+    offset: Offset,
+    end: Offset,
+    timestamp: Option<i64>,
+});
+
+fields!(SessionQuery {
+    after: String,
+    filter: String,
+    is_exact: bool,
+    limit: u32,
+    partitions: Vec<u32>,
+});
+
+fields!(SessionPage {
+    connected: Vec<ConnectedClient>,
+    coordinated: Vec<SessionInfo>,
+    last: Option<String>,
+    is_partial: bool,
+});
+
+fields!(ConnectedClient {
+    client_id: String,
+    user: String,
+    address: (std::net::IpAddr, u16),
+    level: u8,
+    in_flight_count: u32,
+    queued_count: u64,
+    is_lagging: bool,
+    subscriptions: Vec<(String, u8)>,
+});
+
+fields!(TreeQuery {
+    path: Option<String>,
+    after: Option<String>,
+    limit: u32,
+    user: String,
+    host: std::net::IpAddr,
+    is_exempt: bool,
+    has_retained: bool,
+    partitions: Option<Vec<u32>>,
+});
+
+fields!(TreeLevel {
+    message: Option<Bytes>,
+    subscribers: Vec<TreeSubscriber>,
+    children: Vec<(String, TreeChild)>,
+    is_partial: bool,
+});
+
+fields!(TreeSubscriber {
+    client_id: String,
+    qos: u8,
+    share: Option<String>,
+});
+
+fields!(TreeChild {
+    retained_count: u64,
+    subscription_count: u64,
+    has_children: bool,
+    preview: Option<(u32, Bytes)>,
+});
 
 tagged!(ClaimOutcome {
     1 Granted,

@@ -2,6 +2,7 @@
 //! frames of bounded size.
 
 mod admin;
+mod browse;
 mod codec;
 mod fields;
 mod frame;
@@ -18,6 +19,10 @@ mod transaction;
 pub mod view;
 
 pub use admin::{ADMIN_API_KEY, AccessQuery, AdminCall, MappingStatus, SessionDescription};
+pub use browse::{
+    ConnectedClient, SeekQuery, SeekResult, SeekTarget, SessionPage, SessionQuery, TreeChild,
+    TreeLevel, TreeQuery, TreeSubscriber,
+};
 pub use frame::{
     BadFrame, BadReason, Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, peer_frame_len,
 };

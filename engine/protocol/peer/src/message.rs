@@ -123,6 +123,15 @@ pub enum Call {
     },
     /// A request for the state of the receiver's replicas and groups.
     View(crate::view::ViewCall),
+    /// Asks the leader of some partitions where reads start and end.
+    Seek(Box<crate::SeekQuery>),
+    /// Like [`Call::Append`], for a caller that does not retry and needs the offset.
+    AppendOnce {
+        /// The topic and partition.
+        partition: (TopicId, u32),
+        /// As in [`Call::Append`].
+        batch: Bytes,
+    },
     /// A request for the receiver's MQTT front end.
     Mqtt(MqttCall),
     /// A request between a transaction coordinator and a partition leader.
@@ -214,8 +223,17 @@ pub enum Reply {
         /// The log end offset.
         end: Offset,
     },
-    /// Response to [`Call::CommittedEnd`], with one offset.
+    /// Response to [`Call::CommittedEnd`] and [`Call::AppendOnce`], with one offset.
     Offsets(Vec<Offset>),
+    /// Response to [`Call::Seek`], in request order and as of before the wait. `None` if the
+    /// receiver does not lead the partition.
+    Positions(Vec<Option<crate::SeekResult>>),
+    /// Response to [`Call::AppendOnce`]: the batch may be in the log. Has the reason.
+    Unacknowledged(String),
+    /// Response to [`MqttCall::Sessions`].
+    SessionPage(Box<crate::SessionPage>),
+    /// Response to [`MqttCall::Tree`].
+    Tree(Box<crate::TreeLevel>),
     /// Response to [`MqttCall::Takeover`], in request order.
     Claimed(Vec<ClaimOutcome>),
     /// Response to [`MqttCall::Retained`].

@@ -40,6 +40,10 @@ pub enum MqttCall {
     },
     /// A request from a member of a shared subscription to its dispatcher.
     Share(Box<ShareCall>),
+    /// Requests one page of the receiver's connections and sessions.
+    Sessions(Box<crate::SessionQuery>),
+    /// Requests the receiver's part of one level of the topic tree.
+    Tree(Box<crate::TreeQuery>),
 }
 
 /// A connection's claim to a client id. The larger `(timestamp, node)` wins.

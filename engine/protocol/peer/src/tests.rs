@@ -3,6 +3,7 @@
 //! `HIGHWATER_FUZZ_ROUNDS` sets the number of corrupted frames and `HIGHWATER_FUZZ_SEED` the first
 //! seed; a failure prints the seed of its round.
 
+mod browse;
 mod messages;
 mod sessions;
 mod view;

@@ -2,12 +2,14 @@
 //!
 //! `controller` forwards the requests that only the controller can handle. `produce` forwards
 //! Produce requests to partition leaders when `forward_writes` is enabled; `order` and `queue` keep
-//! their batches in order on the sending and the receiving broker.
+//! their batches in order on the sending and the receiving broker. `single` produces the records of
+//! the console.
 
 mod controller;
 mod order;
 mod produce;
 mod queue;
+mod single;
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
@@ -15,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use order::ForwardOrder;
 pub(crate) use produce::decode_produce_response;
 use queue::Queue;
+pub use single::SingleRecord;
 
 /// The state of forwarded Produce requests, in both directions.
 #[derive(Default)]

@@ -135,7 +135,17 @@ pub(super) fn check_topic<R: Runtime>(
     name: &str,
     hub: &Hub<R>,
 ) -> Result<(), (ReasonCode, &'static str)> {
-    if name.len() > hub.frontend.settings.topic_bytes_max {
+    check_name(name, &hub.frontend.settings, || hub.is_exposed(name))
+}
+
+/// [`check_topic`] without a hub.
+#[inline]
+pub(crate) fn check_name(
+    name: &str,
+    settings: &MqttSettings,
+    is_exposed: impl FnOnce() -> bool,
+) -> Result<(), (ReasonCode, &'static str)> {
+    if name.len() > settings.topic_bytes_max {
         return Err((
             ReasonCode::TOPIC_NAME_INVALID,
             "the topic name exceeds mqtt.max.topic.bytes",
@@ -147,7 +157,7 @@ pub(super) fn check_topic<R: Runtime>(
             "clients may not publish to $SYS and $share",
         ));
     }
-    if hub.is_exposed(name) {
+    if is_exposed() {
         return Err((
             ReasonCode::NOT_AUTHORIZED,
             "clients may not publish to the names of an exposed Kafka topic",

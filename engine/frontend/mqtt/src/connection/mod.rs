@@ -42,12 +42,13 @@ use highwater_types::ConnectionEnd;
 
 use crate::Hub;
 use crate::registry::Registration;
-use crate::session::Session;
+use crate::session::{ConnectionState, Session};
 use crate::store::SessionHandle;
 pub(crate) use connect::connect_timeout;
+pub(crate) use inbound::check_name;
 use input::Input;
 pub(crate) use input::read_within;
-use packet_ids::InFlight;
+pub(crate) use packet_ids::InFlight;
 use responses::Responses;
 use stored::StoredSession;
 use subscribe::Quota;
@@ -118,7 +119,7 @@ struct Connection<R: Runtime> {
     quota: RefCell<Quota>,
     sys: sys::SysRequests,
     responses: RefCell<Responses>,
-    in_flight: RefCell<InFlight>,
+    in_flight: Rc<RefCell<InFlight>>,
     /// When the last bytes arrived, or the broker resumed reading.
     last_input: Cell<Duration>,
     /// Whether the inbound loop waits for the client, and not for the broker.
@@ -185,8 +186,15 @@ impl<R: Runtime> Connection<R> {
         let in_flight_max = options
             .receive_maximum
             .min(hub.frontend.settings.in_flight_max);
+        let in_flight = InFlight::new(in_flight_max, Arc::clone(&hub.counters));
+        let in_flight = Rc::new(RefCell::new(in_flight));
+        let state = ConnectionState {
+            port: peer.port(),
+            version: options.version,
+            in_flight: Rc::clone(&in_flight),
+        };
         let connection = Self {
-            session: hub.add_session((identity, registration.client_id.clone()), waker),
+            session: hub.add_session((identity, registration.client_id.clone()), state, waker),
             hub: Rc::clone(hub),
             peer,
             options,
@@ -195,7 +203,7 @@ impl<R: Runtime> Connection<R> {
             quota: RefCell::default(),
             sys: sys::SysRequests::default(),
             responses: RefCell::new(Responses::starting_with(connack)),
-            in_flight: RefCell::new(InFlight::new(in_flight_max, Arc::clone(&hub.counters))),
+            in_flight,
             last_input: Cell::new(now),
             is_reading: Cell::new(true),
             is_writing: Cell::new(false),

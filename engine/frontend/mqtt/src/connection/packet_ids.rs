@@ -17,7 +17,7 @@ use crate::sys::CoreCounters;
 
 /// The packet ids in use.
 #[derive(Debug)]
-pub(super) struct InFlight {
+pub(crate) struct InFlight {
     /// In the order of sending, which is also the order of a client's acknowledgements.
     entries: VecDeque<Entry>,
     pub(super) limit: u16,
@@ -70,6 +70,11 @@ impl InFlight {
             is_wrapped: false,
             counters,
         }
+    }
+
+    /// The number of messages.
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
     }
 
     /// Adds a message of an earlier connection, which has had its PUBREC if `is_received`.

@@ -21,7 +21,6 @@ use highwater_types::{LeaderEpoch, Offset, TopicId};
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::lock;
-use crate::mapping::Message;
 use crate::source::{self, RecordMapper};
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::{MqttFrontend, stats};
@@ -116,6 +115,21 @@ impl<R: Runtime> RetainedCopier<R> {
     pub(super) fn message_count(&self) -> Option<u64> {
         let state = lock(&self.state);
         state.is_loaded.then(|| state.index.len() as u64)
+    }
+
+    pub(super) fn runtime(&self) -> &R {
+        self.broker.runtime()
+    }
+
+    /// Calls `read` under the lock. Returns `None` if the index is not loaded.
+    pub(super) fn read_index(&self, read: &mut dyn FnMut(&RetainedIndex)) -> Option<()> {
+        let state = lock(&self.state);
+        state.is_loaded.then(|| read(&state.index))
+    }
+
+    /// Reads the batch at `offset` of `__mqtt_retained`.
+    pub(super) async fn read_batch(&self, offset: Offset) -> Option<Records> {
+        read_local(&self.broker, &self.replica, offset, 1, Duration::ZERO).await
     }
 
     /// How far the partitions of `topics` are copied.
@@ -243,7 +257,8 @@ impl<R: Runtime> RetainedCopier<R> {
         let state = &mut *lock(&self.state);
         for frame in records.frames().filter(|it| it.offset >= state.replayed) {
             if let Some(record) = RetainedRecord::decode(&frame) {
-                state.index.apply(frame.offset, record);
+                let expiry_ms = frame.mqtt().and_then(|it| it.expiry_ms);
+                state.index.apply(frame.offset, record, expiry_ms);
             }
         }
         state.replayed = state.replayed.max(records.end());
@@ -265,7 +280,7 @@ impl<R: Runtime> RetainedCopier<R> {
         let mut batch: Option<Records> = None;
         for offset in found.offsets {
             if batch.as_ref().and_then(|it| it.frame_at(offset)).is_none() {
-                batch = read_local(&self.broker, &self.replica, offset, 1, Duration::ZERO).await;
+                batch = self.read_batch(offset).await;
             }
             let Some((frame, bytes)) = batch.as_ref()?.frame_at(offset) else {
                 // Compaction has removed the message. The retry finds the one that superseded it.
@@ -328,7 +343,7 @@ fn select<R: Runtime>(
             Some(_) => {}
             None => {
                 if let Some(topic) = mapper.keyed_topic(frame.offset) {
-                    report_unmappable(frontend, (topic, partition.1), &frame);
+                    report_unmappable(frontend, (topic, partition.1), &mapper, &frame);
                 }
             }
         }
@@ -343,6 +358,7 @@ fn select<R: Runtime>(
 fn report_unmappable<R: Runtime>(
     frontend: &MqttFrontend<R>,
     (topic, partition): (&str, u32),
+    mapper: &RecordMapper,
     frame: &FrameView<'_>,
 ) {
     let (runtime, count) = (
@@ -351,17 +367,7 @@ fn report_unmappable<R: Runtime>(
     );
     stats::add(count, 1);
     if frontend.unmappable_log.allows(runtime.mono()) {
-        let (offset, why) = (
-            frame.offset,
-            match (frame.key, frame.value) {
-                (None, _) => "it has no key; set the key to the MQTT topic name",
-                (_, None) => "its value is null",
-                _ if Message::from_record(frame).is_some() => {
-                    "the mapping rules map its key to another topic; see `highwater map test`"
-                }
-                _ => "its key is not an MQTT topic name (UTF-8, not empty, no + or #, not $SYS)",
-            },
-        );
+        let (offset, why) = (frame.offset, mapper.why_no_message(frame));
         warn!(
             runtime,
             topic = topic,

@@ -20,9 +20,18 @@ const FOUND_MAX: usize = 512;
 /// The retained messages by topic name.
 #[derive(Debug, Default)]
 pub(super) struct RetainedIndex {
-    /// The message's offset in `__mqtt_retained`, and its source.
-    messages: BTreeMap<Box<str>, (Offset, Source)>,
+    messages: BTreeMap<Box<str>, Entry>,
     checkpoints: BTreeMap<PartitionKey, Offset>,
+}
+
+/// One retained message.
+#[derive(Debug)]
+pub(super) struct Entry {
+    /// The message's offset in `__mqtt_retained`.
+    pub(super) offset: Offset,
+    pub(super) source: Source,
+    /// When the message expires, in ms since the Unix epoch; `i64::MAX` for never.
+    pub(super) expiry_ms: i64,
 }
 
 /// The result of [`RetainedIndex::find`].
@@ -36,11 +45,21 @@ pub(super) struct Found {
 
 impl RetainedIndex {
     /// Applies the record at `offset` of `__mqtt_retained`.
-    pub(super) fn apply(&mut self, offset: Offset, record: RetainedRecord<'_>) {
+    pub(super) fn apply(
+        &mut self,
+        offset: Offset,
+        record: RetainedRecord<'_>,
+        expiry_ms: Option<i64>,
+    ) {
+        let new = |source| Entry {
+            offset,
+            source,
+            expiry_ms: expiry_ms.unwrap_or(i64::MAX),
+        };
         match record {
             RetainedRecord::Set(name, source) => match self.messages.get_mut(name) {
-                Some(entry) => *entry = (offset, source),
-                None => drop(self.messages.insert(name.into(), (offset, source))),
+                Some(entry) => *entry = new(source),
+                None => drop(self.messages.insert(name.into(), new(source))),
             },
             RetainedRecord::Cleared(name) => drop(self.messages.remove(name)),
             RetainedRecord::Checkpoint(copied) => {
@@ -49,7 +68,7 @@ impl RetainedIndex {
             RetainedRecord::Truncated(end) => {
                 self.checkpoints.insert(end.partition, end.offset);
                 // No subscription will get these messages as live ones.
-                let sources = self.messages.values_mut().map(|(_, source)| source);
+                let sources = self.messages.values_mut().map(|it| &mut it.source);
                 let lost =
                     sources.filter(|it| it.partition == end.partition && it.offset >= end.offset);
                 lost.for_each(|source| source.partition.0 = highwater_types::TopicId([0xff; 16]));
@@ -60,6 +79,15 @@ impl RetainedIndex {
     /// The number of retained messages.
     pub(super) fn len(&self) -> usize {
         self.messages.len()
+    }
+
+    /// The messages whose names are in `range`, in order.
+    pub(super) fn range(
+        &self,
+        range: (Bound<&str>, Bound<&str>),
+    ) -> impl Iterator<Item = (&str, &Entry)> + use<'_> {
+        let messages = self.messages.range::<str, _>(range);
+        messages.map(|(name, entry)| (&**name, entry))
     }
 
     /// The offset at which the copy of `partition` resumes.
@@ -98,7 +126,7 @@ impl RetainedIndex {
             None => ***name == *filter,
         });
         let mut found = Found::default();
-        for ((name, (offset, source)), visited) in candidates.zip(1..) {
+        for ((name, Entry { offset, source, .. }), visited) in candidates.zip(1..) {
             if topic::matches(filter, name) && !is_live(source) {
                 found.offsets.push(*offset);
             }
@@ -130,7 +158,11 @@ mod tests {
     fn index_of(names: &[impl AsRef<str>]) -> RetainedIndex {
         let mut index = RetainedIndex::default();
         for (name, at) in names.iter().zip(0..) {
-            index.apply(Offset(at), RetainedRecord::Set(name.as_ref(), source(at)));
+            index.apply(
+                Offset(at),
+                RetainedRecord::Set(name.as_ref(), source(at)),
+                None,
+            );
         }
         index
     }
@@ -181,8 +213,8 @@ mod tests {
     fn messages_from_the_start_offset_on_are_omitted_unless_their_source_was_truncated() {
         let mut index = index_of(&["a", "b", "c"]);
         assert_eq!(find(&index, "#", 1), [0]);
-        index.apply(Offset(3), RetainedRecord::Truncated(source(2)));
-        index.apply(Offset(4), RetainedRecord::Cleared("a"));
+        index.apply(Offset(3), RetainedRecord::Truncated(source(2)), None);
+        index.apply(Offset(4), RetainedRecord::Cleared("a"), None);
         assert_eq!(find(&index, "#", 1), [2]);
     }
 }

@@ -5,6 +5,7 @@
 //! indexes them by topic name. PUBACK does not wait for the copy. Retention, DeleteRecords and the
 //! retained messages of a new subscription do.
 
+mod browse;
 mod copier;
 mod format;
 mod index;
@@ -135,6 +136,14 @@ pub(crate) fn sources<R: Runtime>(broker: &Broker<R>) -> Vec<(PartitionKey, Arc<
     let mut partitions = topics::mapped_partitions(broker);
     partitions.retain(|(_, history)| history.is_target());
     partitions
+}
+
+/// The record that was copied to `frame`, a message of `__mqtt_retained`.
+pub(crate) fn source_of(frame: &FrameView<'_>) -> Option<(PartitionKey, Offset)> {
+    match format::RetainedRecord::decode(frame)? {
+        format::RetainedRecord::Set(_, source) => Some((source.partition, source.offset)),
+        _ => None,
+    }
 }
 
 /// Reads the next page of `scan`. After `None`, retry with a backoff.

@@ -39,8 +39,8 @@ const READ_BYTES: u32 = 512 << 10;
 struct CoordinatorUnavailable;
 
 /// A session whose backlog is being counted.
-struct Counted {
-    description: SessionDescription,
+pub(crate) struct Counted {
+    pub(crate) description: SessionDescription,
     subscriptions: Vec<StoredSubscription>,
     progress: Progress,
 }
@@ -113,7 +113,7 @@ impl<R: Runtime> MqttFrontend<R> {
             after = end;
         }
         sessions.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));
-        Ok(with_backlogs(router, sessions).await)
+        Ok(with_backlogs(router, sessions, COUNT_TIMEOUT).await)
     }
 
     /// Returns the stored session of `client_id`, if there is one.
@@ -126,9 +126,11 @@ impl<R: Runtime> MqttFrontend<R> {
         client_id: &str,
     ) -> Result<Option<SessionDescription>, CoordinatorUnavailable> {
         let session = self.find_session(router, client_id).await?;
-        Ok(with_backlogs(router, session.into_iter().collect())
-            .await
-            .pop())
+        Ok(
+            with_backlogs(router, session.into_iter().collect(), COUNT_TIMEOUT)
+                .await
+                .pop(),
+        )
     }
 
     /// Ends the stored session of `client_id` as a clean start does: its connection is closed and
@@ -187,10 +189,12 @@ impl<R: Runtime> MqttFrontend<R> {
     }
 }
 
-/// Describes `sessions`. Their backlogs are counted in one pass over the log.
-async fn with_backlogs<R: Runtime>(
+/// Describes `sessions`. Their backlogs are counted in one pass over the log, which ends after
+/// `limit`.
+pub(crate) async fn with_backlogs<R: Runtime>(
     router: &Router<R>,
     sessions: Vec<SessionInfo>,
+    limit: Duration,
 ) -> Vec<SessionDescription> {
     let mut sessions: Vec<Counted> = sessions.into_iter().map(Counted::new).collect();
     let mut trie = SubscriptionTrie::default();
@@ -211,7 +215,7 @@ async fn with_backlogs<R: Runtime>(
             yield_now().await;
         }
     }
-    let deadline = router.broker().runtime().mono() + COUNT_TIMEOUT;
+    let deadline = router.broker().runtime().mono() + limit;
     for (partition, history) in topics::mapped_partitions(router.broker()) {
         let starts = sessions.iter().map(|it| it.start(partition, &history));
         let starts: Vec<Offset> = starts.collect();
@@ -274,7 +278,7 @@ async fn count<R: Runtime>(
 }
 
 impl Counted {
-    fn new(session: SessionInfo) -> Self {
+    pub(crate) fn new(session: SessionInfo) -> Self {
         let decoded = decode_subscriptions(&session.subscriptions)
             .ok()
             .zip(Progress::decode(&session.progress).ok());

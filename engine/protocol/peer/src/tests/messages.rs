@@ -267,6 +267,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     .into_iter()
     .chain(front_end_samples())
     .chain(super::view::samples())
+    .chain(super::browse::samples())
     .chain(super::sessions::samples())
     .collect()
 }

@@ -1,0 +1,294 @@
+//! What browsing needs from the core: positions in many partitions, single appends that report
+//! their offset, and calls to several brokers at once.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_log::AppendError;
+use highwater_metadata::acl::Identity;
+use highwater_metadata::quotas::QuotaKey;
+use highwater_partition::{
+    Ack, Acks, DelayedFetch, Isolation, Partition, PartitionKey, ProduceError, ReadBudget, Readable,
+};
+use highwater_protocol_peer::{Call, PeerRejection, Reply, SeekQuery, SeekResult, SeekTarget};
+use highwater_record::{BatchHead, CrcSeed, FrameView, StagedBatch};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::{timeout, yield_now};
+use highwater_types::{BrokerId, Offset, Position};
+
+use super::read::NO_REPLICA;
+use super::{AppendRejection, Router, append_to_leader, unavailable};
+use crate::{Broker, ClientQuotas, QuotaClient, Throttle};
+
+/// The client id under which ACLs and quotas apply to browsing, and with which it publishes.
+pub const BROWSER_CLIENT_ID: &str = "highwater-console";
+
+/// How long the ISR may take to acknowledge a write.
+pub const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A request that its quota would delay for longer is rejected.
+const QUOTA_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// For how long one seek looks up timestamps, which may need reads from disk.
+const TIMESTAMPS_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A seek yields to the other tasks of its core after this many partitions.
+const TURN_PARTITIONS: usize = 32;
+
+/// Why a request to browse or write failed. The texts are whole sentences for the user. Nothing was
+/// written, except possibly after [`BrowseError::OutcomeUnknown`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BrowseError {
+    /// The request is invalid; a retry fails too.
+    #[error("{0}")]
+    Invalid(String),
+    /// The ACLs deny the request; an operator must allow it.
+    #[error("{0}")]
+    Denied(String),
+    /// The topic, partition or session does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The record exceeds a limit; a retry fails too.
+    #[error("{0}")]
+    TooLarge(String),
+    /// The user's quota is exhausted. Retry after this time.
+    #[error("The user's quota is exhausted. Try again in {} s.", .0.as_secs() + 1)]
+    Throttled(Duration),
+    /// The cluster cannot serve the request now. Retry later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The write was not acknowledged, for the reason in this clause. Read before writing again.
+    #[error("The record may or may not be stored: {0}. Look for it before you send it again.")]
+    OutcomeUnknown(String),
+}
+
+impl BrowseError {
+    /// A write was rejected for the temporary reason in the clause `why`.
+    pub fn not_stored(why: &str) -> Self {
+        Self::Unavailable(format!(
+            "The record was not stored: {why}. Try again later."
+        ))
+    }
+}
+
+/// Waits until the quota `key` of `who` allows a transfer. The caller records its bytes in the
+/// result.
+///
+/// # Errors
+/// [`BrowseError::Throttled`].
+pub async fn await_quota<R: Runtime>(
+    (runtime, quotas): (&R, &ClientQuotas<R>),
+    key: QuotaKey,
+    who: &Identity,
+) -> Result<Throttle, BrowseError> {
+    let (user, client_id) = (who.user(), BROWSER_CLIENT_ID);
+    let mut throttle = Throttle::default();
+    if throttle.bind(quotas, key, QuotaClient { user, client_id })
+        && throttle.allowance(quotas) == 0
+    {
+        match throttle.pause(quotas) {
+            pause if pause > QUOTA_PAUSE_MAX => return Err(BrowseError::Throttled(pause)),
+            pause => runtime.sleep(pause).await,
+        }
+    }
+    Ok(throttle)
+}
+
+impl<R: Runtime> Router<R> {
+    /// Sends `calls` concurrently to their brokers, which may include this one, and waits at most
+    /// `limit`. Returns the responses in order; `None` for a broker that did not respond. With
+    /// `needs_one`, returns at the first response, and not before `limit` if there is none.
+    pub async fn call_each(
+        &self,
+        calls: Vec<(BrokerId, Call)>,
+        limit: Duration,
+        needs_one: bool,
+    ) -> Vec<Option<Reply>> {
+        let mut replies = vec![None; calls.len()];
+        let send = |(at, (to, call))| (at, Box::pin(self.call_broker(to, call, limit)));
+        let mut pending: Vec<_> = calls.into_iter().enumerate().map(send).collect();
+        let all = poll_fn(|context| {
+            pending.retain_mut(|(at, call)| {
+                let polled = call.as_mut().poll(context);
+                polled.map(|reply| replies[*at] = reply.ok()).is_pending()
+            });
+            let is_done = match needs_one {
+                true => replies.iter().any(Option::is_some),
+                false => pending.is_empty(),
+            };
+            if is_done {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        timeout(&self.broker.runtime, limit, all).await;
+        replies
+    }
+
+    /// Sends `call`, which appends to `partition`, once to the leader.
+    ///
+    /// # Errors
+    /// [`BrowseError::Unavailable`] or [`BrowseError::OutcomeUnknown`].
+    pub async fn write_once(
+        &self,
+        partition: PartitionKey,
+        call: Call,
+    ) -> Result<Reply, BrowseError> {
+        let no_leader = || BrowseError::not_stored("the partition has no leader");
+        let (leader, _) = self.leader(partition).ok_or_else(no_leader)?;
+        // Longer than the leader's own timeout, whose response has the reason.
+        let limit = WRITE_TIMEOUT + Duration::from_secs(2);
+        match Box::pin(self.call_broker(leader, call, limit)).await {
+            Ok(reply) => Ok(reply),
+            Err(error) if error.may_have_executed() => {
+                Err(BrowseError::OutcomeUnknown(error.to_string()))
+            }
+            Err(error) => Err(BrowseError::not_stored(&error.to_string())),
+        }
+    }
+
+    /// Like [`Router::call`], but `to` may be this broker, to which `limit` does not apply.
+    async fn call_broker(
+        &self,
+        to: BrokerId,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Reply, crate::PeerError> {
+        let broker = &self.broker;
+        if to != broker.metadata.broker() {
+            return self.call(to, call, limit).await;
+        }
+        let caller = broker.local_caller();
+        Ok(Box::pin(broker.handle_peer_call(&caller, call)).await)
+    }
+}
+
+/// Handles `Call::AppendOnce`.
+pub(crate) async fn handle_append_once<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    key: PartitionKey,
+    bytes: Bytes,
+) -> Reply {
+    let impossible = |why: String| Reply::Rejected(PeerRejection::Impossible(why));
+    let appended = {
+        let mut batch = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.0, key.1)) {
+            Ok(batch) => batch,
+            Err(corrupt) => return impossible(corrupt.to_string()),
+        };
+        let catalog = broker.catalog();
+        let Some((partition, topic)) = catalog.with_key(key).zip(catalog.with_id(key.0)) else {
+            return unavailable(NO_REPLICA);
+        };
+        let leader = (partition, &topic.settings);
+        append_to_leader(broker, leader, &mut batch, None, Acks::All)
+    };
+    let appended = match appended {
+        Ok(appended) => appended,
+        Err(error @ AppendRejection::TooLarge(_)) => return impossible(error.to_string()),
+        // Recovery may find the batch of a failed write.
+        Err(AppendRejection::Partition(error @ ProduceError::Log(AppendError::Failed(_)))) => {
+            return Reply::Unacknowledged(error.to_string());
+        }
+        Err(error) => return unavailable(error),
+    };
+    if let Ack::Wait(ack) = appended.ack {
+        let why = match timeout(&broker.runtime, WRITE_TIMEOUT, ack).await {
+            Some(Ok(Ok(()))) => return Reply::Offsets(vec![appended.base_offset]),
+            Some(Ok(Err(error))) => error.to_string(),
+            Some(Err(_)) => "the broker is stopping".to_owned(),
+            None => "the ISR did not acknowledge it in time".to_owned(),
+        };
+        return Reply::Unacknowledged(why);
+    }
+    Reply::Offsets(vec![appended.base_offset])
+}
+
+/// Handles `Call::Seek`.
+pub(crate) async fn handle_seek<R: Runtime>(
+    broker: &Arc<Broker<R>>,
+    query: Box<SeekQuery>,
+) -> Reply {
+    // A deposed leader would move a position back to its own log end offset.
+    if broker.lease_expired() {
+        return unavailable("another broker may lead the partitions");
+    }
+    let (runtime, fetch) = (&broker.runtime, DelayedFetch::new(0));
+    let deadline = runtime.mono() + TIMESTAMPS_TIMEOUT;
+    let (mut results, mut parked) = (Vec::new(), Vec::new());
+    for (index, target) in &query.partitions {
+        let replica = broker.catalog().with_key((query.topic, *index)).cloned();
+        let mut result = replica.as_ref().and_then(|it| resolve(it, *target));
+        match replica.as_ref().zip(result.as_mut()) {
+            Some((replica, result)) if result.offset < result.end => {
+                fetch.wake();
+                let left = deadline.saturating_sub(runtime.mono());
+                if query.wait_ms == 0 && !left.is_zero() {
+                    let lookup = timestamp_of(replica, *result, query.is_backward);
+                    result.timestamp = timeout(runtime, left, lookup).await.flatten();
+                }
+            }
+            Some((replica, result)) if query.wait_ms > 0 => {
+                parked.push(replica.park(&fetch, Isolation::ReadCommitted, result.end));
+            }
+            _ => {}
+        }
+        results.push(result);
+        if results.len() % TURN_PARTITIONS == 0 {
+            yield_now().await;
+        }
+    }
+    if query.wait_ms > 0 {
+        let wait = Duration::from_millis(query.wait_ms.into());
+        timeout(runtime, wait, fetch.woken()).await;
+    }
+    Reply::Positions(results)
+}
+
+/// Returns `None` unless `replica` is a leader that serves reads.
+fn resolve<R: Runtime>(replica: &Partition<R>, target: SeekTarget) -> Option<SeekResult> {
+    let (offsets, epoch) = replica.watermarks(None).ok()?;
+    let offset = match target {
+        SeekTarget::Offset(offset) if offset <= offsets.end => offset,
+        SeekTarget::Offset(_) | SeekTarget::End => offsets.last_stable,
+        SeekTarget::Time(time) => {
+            let found = replica.find_time(time, Isolation::ReadCommitted, Some(epoch), false);
+            found.ok()?.map_or(offsets.last_stable, |it| it.offset)
+        }
+    };
+    Some(SeekResult {
+        offset: offset.max(offsets.start),
+        end: offsets.last_stable,
+        timestamp: None,
+    })
+}
+
+/// See [`SeekResult::timestamp`]. `range` is not empty.
+async fn timestamp_of<R: Runtime>(
+    replica: &Partition<R>,
+    range: SeekResult,
+    is_backward: bool,
+) -> Option<i64> {
+    let budget = ReadBudget {
+        max_bytes: 1,
+        at_least_one: true,
+        tail: false,
+        any_replica: false,
+        stall: false,
+    };
+    let at = match is_backward {
+        true => Offset(range.end.0 - 1),
+        false => range.offset,
+    };
+    let read = replica.read_with_prefetch(at, budget, Isolation::ReadUncommitted, None);
+    let Readable::Stored { bytes, seed, .. } = read.await.ok()? else {
+        unreachable!("the budget excludes the tail cache")
+    };
+    Some(match is_backward {
+        true => (BatchHead::parse(&bytes, Position(0), seed).ok()??.facts).max_timestamp,
+        false => FrameView::decode(&bytes, Position(0)).ok()??.timestamp,
+    })
+}

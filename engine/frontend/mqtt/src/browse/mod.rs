@@ -1,0 +1,125 @@
+//! Shows the sessions, subscriptions and retained messages of the whole cluster, and publishes for a
+//! user who has no MQTT connection.
+//!
+//! ```text
+//!  any broker --MqttCall::Sessions, Tree--> each broker --+--> its hubs, through their mailboxes
+//!                                                         +--> its session coordinators
+//!                                                         '--> the retained index, if it has it
+//! ```
+//! Every query reads the state that the front end keeps anyway. Nothing runs while nobody asks.
+
+mod level;
+mod mailbox;
+mod message;
+mod publish;
+mod sessions;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_metadata::MetadataState;
+use highwater_metadata::state::SESSIONS_TOPIC;
+use highwater_protocol_peer::{Reply, SessionQuery, TreeQuery};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::yield_now;
+use highwater_types::{BrokerId, SessionInfo};
+
+pub(crate) use level::{LevelBuilder, Place};
+pub(crate) use mailbox::{Mailbox, Mailboxes};
+pub use message::{MessageView, MessageViewer, RetainedMessage};
+pub use publish::SingleMessage;
+pub use sessions::{SessionList, SessionView, SubscriptionView};
+
+use crate::MqttFrontend;
+
+/// How long a broker may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a broker works on a query. It then responds with what it has.
+const WORK_TIMEOUT: Duration = Duration::from_millis(600);
+
+/// A scan releases its lock and yields to the other tasks of its core after this many entries.
+pub(crate) const TURN_ENTRIES: usize = 512;
+
+/// A query about the sessions of one broker or one core.
+#[derive(Clone)]
+pub(crate) enum Query {
+    Sessions(Box<SessionQuery>),
+    Tree(Box<TreeQuery>),
+}
+
+/// The brokers that are not fenced, each with the partitions of `__mqtt_sessions` that it leads,
+/// and whether a partition is missing among these.
+fn session_brokers(state: &MetadataState, me: BrokerId) -> (BTreeMap<BrokerId, Vec<u32>>, bool) {
+    let live = state.brokers().filter(|it| !it.fenced).map(|it| it.id);
+    let mut brokers: BTreeMap<_, _> = live.chain([me]).map(|id| (id, Vec::new())).collect();
+    let (topic, mut is_partial) = (state.topic(SESSIONS_TOPIC), false);
+    for (index, partition) in (0..).zip(topic.iter().flat_map(|it| &it.partitions)) {
+        match partition.leader.and_then(|it| brokers.get_mut(&it)) {
+            Some(partitions) => partitions.push(index),
+            None => is_partial = true,
+        }
+    }
+    (brokers, is_partial)
+}
+
+/// How a scan of a session coordinator ended.
+enum Scanned {
+    All,
+    /// It stopped after this client id.
+    Until(String),
+    Unavailable,
+}
+
+impl<R: Runtime> MqttFrontend<R> {
+    /// Handles `MqttCall::Sessions` and `MqttCall::Tree`.
+    pub(crate) async fn handle_browse(&self, query: Query) -> Reply {
+        let deadline = self.broker.runtime().mono() + WORK_TIMEOUT;
+        match query {
+            Query::Sessions(query) => {
+                Reply::SessionPage(Box::new(self.local_sessions(query, deadline).await))
+            }
+            Query::Tree(query) => Reply::Tree(Box::new(self.local_tree(query, deadline).await)),
+        }
+    }
+
+    /// Passes the sessions of `partition` after the client id `after` to `visit`, in order, until
+    /// it returns `false`. After `deadline`, it scans only one turn.
+    async fn scan_coordinator(
+        &self,
+        (partition, after): (u32, &str),
+        deadline: Duration,
+        visit: &mut dyn FnMut(SessionInfo) -> bool,
+    ) -> Scanned {
+        let mut after = after.to_owned();
+        loop {
+            let shard = self.store.coordinators.shard_at(partition);
+            let turn = shard.and_then(|shard| {
+                shard.read(|it| Vec::from_iter(it.sessions_after(&after).take(TURN_ENTRIES)))
+            });
+            let Ok(turn) = turn else {
+                return Scanned::Unavailable;
+            };
+            let is_last = turn.len() < TURN_ENTRIES;
+            for session in turn {
+                after.clone_from(&session.client_id);
+                if !visit(session) {
+                    return Scanned::Until(after);
+                }
+            }
+            if is_last {
+                return Scanned::All;
+            }
+            if self.broker.runtime().mono() >= deadline {
+                return Scanned::Until(after);
+            }
+            yield_now().await;
+        }
+    }
+}
+
+/// How long to wait at `now` for a hub that works until `deadline`.
+fn hub_timeout(now: Duration, deadline: Duration) -> Duration {
+    (deadline + Duration::from_millis(150)).saturating_sub(now)
+}

@@ -1,0 +1,222 @@
+//! Reads and writes records, and shows the MQTT state, of the whole cluster from any broker.
+//!
+//! The requests and the fields of the results are specified in `docs/http.md`.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `records` | finds the positions at the leaders, reads from them, waits, and produces |
+//! | `scan`, `partition_scan` | decide what to read next, and merge the partitions; no I/O |
+//! | `cursor` | the positions between two requests, as text |
+//! | `record_view` | a stored record as a Kafka consumer and as an MQTT subscriber get it |
+//! | `mqtt` | publishes, sessions and the topic tree |
+
+mod cursor;
+mod mqtt;
+mod partition_scan;
+mod record_view;
+mod records;
+mod scan;
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_metadata::acl::{Identity, Operation, ResourceType};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::Semaphore;
+use serde::Serialize;
+
+pub use highwater_broker::access::BrowseError;
+pub use highwater_frontend_kafka::SingleRecord;
+pub use highwater_frontend_mqtt::{SessionList, SessionView, SingleMessage, SubscriptionView};
+pub use mqtt::{ChildView, SubscriberView, TreeView};
+pub use record_view::{BytesView, HeaderView, KafkaView, MqttView, PropertyView, RecordView};
+
+use crate::Server;
+
+/// The maximum `limit` of every request.
+pub const LIMIT_MAX: u32 = 500;
+
+/// How many requests scan at once, which bounds their memory. The others wait.
+const SCANS_MAX: usize = 4;
+
+/// The result of a request. The future is not `Send`.
+pub type Browsed<'a, T> = Pin<Box<dyn Future<Output = Result<T, BrowseError>> + 'a>>;
+
+/// Reads and writes the records of Kafka topics with the rights of `who`.
+pub trait RecordBrowser {
+    /// Reads committed records. Needs READ on the topic.
+    fn read<'a>(&'a self, who: &'a Identity, query: RecordQuery) -> Browsed<'a, RecordPage>;
+
+    /// Writes `record` as a Kafka producer with acks=all does. Without `partition`, the key chooses
+    /// it as in Kafka's Java client. Needs WRITE on the topic, which must exist.
+    fn produce<'a>(
+        &'a self,
+        who: &'a Identity,
+        topic: &'a str,
+        partition: Option<u32>,
+        record: SingleRecord,
+    ) -> Browsed<'a, Written>;
+}
+
+/// Publishes, and shows the MQTT state, with the rights of `who`.
+pub trait MqttBrowser {
+    /// Publishes `message` as an MQTT client does.
+    fn publish<'a>(&'a self, who: &'a Identity, message: SingleMessage) -> Browsed<'a, Written>;
+
+    /// Lists the sessions after the client id `after` whose client ids contain `filter`. Needs
+    /// DESCRIBE on the cluster.
+    fn sessions<'a>(
+        &'a self,
+        who: &'a Identity,
+        after: String,
+        filter: String,
+        limit: u32,
+    ) -> Browsed<'a, SessionList>;
+
+    /// Describes one session. Needs DESCRIBE on the cluster.
+    fn session<'a>(&'a self, who: &'a Identity, client_id: String) -> Browsed<'a, SessionView>;
+
+    /// Returns the children of `path`, or of the root, after the level `after`. Both may be empty
+    /// levels.
+    fn tree<'a>(
+        &'a self,
+        who: &'a Identity,
+        path: Option<String>,
+        after: Option<String>,
+        limit: u32,
+    ) -> Browsed<'a, TreeView>;
+}
+
+/// Where a read starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Seek {
+    /// At this offset in each partition, or at the nearer end of a log that does not have it.
+    Offset(u64),
+    /// After the last committed record.
+    End,
+    /// So that the last `limit` records are returned.
+    Latest,
+    /// At the first record with at least this timestamp, in ms.
+    Time(i64),
+    /// Where the response with this [`RecordPage::cursor`] ended.
+    Cursor(String),
+}
+
+/// A request for records.
+#[derive(Clone, Debug)]
+pub struct RecordQuery {
+    /// The topic's name.
+    pub topic: String,
+    /// `None` for all partitions, or for those of the cursor.
+    pub partition: Option<u32>,
+    /// Where to start.
+    pub seek: Seek,
+    /// Only records whose key, value or Kafka headers contain this text.
+    pub filter: String,
+    /// The maximum number of records: 1 to [`LIMIT_MAX`].
+    pub limit: u32,
+    /// How long to wait if there is no record: at most 10 seconds.
+    pub wait: Duration,
+    /// Whether to skip older records if more than `limit` are waiting.
+    pub is_tail: bool,
+    /// Whether values are truncated at 16 MiB instead of 16 KiB.
+    pub is_full: bool,
+}
+
+/// The response to a [`RecordQuery`].
+#[derive(Debug, Default, Serialize)]
+pub struct RecordPage {
+    /// In offset order within each partition.
+    pub records: Vec<RecordView>,
+    /// For [`Seek::Cursor`].
+    pub cursor: String,
+    /// Whether the cursor is at the end of every available partition.
+    pub is_at_end: bool,
+    /// How many records were examined.
+    pub scanned: u64,
+    /// How many offsets after the starting point were deleted, or were passed over because of
+    /// [`RecordQuery::is_tail`].
+    pub skipped: u64,
+    /// The partitions that could not be read. The cursor keeps their positions.
+    pub unavailable_partitions: Vec<u32>,
+}
+
+/// Where a record was stored.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Written {
+    /// The Kafka topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: u32,
+    /// The offset.
+    pub offset: u64,
+}
+
+/// Implements both traits. It has peer connections of its own, so that large reads do not delay
+/// heartbeats.
+struct Browser<R: Runtime> {
+    server: Server<R>,
+    router: Rc<Router<R>>,
+    scans: Semaphore,
+    /// Spreads the records without a key over the partitions.
+    keyless_count: Cell<usize>,
+}
+
+impl<R: Runtime> Server<R> {
+    /// Creates a browser that belongs to the calling core, whose event loop must be running.
+    pub fn record_browser(&self) -> Box<dyn RecordBrowser> {
+        Browser::new(self)
+    }
+
+    /// Like [`Server::record_browser`].
+    pub fn mqtt_browser(&self) -> Box<dyn MqttBrowser> {
+        Browser::new(self)
+    }
+}
+
+impl<R: Runtime> Browser<R> {
+    fn new(server: &Server<R>) -> Box<Self> {
+        Box::new(Self {
+            server: server.clone(),
+            router: Router::new(server.broker.clone()),
+            scans: Semaphore::new(SCANS_MAX),
+            keyless_count: Cell::new(0),
+        })
+    }
+
+    /// Checks the ACLs, and logs a denial.
+    fn authorize(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        (kind, name): (ResourceType, &str),
+    ) -> Result<(), BrowseError> {
+        let security = &self.server.security;
+        let authorizer = security.authorizer();
+        let decision = authorizer.decide(who, operation, kind, name);
+        match security.enforce(who, operation, (kind, name), decision) {
+            true => Ok(()),
+            false => Err(denied(who, operation, (kind, name))),
+        }
+    }
+}
+
+fn denied(who: &Identity, operation: Operation, (kind, name): (ResourceType, &str)) -> BrowseError {
+    BrowseError::Denied(format!(
+        "The ACLs do not allow {} on {}:{name} to {}. Ask an operator for this right.",
+        operation.name(),
+        kind.name(),
+        who.principal()
+    ))
+}
+
+fn check_limit(limit: u32) -> Result<(), BrowseError> {
+    let invalid = || BrowseError::Invalid(format!("The limit must be 1 to {LIMIT_MAX}."));
+    (1..=LIMIT_MAX)
+        .contains(&limit)
+        .then_some(())
+        .ok_or_else(invalid)
+}

@@ -1,0 +1,245 @@
+//! Publishes MQTT messages, and shows the sessions and the topic tree.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use highwater_broker::access::await_quota;
+use highwater_frontend_mqtt::RetainedMessage;
+use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
+use highwater_metadata::quotas::QuotaKey;
+use highwater_protocol_peer::{TreeChild, TreeLevel, TreeSubscriber};
+use highwater_runtime::Runtime;
+use highwater_runtime::task::timeout;
+use serde::Serialize;
+
+use super::record_view::{FIELD_BYTES, RecordRenderer, StoredRecord, origin};
+use super::records::SEEK_TIMEOUT;
+use super::{
+    Browsed, Browser, BytesView, KafkaView, MqttBrowser, MqttView, RecordView, SessionList,
+    SessionView, SingleMessage, Written, check_limit,
+};
+
+const CLUSTER: (ResourceType, &str) = (ResourceType::Cluster, CLUSTER_NAME);
+
+/// One level of the tree of retained messages and subscriptions.
+#[derive(Debug, Serialize)]
+pub struct TreeView {
+    /// The parent of the level; `None` for the root.
+    pub path: Option<String>,
+    /// The retained message whose topic name is `path`.
+    pub message: Option<RecordView>,
+    /// The Kafka topic to which `message` was written, if the user may read that.
+    pub kafka_topic: Option<String>,
+    /// The subscriptions whose filter is `path`: at most 1,000.
+    pub subscribers: Vec<SubscriberView>,
+    /// Ordered by level.
+    pub children: Vec<ChildView>,
+    /// The level after which the next page starts; `None` on the last page.
+    pub next: Option<String>,
+    /// Whether every broker responded, and no limit on its work was reached.
+    pub is_complete: bool,
+}
+
+/// One subscription of a [`TreeView`].
+#[derive(Debug, Serialize)]
+pub struct SubscriberView {
+    /// The client id.
+    pub client_id: String,
+    /// The granted QoS.
+    pub qos: u8,
+    /// The group of a shared subscription.
+    pub share: Option<String>,
+}
+
+/// One child of a [`TreeView`].
+#[derive(Debug, Serialize)]
+pub struct ChildView {
+    /// The last level of `path`.
+    pub level: String,
+    /// The whole name or filter.
+    pub path: String,
+    /// The retained messages at and below the child.
+    pub retained: u64,
+    /// The subscriptions at and below the child.
+    pub subscriptions: u64,
+    /// Whether one of them is below the child.
+    pub has_children: bool,
+    /// The start of the child's own retained message.
+    pub preview: Option<BytesView>,
+}
+
+impl<R: Runtime> MqttBrowser for Browser<R> {
+    fn publish<'a>(&'a self, who: &'a Identity, message: SingleMessage) -> Browsed<'a, Written> {
+        Box::pin(async move {
+            let published = self.server.mqtt.publish_single(&self.router, who, message);
+            let ((topic, partition), offset) = published.await?;
+            let state = self.server.broker.metadata().state();
+            let name = state.topic_by_id(topic).map(|it| it.name.to_string());
+            Ok(Written {
+                topic: name.unwrap_or_default(),
+                partition,
+                offset: offset.0,
+            })
+        })
+    }
+
+    fn sessions<'a>(
+        &'a self,
+        who: &'a Identity,
+        after: String,
+        filter: String,
+        limit: u32,
+    ) -> Browsed<'a, SessionList> {
+        Box::pin(async move {
+            self.authorize(who, Operation::Describe, CLUSTER)?;
+            check_limit(limit)?;
+            let (_permit, mqtt) = (self.scans.acquire().await, &self.server.mqtt);
+            Ok(mqtt.sessions(&self.router, (after, filter), limit).await)
+        })
+    }
+
+    fn session<'a>(&'a self, who: &'a Identity, client_id: String) -> Browsed<'a, SessionView> {
+        Box::pin(async move {
+            self.authorize(who, Operation::Describe, CLUSTER)?;
+            let _permit = self.scans.acquire().await;
+            self.server.mqtt.session(&self.router, client_id).await
+        })
+    }
+
+    fn tree<'a>(
+        &'a self,
+        who: &'a Identity,
+        path: Option<String>,
+        after: Option<String>,
+        limit: u32,
+    ) -> Browsed<'a, TreeView> {
+        Box::pin(async move {
+            check_limit(limit)?;
+            let quotas = (self.server.broker.runtime(), &*self.server.quotas);
+            let mut throttle = await_quota(quotas, QuotaKey::ConsumerByteRate, who).await?;
+            let _permit = self.scans.acquire().await;
+            let rights = (who, self.allows(who, Operation::Describe, CLUSTER));
+            // One more child tells whether there is a next page.
+            let level =
+                (self.server.mqtt).tree(&self.router, rights, (path.clone(), after), limit + 1);
+            let (mut level, mut buffer) = (level.await, BytesMut::new());
+            let frame = level.message.take();
+            let mut view = TreeView::new(path, level, limit as usize);
+            if let Some(it) =
+                (frame.as_ref()).and_then(|it| RetainedMessage::decode(it, &mut buffer))
+            {
+                let (topic, kafka) = self.source_of(who, &it).await.unzip();
+                view.set_message(&it, topic, kafka.flatten());
+            }
+            throttle.record(quotas.1, view.payload_len());
+            Ok(view)
+        })
+    }
+}
+
+impl<R: Runtime> Browser<R> {
+    /// Checks a right that only adds to a response, so a denial is not logged.
+    fn allows(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        (kind, name): (ResourceType, &str),
+    ) -> bool {
+        let authorizer = self.server.security.authorizer();
+        authorizer.decide(who, operation, kind, name).is_allowed()
+    }
+
+    /// The Kafka topic of `retained` if `who` may read it, and the record if it still exists.
+    async fn source_of(
+        &self,
+        who: &Identity,
+        retained: &RetainedMessage<'_>,
+    ) -> Option<(String, Option<KafkaView>)> {
+        let (broker, key, offset) = (&self.server.broker, retained.partition, retained.offset);
+        let topic = broker
+            .metadata()
+            .state()
+            .topic_by_id(key.0)?
+            .name
+            .to_string();
+        if !self.allows(who, Operation::Read, (ResourceType::Topic, &topic)) {
+            return None;
+        }
+        let read = self.router.read_from_leader(key, offset, 1, Duration::ZERO);
+        let records = timeout(broker.runtime(), SEEK_TIMEOUT, read).await;
+        let records = records.and_then(Result::ok);
+        Some((topic, records.and_then(|it| kafka_view(&it, retained))))
+    }
+}
+
+fn kafka_view(
+    records: &highwater_broker::access::Records,
+    retained: &RetainedMessage<'_>,
+) -> Option<KafkaView> {
+    let mut frames = StoredRecord::frames(records, retained.partition);
+    let (frame, bytes, producer_id) = frames.find(|it| it.0.offset == retained.offset)?;
+    // After an unclean election the offset may hold another record.
+    let is_same = frame.key == Some(retained.message.topic.as_bytes())
+        && frame.timestamp == retained.timestamp;
+    let record = is_same.then(|| StoredRecord::new(&frame, bytes, producer_id))?;
+    Some(RecordRenderer::new(false).kafka_view(&record))
+}
+
+impl TreeView {
+    fn new(path: Option<String>, mut level: TreeLevel, limit: usize) -> Self {
+        let next = (level.children.len() > limit).then(|| level.children[limit - 1].0.clone());
+        level.children.truncate(limit);
+        let child = |(level, child): (String, TreeChild)| ChildView {
+            path: (path.as_ref()).map_or_else(|| level.clone(), |it| format!("{it}/{level}")),
+            level,
+            retained: child.retained_count,
+            subscriptions: child.subscription_count,
+            has_children: child.has_children,
+            preview: (child.preview).map(|(len, start)| BytesView::of_prefix(&start, len as usize)),
+        };
+        let subscriber = |it: TreeSubscriber| SubscriberView {
+            client_id: it.client_id,
+            qos: it.qos,
+            share: it.share,
+        };
+        Self {
+            children: level.children.into_iter().map(child).collect(),
+            path,
+            message: None,
+            kafka_topic: None,
+            subscribers: level.subscribers.into_iter().map(subscriber).collect(),
+            next,
+            is_complete: !level.is_partial,
+        }
+    }
+
+    fn set_message(
+        &mut self,
+        retained: &RetainedMessage<'_>,
+        kafka_topic: Option<String>,
+        kafka: Option<KafkaView>,
+    ) {
+        let mut mqtt = MqttView::new(&retained.message);
+        // Only Kafka consumers learn who published a message.
+        mqtt.client_id.take_if(|_| kafka_topic.is_none());
+        self.kafka_topic = kafka_topic;
+        self.message = Some(RecordView {
+            partition: retained.partition.1,
+            offset: retained.offset.0,
+            timestamp_ms: Some(retained.timestamp).filter(|it| *it != -1),
+            origin: origin(retained.is_from_mqtt),
+            value: Some(BytesView::new(retained.payload, FIELD_BYTES)),
+            kafka,
+            mqtt: Some(mqtt),
+            mqtt_absent: None,
+        });
+    }
+
+    /// The size of the payloads in the response, in bytes.
+    fn payload_len(&self) -> usize {
+        let previews = self.children.iter().flat_map(|it| &it.preview);
+        let payloads = previews.chain(self.message.iter().flat_map(|it| &it.value));
+        let shown = payloads.flat_map(|it| it.text.as_ref().or(it.base64.as_ref()));
+        shown.map(String::len).sum()
+    }
+}

@@ -1,0 +1,119 @@
+//! `/api/mqtt/`: publishing, sessions and the topic tree.
+
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, State};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use highwater_server::browser::{SessionList, SessionView, SingleMessage, TreeView, Written};
+use serde::Deserialize;
+
+use super::records::{Input, decode, invalid_body, invalid_query};
+use crate::{ApiError, AppState, User};
+
+const DEFAULT_LIMIT: u32 = 100;
+
+pub(crate) fn routes() -> Router<AppState> {
+    Router::new()
+        .route("/api/mqtt/publish", post(publish))
+        .route("/api/mqtt/sessions", get(sessions))
+        .route("/api/mqtt/session", get(session))
+        .route("/api/mqtt/tree", get(tree))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PublishBody {
+    topic: String,
+    /// It must be present, so that a retained message is never cleared by omission.
+    #[serde(deserialize_with = "Option::deserialize")]
+    payload: Option<Input>,
+    qos: Option<u8>,
+    retain: Option<bool>,
+    content_type: Option<String>,
+    user_properties: Option<Vec<UserProperty>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UserProperty {
+    key: String,
+    value: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SessionsParameters {
+    after: Option<String>,
+    filter: Option<String>,
+    limit: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SessionParameters {
+    client_id: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TreeParameters {
+    path: Option<String>,
+    after: Option<String>,
+    limit: Option<u32>,
+}
+
+async fn publish(
+    State(state): State<AppState>,
+    User(who): User,
+    body: Result<Json<PublishBody>, JsonRejection>,
+) -> Result<Json<Written>, ApiError> {
+    let Json(body) = body.map_err(invalid_body)?;
+    let properties = body.user_properties.unwrap_or_default().into_iter();
+    let message = SingleMessage {
+        topic: body.topic,
+        payload: decode(body.payload, "payload")?.unwrap_or_default(),
+        qos: body.qos.unwrap_or(0),
+        retain: body.retain.unwrap_or(false),
+        content_type: body.content_type,
+        user_properties: properties.map(|it| (it.key, it.value)).collect(),
+    };
+    let call =
+        (state.engine).call(|engine| async move { engine.mqtt.publish(&who, message).await });
+    Ok(Json(call.await??))
+}
+
+async fn sessions(
+    State(state): State<AppState>,
+    User(who): User,
+    parameters: Result<Query<SessionsParameters>, QueryRejection>,
+) -> Result<Json<SessionList>, ApiError> {
+    let Query(it) = parameters.map_err(invalid_query)?;
+    let (after, filter) = (it.after.unwrap_or_default(), it.filter.unwrap_or_default());
+    let limit = it.limit.unwrap_or(DEFAULT_LIMIT);
+    let call = (state.engine)
+        .call(move |engine| async move { engine.mqtt.sessions(&who, after, filter, limit).await });
+    Ok(Json(call.await??))
+}
+
+async fn session(
+    State(state): State<AppState>,
+    User(who): User,
+    parameters: Result<Query<SessionParameters>, QueryRejection>,
+) -> Result<Json<SessionView>, ApiError> {
+    let Query(SessionParameters { client_id }) = parameters.map_err(invalid_query)?;
+    let call =
+        (state.engine).call(|engine| async move { engine.mqtt.session(&who, client_id).await });
+    Ok(Json(call.await??))
+}
+
+async fn tree(
+    State(state): State<AppState>,
+    User(who): User,
+    parameters: Result<Query<TreeParameters>, QueryRejection>,
+) -> Result<Json<TreeView>, ApiError> {
+    let Query(TreeParameters { path, after, limit }) = parameters.map_err(invalid_query)?;
+    let limit = limit.unwrap_or(DEFAULT_LIMIT);
+    let call = (state.engine)
+        .call(move |engine| async move { engine.mqtt.tree(&who, path, after, limit).await });
+    Ok(Json(call.await??))
+}
