@@ -1,7 +1,7 @@
 //! Groups and transactions on a single-node broker, and the state that survives a crash.
 
 mod lag;
-mod transactions;
+pub mod transactions;
 
 use std::time::Duration;
 

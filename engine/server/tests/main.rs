@@ -3,6 +3,7 @@
 
 mod admin;
 mod admin_random;
+mod browser;
 mod client_limits;
 mod cluster;
 mod cold;

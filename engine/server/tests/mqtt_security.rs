@@ -1,7 +1,7 @@
 //! Tests of MQTT login, ACLs and session ownership, on in-memory brokers.
 
 mod acls;
-mod client;
+pub mod client;
 mod login;
 mod sessions;
 mod shared;

@@ -22,7 +22,7 @@ const TRANSACTIONAL: u16 = 1 << 4;
 const CONTROL: u16 = 1 << 5;
 
 /// A TV2 producer that writes one batch per transaction.
-pub(super) struct Producer {
+pub struct Producer {
     client: Client,
     id: ProducerId,
     epoch: i16,
@@ -33,7 +33,7 @@ fn transactional_id() -> TransactionalId {
 }
 
 impl Producer {
-    pub(super) async fn init(world: &TestRuntime, address: &str) -> Self {
+    pub async fn init(world: &TestRuntime, address: &str) -> Self {
         let mut client = Client::connect(world, address).await;
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(transactional_id()))
@@ -50,7 +50,7 @@ impl Producer {
         panic!("the coordinator does not load");
     }
 
-    pub(super) async fn produce(&mut self, topic: &str, value: &str) -> i16 {
+    pub async fn produce(&mut self, topic: &str, value: &str) -> i16 {
         let mut batch = support::batch_of(&[value]);
         let header = &mut batch.header;
         (header.producer_id, header.producer_epoch) = (self.id.0, self.epoch);
@@ -86,7 +86,7 @@ impl Producer {
         response.topics[0].partitions[0].error_code
     }
 
-    pub(super) async fn end(&mut self, commit: bool) -> i16 {
+    pub async fn end(&mut self, commit: bool) -> i16 {
         let request = EndTxnRequest::default()
             .with_transactional_id(transactional_id())
             .with_producer_id(self.id)

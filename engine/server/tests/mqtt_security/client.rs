@@ -29,6 +29,8 @@ pub struct Client {
     pub acknowledges: bool,
     /// The last authentication data from the broker.
     pub data: Vec<u8>,
+    /// The last packet from the broker.
+    pub last: Bytes,
 }
 
 /// The CONNECT of a clean session that is not stored.
@@ -88,17 +90,7 @@ impl World {
     /// Opens a connection to the broker `node`, or to the only one.
     pub async fn open(&self, node: usize, port: u16) -> Client {
         let address = format!("10.0.0.{}:{port}", node.min(self.servers.len()));
-        let socket = self.runtime.net().connect(&address, SILENCE).await;
-        let (reader, writer) = socket.expect("the broker listens");
-        Client {
-            runtime: self.runtime.clone(),
-            reader,
-            writer,
-            input: BytesMut::new(),
-            version: Version::V5,
-            acknowledges: true,
-            data: Vec::new(),
-        }
+        Client::open(&self.runtime, &address).await
     }
 
     /// Sends `connect`, and returns the response.
@@ -137,6 +129,21 @@ impl World {
 }
 
 impl Client {
+    pub async fn open(runtime: &TestRuntime, address: &str) -> Self {
+        let socket = runtime.net().connect(address, SILENCE).await;
+        let (reader, writer) = socket.expect("the broker listens");
+        Self {
+            runtime: runtime.clone(),
+            reader,
+            writer,
+            input: BytesMut::new(),
+            version: Version::V5,
+            acknowledges: true,
+            data: Vec::new(),
+            last: Bytes::new(),
+        }
+    }
+
     pub async fn write(&mut self, bytes: Bytes) {
         // A test notices a closed connection when it reads.
         let _ = self.writer.write_all(&mut vec![bytes]).await;
@@ -226,6 +233,7 @@ impl Client {
                 return why.to_owned();
             }
         };
+        self.last = Bytes::copy_from_slice(&bytes);
         let packet = Packet::decode(&bytes, self.version, Sender::Server).expect("it is valid");
         let (kind, mut properties) = (packet.packet_type(), Properties::EMPTY);
         let text = match packet {

@@ -1,0 +1,300 @@
+//! Tests of the record and MQTT browsers, on in-memory brokers with two cores each.
+
+mod cursors;
+mod sessions;
+mod tree;
+mod views;
+mod writes;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_broker::{BrokerConfig, ClusterConfig};
+use highwater_metadata::Metadata;
+use highwater_metadata::acl::{Acl, Identity, Operation, PatternType, Permission, ResourceType};
+use highwater_metadata::settings::{SettingsLimits, StaticSettings};
+use highwater_metadata::state::NewTopic;
+use highwater_protocol_kafka::batch::{self, Codec, WireBatch, WireRecord};
+use highwater_protocol_mqtt::{Connect, Packet};
+use highwater_runtime::task::oneshot;
+use highwater_runtime::{Net, Runtime};
+use highwater_server::Server;
+use highwater_server::browser::{
+    BrowseError, BytesView, MqttBrowser, RecordBrowser, RecordPage, RecordQuery, Seek,
+    SingleMessage, SingleRecord,
+};
+use highwater_sim_disk::TestRuntime;
+use highwater_types::{BrokerId, Endpoint};
+
+use crate::mqtt_security::client::{self as mqtt, clean, stored};
+use crate::support::Client;
+
+/// The MQTT port of each core.
+const CORE_PORTS: [u16; 2] = [1883, 1884];
+
+/// Brokers with the authorizer, on which the anonymous user is a super user.
+struct World {
+    runtime: TestRuntime,
+    servers: Vec<Server<TestRuntime>>,
+    /// The browsers of the first broker.
+    records: Box<dyn RecordBrowser>,
+    mqtt: Box<dyn MqttBrowser>,
+    admin: Identity,
+    /// A user to whom the ACLs apply.
+    alice: Identity,
+}
+
+/// Runs `test` on a single node and on a cluster of three.
+fn on_both(test: impl AsyncFn(&World)) {
+    on(1, &test);
+    on(3, &test);
+}
+
+fn on(nodes: u8, test: impl AsyncFn(&World)) {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(
+        Box::pin(async { test(&World::start(&runtime, nodes).await).await })
+            as std::pin::Pin<Box<dyn Future<Output = ()>>>,
+    );
+}
+
+fn config(node: u8, nodes: u8) -> BrokerConfig {
+    let id = node.to_string();
+    let pairs = [
+        ("node.id", id.as_str()),
+        ("authorizer.enable", "true"),
+        ("super.users", "User:ANONYMOUS"),
+        ("listeners", "PLAINTEXT://0.0.0.0:9092"),
+        ("mqtt.listeners", "MQTT://0.0.0.0:1883,B://0.0.0.0:1884"),
+        ("listener.security.protocol.map", "B:PLAINTEXT"),
+        ("mqtt.mapping.rules", "site/# -> site, out <- exposed"),
+        ("mqtt.max.packet.bytes", "100000"),
+    ];
+    let settings = StaticSettings::parse(pairs, SettingsLimits::default());
+    let address = |node: u8| (BrokerId(node.into()), format!("10.0.0.{node}:9093"));
+    BrokerConfig {
+        settings: settings.expect("the settings are valid"),
+        endpoints: vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), 9092)],
+        cluster: (nodes > 1).then(|| ClusterConfig {
+            nodes: (1..=nodes).map(address).collect(),
+            internal: "0.0.0.0:9093".to_owned(),
+            secret: b"a secret of tests".to_vec(),
+        }),
+        tail_bytes: 0,
+    }
+}
+
+fn start(world: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server<TestRuntime>> {
+    let (runtime, (sender, started)) = (world.machine(node), oneshot::channel());
+    runtime.clone().spawn("start", async move {
+        let (config, mut cores) = (config(node, nodes), [Vec::new(), Vec::new()]);
+        let settings = config.settings.listener_settings();
+        for listener in settings.expect("they are consistent").listeners {
+            let port = listener.address.port;
+            let socket = runtime.net().listen(&format!("0.0.0.0:{port}")).await;
+            let core = &mut cores[usize::from(port == CORE_PORTS[1])];
+            core.push((Arc::new(listener), socket.expect("the port is free")));
+        }
+        let started = Server::start(runtime.clone(), config).await;
+        let (server, _) = started.expect("it starts");
+        for listeners in cores {
+            runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
+        }
+        assert!(sender.send(server).is_ok(), "the test waits");
+    });
+    started
+}
+
+impl World {
+    async fn start(runtime: &TestRuntime, nodes: u8) -> Self {
+        let starting: Vec<_> = (1..=nodes).map(|it| start(runtime, it, nodes)).collect();
+        let mut servers = Vec::new();
+        for started in starting {
+            servers.push(started.await.expect("it starts"));
+        }
+        let identity = |user| servers[0].security().identity(user, [10, 0, 0, 9].into());
+        let world = Self {
+            runtime: runtime.clone(),
+            records: servers[0].record_browser(),
+            mqtt: servers[0].mqtt_browser(),
+            admin: identity(Identity::ANONYMOUS),
+            alice: identity("alice"),
+            servers,
+        };
+        world.pass(3_000).await;
+        world
+    }
+
+    async fn pass(&self, ms: u64) {
+        self.runtime.sleep(Duration::from_millis(ms)).await;
+    }
+
+    fn controller(&self) -> &Metadata<TestRuntime> {
+        let mut all = self.servers.iter().map(|it| it.broker().metadata());
+        all.find(|it| it.is_controller()).expect("there is one")
+    }
+
+    async fn create(&self, name: &str, (partitions, replication): (i32, i16), configs: &[&str]) {
+        let config = |text: &&str| {
+            let (key, value) = text.split_once('=').expect("it is KEY=VALUE");
+            (key.to_owned(), Some(value.to_owned()))
+        };
+        let topic = NewTopic {
+            partitions,
+            replication,
+            configs: configs.iter().map(config).collect(),
+            ..NewTopic::named(name)
+        };
+        let created = self.controller().create_topics(&[topic], false).await;
+        assert!(created.expect("the quorum is available")[0].is_ok());
+        self.pass(2_000).await;
+    }
+
+    /// Adds an ACL for alice. `resource` is an MQTT filter, `topic:NAME` or `cluster:NAME`.
+    async fn acl(&self, permission: Permission, operation: Operation, resource: &str) {
+        let (resource_type, name) = match resource.split_once(':') {
+            Some(("cluster", name)) => (ResourceType::Cluster, name),
+            Some((_, name)) => (ResourceType::Topic, name),
+            None => (ResourceType::MqttTopic, resource),
+        };
+        let acl = Arc::new(Acl {
+            resource_type,
+            name: name.to_owned(),
+            pattern: PatternType::Literal,
+            principal: "User:alice".to_owned(),
+            host: "*".to_owned(),
+            operation,
+            permission,
+        });
+        let created = self.controller().create_acls(&[acl]).await;
+        created.expect("the quorum is available");
+        self.pass(500).await;
+    }
+
+    fn leader(&self, topic: &str, partition: u32) -> u8 {
+        let state = self.servers[0].broker().metadata().state();
+        let leader = state.topic(topic).expect("it exists").partitions[partition as usize].leader;
+        leader.expect("it has a leader").0 as u8
+    }
+
+    /// Cuts off `node` from the other brokers, or connects it again.
+    fn set_isolated(&self, node: u8, is_isolated: bool) {
+        let others = (1..=3).filter(|it| *it != node);
+        for (from, to) in others.flat_map(|it| [(node, it), (it, node)]) {
+            match is_isolated {
+                true => self.runtime.net().block(from, to),
+                false => self.runtime.net().unblock(from, to),
+            }
+        }
+    }
+
+    /// A Kafka client of the leader of a partition.
+    async fn kafka(&self, topic: &str, partition: u32) -> Client {
+        let address = format!("10.0.0.{}:9092", self.leader(topic, partition));
+        Client::connect(&self.runtime, &address).await
+    }
+
+    /// Produces one batch, and returns its base offset.
+    async fn produce(&self, topic: &str, partition: u32, records: Vec<WireRecord>) -> u64 {
+        let mut client = self.kafka(topic, partition).await;
+        let batch = batch::write(&WireBatch::of(records), Codec::None).freeze();
+        (client.send_batches(topic, &[&[partition as i32]], &batch, -1)).await;
+        let response = client.produced().await;
+        assert_eq!(response.error_code, 0, "{response:?}");
+        response.base_offset as u64
+    }
+
+    /// Connects to a core of the broker `node`, or of the only one.
+    async fn connect(&self, (node, core): (usize, usize), connect: Connect<'_>) -> mqtt::Client {
+        let address = format!(
+            "10.0.0.{}:{}",
+            node.min(self.servers.len()),
+            CORE_PORTS[core]
+        );
+        let mut client = mqtt::Client::open(&self.runtime, &address).await;
+        let (username, password) = (None, None);
+        client
+            .send(Packet::Connect(Connect {
+                username,
+                password,
+                ..connect
+            }))
+            .await;
+        assert!(client.next().await.starts_with("CONNACK 00"));
+        client
+    }
+
+    async fn read(&self, query: RecordQuery) -> RecordPage {
+        let page = self.records.read(&self.admin, query).await;
+        page.expect("the query is valid")
+    }
+
+    async fn publish(&self, topic: &str, retain: bool) {
+        let message = SingleMessage {
+            retain,
+            ..message(topic)
+        };
+        let published = self.mqtt.publish(&self.admin, message).await;
+        published.expect("the message is valid");
+    }
+}
+
+fn query(topic: &str, seek: Seek) -> RecordQuery {
+    RecordQuery {
+        topic: topic.to_owned(),
+        partition: None,
+        seek,
+        filter: String::new(),
+        limit: 50,
+        wait: Duration::ZERO,
+        is_tail: false,
+        is_full: false,
+    }
+}
+
+/// The query for the records after `page`.
+fn after(topic: &str, page: &RecordPage) -> RecordQuery {
+    query(topic, Seek::Cursor(page.cursor.clone()))
+}
+
+fn bytes(text: &str) -> Option<Bytes> {
+    Some(Bytes::copy_from_slice(text.as_bytes()))
+}
+
+fn record(timestamp: i64, key: &str, value: &str) -> WireRecord {
+    WireRecord::new(timestamp, bytes(key), bytes(value))
+}
+
+/// A message with QoS 1 whose payload is its topic name.
+fn message(topic: &str) -> SingleMessage {
+    SingleMessage {
+        topic: topic.to_owned(),
+        payload: Bytes::copy_from_slice(topic.as_bytes()),
+        qos: 1,
+        ..SingleMessage::default()
+    }
+}
+
+fn text(view: &Option<BytesView>) -> &str {
+    let text = view.as_ref().and_then(|it| it.text.as_deref());
+    text.expect("it is text")
+}
+
+fn values(page: &RecordPage) -> Vec<&str> {
+    page.records.iter().map(|it| text(&it.value)).collect()
+}
+
+/// The name of the error in `result`, and its message.
+fn failure<T: std::fmt::Debug>(result: Result<T, BrowseError>) -> String {
+    format!("{:?}", result.expect_err("it fails"))
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, BrowseError>, name: &str, part: &str) {
+    let failure = failure(result);
+    assert!(
+        failure.starts_with(name) && failure.contains(part),
+        "{failure}"
+    );
+}
