@@ -1,4 +1,4 @@
-//! Link options of the binary: a static RocksDB, and compressed debug sections in release builds.
+//! Links RocksDB statically into the binary.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -23,10 +23,6 @@ fn main() {
         return;
     }
     link_rocksdb_statically();
-    // This keeps both backtraces and a small binary.
-    if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
-        println!("cargo::rustc-link-arg-bins=-Wl,--compress-debug-sections=zlib");
-    }
 }
 
 /// Makes the `-lrocksdb` of `librocksdb-sys` resolve to the system's archives, if it has them all.
