@@ -63,7 +63,8 @@ def check_sandbox(unit, trace):
     equal(set(re.findall(r"\bsocket(?:pair)?\((AF_\w+)", trace)) - set(families.split()), set())
     equal(re.findall(r".*PROT_WRITE\|PROT_EXEC.*", trace), [])
     written = re.findall(r'\bopenat\(AT_FDCWD, "([^"]*)", O_(?:WRONLY|RDWR)', trace)
-    equal([path for path in written if not path.startswith(DATA + "/")], [])
+    # RocksDB names its threads in /proc.
+    equal([path for path in written if not path.startswith((DATA + "/", "/proc/self/task/"))], [])
 
 
 def exercise_storage(machine):
