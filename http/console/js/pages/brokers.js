@@ -72,7 +72,7 @@ function brokerCard(broker, cluster) {
     h("div.part", disk(report, throughput.brokers.get(broker.id))),
     h(
       "div.part",
-      h("header", h("h3", "Listeners")),
+      h("header", h("h3", "Advertised listeners")),
       broker.listeners.length
         ? properties(broker.listeners.map(({ name, address }) => [name, h("code", address)]))
         : figure(count(null)),

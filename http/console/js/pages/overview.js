@@ -54,7 +54,7 @@ export function overviewPage() {
     data
       ? [
           !cluster.error && health(data),
-          keyFigures(data, topics.data),
+          keyFigures(data, topics.data, groups.data),
           h(
             "div.columns",
             ["kafka", "mqtt"].map((protocol) => traffic(data, protocol, unit, SPANS_MS[span])),
@@ -87,7 +87,8 @@ function health({ health: { status, reasons }, cluster_id }) {
   );
 }
 
-function keyFigures(cluster, topics) {
+function keyFigures(cluster, topics, groups) {
+  const activeCount = groups?.groups.filter((group) => group.members > 0).length;
   const internalCount = topics?.topics.filter((topic) => topic.is_internal).length;
   const { brokers } = cluster;
   const running = brokers.filter(({ state }) => state === "up" || state === "draining");
@@ -127,7 +128,12 @@ function keyFigures(cluster, topics) {
         : cluster.partitions > 0 && cluster.under_replicated === 0 && "All replicas in sync",
       tone: problem?.[2],
     },
-    { label: "Consumer groups", href: link("/groups"), value: count(cluster.groups) },
+    {
+      label: "Consumer groups",
+      href: link("/groups"),
+      value: count(cluster.groups),
+      note: cluster.groups > 0 && groups && `${count(activeCount)} with members`,
+    },
     {
       label: "Log size",
       href: link("/brokers"),

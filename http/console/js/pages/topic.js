@@ -227,7 +227,10 @@ function settingsTab({ settings }) {
     {
       title: "Value",
       isWide: true,
-      cell: (one) => [h("code", one.value ?? "null"), h("span.muted.gloss", readable(one))],
+      cell: (one) => [
+        one.value ? h("code", one.value) : h("span.absent", "none"),
+        h("span.muted.gloss", readable(one)),
+      ],
     },
     {
       title: "Source",

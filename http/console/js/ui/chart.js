@@ -80,7 +80,9 @@ function gridStep(largest, isBytes) {
   if (isBytes && least / unit > 250)
     return unit * [256, 512, 1024].find((size) => size >= least / unit);
   const magnitude = unit * 10 ** Math.floor(Math.log10(least / unit));
-  return magnitude * [1, 1.5, 2, 2.5, 5, 10].find((factor) => factor * magnitude >= least);
+  return (
+    magnitude * [1, 1.5, 2, 2.5, 3, 4, 5, 7.5, 10].find((factor) => factor * magnitude >= least)
+  );
 }
 
 function lines(series, samples, x, y) {
