@@ -22,7 +22,7 @@ use super::{Client, ClientError, Cluster, Right, TIMEOUT, Topic};
 const CREATE_TOPICS_MAX: i16 = 7;
 /// Later versions identify topics by a structure that also allows topic ids.
 const DELETE_TOPICS_MAX: i16 = 5;
-const DESCRIBE_CONFIGS_MAX: i16 = 4;
+pub(super) const DESCRIBE_CONFIGS_MAX: i16 = 4;
 
 /// Kafka's BROKER_NOT_AVAILABLE error code.
 const BROKER_NOT_AVAILABLE: i16 = 8;
@@ -74,6 +74,8 @@ impl fmt::Display for ConfigResource<'_> {
 /// The operation codes of IncrementalAlterConfigs.
 const OP_SET: i8 = 0;
 const OP_DELETE: i8 = 1;
+const OP_APPEND: i8 = 2;
+const OP_SUBTRACT: i8 = 3;
 
 /// A topic to create.
 #[derive(Clone, Debug)]
@@ -227,11 +229,45 @@ impl Client {
                 .with_config_operation(if value.is_some() { OP_SET } else { OP_DELETE })
                 .with_value(value.as_deref().map(text))
         };
+        self.apply(owner, changes.iter().map(change).collect())
+    }
+
+    /// Atomically appends the comma-separated `items` to the list `key`, unless it has them.
+    ///
+    /// # Errors
+    /// As [`Client::alter_configs`].
+    pub fn append_config(
+        &mut self,
+        owner: ConfigResource<'_>,
+        key: &str,
+        items: &str,
+    ) -> Result<(), ClientError> {
+        self.apply(owner, vec![list_change(key, OP_APPEND, items)])
+    }
+
+    /// Atomically removes the comma-separated `items` from the list `key`.
+    ///
+    /// # Errors
+    /// As [`Client::alter_configs`].
+    pub fn subtract_config(
+        &mut self,
+        owner: ConfigResource<'_>,
+        key: &str,
+        items: &str,
+    ) -> Result<(), ClientError> {
+        self.apply(owner, vec![list_change(key, OP_SUBTRACT, items)])
+    }
+
+    fn apply(
+        &mut self,
+        owner: ConfigResource<'_>,
+        changes: Vec<AlterableConfig>,
+    ) -> Result<(), ClientError> {
         let (kind, name) = owner.resource();
         let resource = AlterConfigsResource::default()
             .with_resource_type(kind)
             .with_resource_name(text(&name))
-            .with_configs(changes.iter().map(change).collect());
+            .with_configs(changes);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let response = self.call(&request, ALTER_CONFIGS_MAX)?;
         for result in response.responses {
@@ -319,6 +355,13 @@ impl Client {
         )?;
         Ok(response.low_watermark)
     }
+}
+
+fn list_change(key: &str, operation: i8, items: &str) -> AlterableConfig {
+    AlterableConfig::default()
+        .with_name(text(key))
+        .with_config_operation(operation)
+        .with_value(Some(text(items)))
 }
 
 /// Source: Kafka, `DescribeConfigsResponse.ConfigSource`.

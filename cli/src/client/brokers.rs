@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{Client, ClientError, Connection, Right};
 
-const DESCRIBE_CLUSTER_MAX: i16 = 2;
+pub(super) const DESCRIBE_CLUSTER_MAX: i16 = 2;
 const DESCRIBE_QUORUM_MAX: i16 = 2;
 const UNREGISTER_BROKER_MAX: i16 = 0;
 
@@ -129,7 +129,10 @@ impl Client {
 
 impl Connection {
     /// Like [`Client::quorum`], but queries this connection's broker.
-    pub(super) fn quorum(&mut self) -> Result<Quorum, ClientError> {
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn quorum(&mut self) -> Result<Quorum, ClientError> {
         Quorum::read(&self.call(&Quorum::request(), DESCRIBE_QUORUM_MAX)?)
     }
 }

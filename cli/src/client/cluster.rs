@@ -14,7 +14,7 @@ const MQTT_NAME_HINT: &str = "this is not a valid Kafka topic name. MQTT message
                               mqtt.messages, with their MQTT topic as the key";
 
 /// The highest Metadata version that this client supports.
-const METADATA_MAX: i16 = 12;
+pub(super) const METADATA_MAX: i16 = 12;
 
 /// Cluster metadata, as returned by one broker.
 #[derive(Clone, Debug, Default)]
@@ -188,7 +188,10 @@ pub(super) fn partitions_text(topic: &Topic) -> String {
     }
 }
 
-fn read(response: &MetadataResponse, wanted: Option<&str>) -> Result<Cluster, ClientError> {
+pub(super) fn read(
+    response: &MetadataResponse,
+    wanted: Option<&str>,
+) -> Result<Cluster, ClientError> {
     let mut cluster = Cluster::default();
     for broker in &response.brokers {
         let host = broker.host.as_str();

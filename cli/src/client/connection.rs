@@ -1,6 +1,7 @@
 //! A connection to one broker: version negotiation, requests and responses.
 
 mod cancellable;
+mod pipeline;
 mod sasl;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 
 use super::{CONNECT_LIMIT, ClientError, TIMEOUT};
 use crate::login::{DialError, Login, LoginError, Stream, is_timeout, is_tls_alert, reason};
+
+pub use pipeline::ProducePipeline;
 
 /// The maximum response size. A peer that announces a larger frame is not a Kafka broker.
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -83,22 +86,29 @@ impl Connection {
             (DialError::Handshake(_), addr) => closed(addr, login),
             (DialError::Login(error), _) => error.into(),
         })?;
-        let mut connection = Self {
-            addr,
-            stream,
-            login: login.clone(),
-            login_due: Some(Instant::now()),
-            has_served: false,
-            timeout: CONNECT_LIMIT,
-            throttled_until: None,
-            correlation_id: 0,
-            served: BTreeMap::new(),
-        };
+        let mut connection = Self::over(addr, stream, login, CONNECT_LIMIT);
         connection.start().map_err(|error| match error {
             ClientError::Broken { addr, .. } => closed(addr, login),
             error => error,
         })?;
         Ok(connection)
+    }
+
+    /// Wraps `stream`, whose read timeout is `timeout`, and sends nothing. The next steps are
+    /// [`Connection::negotiate_versions`] and [`Connection::authenticate_if_due`].
+    #[must_use]
+    pub fn over(addr: String, stream: Stream, login: &Login, timeout: Duration) -> Self {
+        Self {
+            addr,
+            stream,
+            login: login.clone(),
+            login_due: Some(Instant::now()),
+            has_served: false,
+            timeout,
+            throttled_until: None,
+            correlation_id: 0,
+            served: BTreeMap::new(),
+        }
     }
 
     fn start(&mut self) -> Result<(), ClientError> {
@@ -123,7 +133,11 @@ impl Connection {
         self.throttled_until = Some(Instant::now() + pause);
     }
 
-    fn negotiate_versions(&mut self) -> Result<(), ClientError> {
+    /// Sends ApiVersions, and returns the number of APIs that the broker serves.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn negotiate_versions(&mut self) -> Result<usize, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("highwater"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
@@ -142,7 +156,7 @@ impl Connection {
             self.served
                 .insert(api.api_key, (api.min_version, api.max_version));
         }
-        Ok(())
+        Ok(self.served.len())
     }
 
     /// Sends `request` in the highest version that both sides support, up to `version_max`, and
@@ -232,7 +246,7 @@ impl Connection {
         if FOR_CONTROLLER.iter().any(|api| *api as i16 == Q::KEY) {
             self.await_controller()?;
         }
-        self.receive(Q::Response::header_version(version))
+        self.receive(self.correlation_id, Q::Response::header_version(version))
     }
 
     /// Sends one of Highwater's own requests and waits for the response.
@@ -242,14 +256,14 @@ impl Connection {
             let frame = call.encode_request(this.correlation_id.cast_unsigned());
             let sent = this.stream.send(&frame.concat());
             sent.map_err(|error| this.broken(&error))?;
-            this.receive(0)
+            this.receive(this.correlation_id, 0)
         })?;
         let reply = Reply::decode_admin_response(response);
         reply.map_err(|error| self.malformed(error.to_string()))
     }
 
-    /// Reads the response to the last request and returns its body.
-    fn receive(&mut self, header_version: i16) -> Result<Bytes, ClientError> {
+    /// Reads the next response, which must have `correlation_id`, and returns its body.
+    fn receive(&mut self, correlation_id: i32, header_version: i16) -> Result<Bytes, ClientError> {
         let mut prefix = [0; 4];
         self.stream
             .read_exact(&mut prefix)
@@ -269,10 +283,10 @@ impl Connection {
         let mut frame = frame.freeze();
         let header = ResponseHeader::decode(&mut frame, header_version)
             .map_err(|error| self.malformed(error.to_string()))?;
-        if header.correlation_id != self.correlation_id {
+        if header.correlation_id != correlation_id {
             let why = format!(
-                "correlation id {} in the response to request {}",
-                header.correlation_id, self.correlation_id
+                "correlation id {} in the response to request {correlation_id}",
+                header.correlation_id
             );
             return Err(self.malformed(why));
         }

@@ -6,7 +6,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use super::{Client, ClientError, Right};
 
 /// Later versions batch several keys.
-const FIND_COORDINATOR_MAX: i16 = 3;
+pub(super) const FIND_COORDINATOR_MAX: i16 = 3;
 
 /// The key of a FindCoordinator request.
 #[derive(Clone, Copy, Debug)]

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol_kafka::batch;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -180,6 +181,47 @@ impl Client {
         isolation: Isolation,
         wait_ms: i32,
     ) -> Result<Vec<Fetched>, ClientError> {
+        let mut fetched = Vec::new();
+        for (leader, found) in self.fetch_raw(cluster, topic, positions, isolation, wait_ms)? {
+            let records = found.records.unwrap_or_default();
+            let batches = batch::read(&records).map_err(|error| ClientError::Corrupt {
+                addr: leader,
+                why: format!("{}-{}: {error}", topic.name, found.partition_index),
+            })?;
+            let aborted = found.aborted_transactions.iter().flatten();
+            let aborted = aborted.map(|one| Aborted {
+                producer_id: *one.producer_id,
+                first_offset: one.first_offset,
+            });
+            if let Some(offset) = positions.get(&found.partition_index) {
+                let empty = Fetched::new(found.partition_index, found.error_code, *offset);
+                fetched.push(empty.with_batches(batches, aborted.collect()));
+            }
+        }
+        Ok(fetched)
+    }
+
+    /// Converts the error code of a fetched partition into a result.
+    ///
+    /// # Errors
+    /// [`ClientError::Rejected`] unless `code` is 0.
+    pub fn check_fetch(&self, topic: &str, partition: i32, code: i16) -> Result<(), ClientError> {
+        let what = format!("fetch {topic}-{partition}");
+        self.check(Right::Topic("read", topic), what, code, None)
+    }
+
+    /// Like [`Client::fetch`], but returns each partition undecoded, with its leader's address.
+    ///
+    /// # Errors
+    /// As [`Client::fetch`].
+    pub fn fetch_raw(
+        &mut self,
+        cluster: &Cluster,
+        topic: &Topic,
+        positions: &BTreeMap<i32, i64>,
+        isolation: Isolation,
+        wait_ms: i32,
+    ) -> Result<Vec<(String, PartitionData)>, ClientError> {
         let partitions: Vec<i32> = positions.keys().copied().collect();
         let mut fetched = Vec::new();
         let leaders = by_leader(cluster, topic, &partitions)?;
@@ -211,26 +253,8 @@ impl Client {
                 response.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
             self.throttle(&leader, response.throttle_time_ms);
             ClientError::check(format!("fetch {:?}", topic.name), response.error_code, None)?;
-            for found in response
-                .responses
-                .into_iter()
-                .flat_map(|topic| topic.partitions)
-            {
-                let records = found.records.unwrap_or_default();
-                let batches = batch::read(&records).map_err(|error| ClientError::Corrupt {
-                    addr: leader.clone(),
-                    why: format!("{}-{}: {error}", topic.name, found.partition_index),
-                })?;
-                let aborted = found.aborted_transactions.iter().flatten();
-                let aborted = aborted.map(|one| Aborted {
-                    producer_id: *one.producer_id,
-                    first_offset: one.first_offset,
-                });
-                if let Some(offset) = positions.get(&found.partition_index) {
-                    let empty = Fetched::new(found.partition_index, found.error_code, *offset);
-                    fetched.push(empty.with_batches(batches, aborted.collect()));
-                }
-            }
+            let found = response.responses.into_iter().flat_map(|it| it.partitions);
+            fetched.extend(found.map(|found| (leader.clone(), found)));
         }
         Ok(fetched)
     }

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::{Client, ClientError, Cluster, NewTopic, Right, TIMEOUT, Topic};
 
 /// Later versions identify topics by id.
-const PRODUCE_MAX: i16 = 12;
+pub(super) const PRODUCE_MAX: i16 = 12;
 const INIT_PRODUCER_ID_MAX: i16 = 4;
 
 /// The error code that InitProducerId returns while there is no controller.
@@ -35,15 +35,15 @@ const QUIET_MAX: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const ACK_LIMIT_MS: i32 = 8_000;
 
-/// The producer's `acks` setting.
+/// The producer's `acks` setting, with its value on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// acks=0: do not wait.
-    None,
+    None = 0,
     /// acks=1: wait for the leader.
-    Leader,
+    Leader = 1,
     /// acks=all: wait for all in-sync replicas.
-    All,
+    All = -1,
 }
 
 /// The location of a produced batch.
@@ -258,11 +258,6 @@ impl Producer {
         let topic = TopicProduceData::default()
             .with_name(TopicName(StrBytes::from_string(self.topic.name.clone())))
             .with_partition_data(vec![data]);
-        let acks = match self.acks {
-            Acks::None => 0,
-            Acks::Leader => 1,
-            Acks::All => -1,
-        };
         // Without a producer id a batch is not retried, so it gets a longer timeout.
         let (answer_limit, ack_limit) = match self.identity {
             Some(_) => (RESPONSE_TIMEOUT, ACK_LIMIT_MS),
@@ -270,7 +265,7 @@ impl Producer {
         };
         let request = ProduceRequest::default()
             .with_transactional_id(None)
-            .with_acks(acks)
+            .with_acks(self.acks as i16)
             .with_timeout_ms(ack_limit)
             .with_topic_data(vec![topic]);
         if self.acks == Acks::None {

@@ -4,7 +4,6 @@ mod handoff;
 mod membership;
 mod printer;
 mod reader;
-mod signals;
 mod sink;
 mod style;
 

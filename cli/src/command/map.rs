@@ -240,11 +240,20 @@ fn change<T>(
     let text = Rules::new(rules)?.to_string();
     let setting = (RULES_SETTING.to_owned(), Some(text.clone()));
     client.alter_configs(ConfigResource::AllBrokers, &[setting])?;
+    await_rules(client, &|active| active == text)?;
+    Ok(result)
+}
+
+/// Waits until the text of the active rules of every live broker satisfies `is_applied`.
+pub(super) fn await_rules(
+    client: &mut Client,
+    is_applied: &dyn Fn(&str) -> bool,
+) -> Result<(), Failure> {
     let (began, mut pending) = (Instant::now(), Vec::new());
     for (id, addr) in client.cluster()?.brokers {
         pending = loop {
             match client.mapping(Some(&addr)) {
-                Ok(status) if status.active == text => break status.pending,
+                Ok(status) if is_applied(&status.active) => break status.pending,
                 // A broker that has just died gets the rules before it serves again.
                 Err(error) if error.is_unreachable() => break pending,
                 Ok(_) if began.elapsed() < TIMEOUT => thread::sleep(POLL_INTERVAL),
@@ -253,8 +262,7 @@ fn change<T>(
             }
         };
     }
-    report_pending(&pending)?;
-    Ok(result)
+    report_pending(&pending)
 }
 
 fn not_applied(broker: i32) -> Failure {

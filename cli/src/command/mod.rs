@@ -4,16 +4,20 @@
 //! [`failure`].
 
 pub mod acl;
+pub mod bench;
 mod bootstrap;
 pub mod cluster;
 mod completions;
 pub mod config;
 mod confirm;
 pub mod consume;
+pub mod demo;
+pub mod doctor;
 pub mod each;
 pub mod failure;
 pub mod format;
 pub mod group;
+mod interrupt;
 pub mod jsonl;
 mod lines;
 pub mod log;
@@ -26,10 +30,12 @@ pub mod place;
 pub mod produce;
 pub mod publish;
 pub mod quota;
+mod scratch;
 pub mod secure;
 pub mod session;
 pub mod start;
 pub mod subscribe;
+mod terminal;
 pub mod topic;
 pub mod txn;
 pub mod user;
@@ -119,6 +125,12 @@ enum Command {
     /// Allow, deny, list, delete and test what users may do.
     #[command(subcommand)]
     Acl(acl::AclCommand),
+    /// Follow a Kafka client's connections hop by hop, and name the one that is broken.
+    Doctor(doctor::DoctorArgs),
+    /// Measure throughput and latency.
+    Bench(bench::BenchArgs),
+    /// Show MQTT sensors arriving as Kafka records.
+    Demo(demo::DemoArgs),
     /// Inspect and repair the files of a data directory.
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -212,6 +224,9 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Secure(command) => secure::run(command),
         Command::User(command) => user::run(command),
         Command::Acl(command) => acl::run(command),
+        Command::Doctor(args) => doctor::run(args),
+        Command::Bench(args) => bench::run(&args),
+        Command::Demo(args) => demo::run(&args),
         Command::Log(command) => log::run(command),
         Command::Config(command) => config::run(command),
         Command::Completions(args) => completions::run(&args),

@@ -1,4 +1,4 @@
-//! The options and argument parsers that `pub` and `sub` share.
+//! The options and argument parsers of the commands that use MQTT.
 
 use clap::Args;
 use highwater_protocol_mqtt::{QoS, topic};
@@ -8,7 +8,7 @@ use super::MQTT;
 use super::bootstrap::{self, Addresses};
 use super::failure::Failure;
 use super::login_args::LoginArgs;
-use crate::login::Sasl;
+use crate::login::{Login, Sasl};
 use crate::mqtt::Connection;
 use crate::units;
 
@@ -45,17 +45,7 @@ impl MqttArgs {
         };
         let login = self.login.login(&config, Mechanism::Plain)?;
         address.check_protocol(&login)?;
-        match &login.sasl {
-            Some(Sasl::Token { .. }) => {
-                return Err(Failure::usage(
-                    "MQTT clients cannot log in with a token. Use --user NAME or --cert FILE.",
-                ));
-            }
-            Some(Sasl::Password { user, .. }) => {
-                string(user).map_err(|why| Failure::usage(format!("invalid user name: {why}")))?;
-            }
-            None => {}
-        }
+        check_login(&login)?;
         let (addr, client_id) = (address.mqtt(&login), self.client_id.as_deref());
         Ok(Connection::open(
             &addr,
@@ -63,6 +53,41 @@ impl MqttArgs {
             client_id.unwrap_or(""),
             self.keep_alive,
         )?)
+    }
+}
+
+/// The MQTT listener of a command that also uses the Kafka listener, with the same login.
+#[derive(Args)]
+pub(super) struct MqttListener {
+    /// The MQTT listener of the same cluster [default: the bootstrap host; port 1883, or 8883 with
+    /// TLS].
+    #[arg(long, value_name = "HOST:PORT", env = MQTT, hide_env_values = true)]
+    #[arg(value_parser = bootstrap::parse_mqtt)]
+    mqtt: Option<Addresses>,
+}
+
+impl MqttListener {
+    /// Returns the listener's address as `host:port`.
+    pub(super) fn resolve(&self, bootstrap: &Addresses, login: &Login) -> Result<String, Failure> {
+        let default = || bootstrap.clone().without_ports();
+        let address = self.mqtt.clone().unwrap_or_else(default);
+        address.check_protocol(login)?;
+        check_login(login)?;
+        Ok(address.mqtt(login))
+    }
+}
+
+/// Rejects credentials that MQTT cannot carry.
+pub(super) fn check_login(login: &Login) -> Result<(), Failure> {
+    match &login.sasl {
+        Some(Sasl::Token { .. }) => Err(Failure::usage(
+            "MQTT clients cannot log in with a token. Use --user NAME or --cert FILE.",
+        )),
+        Some(Sasl::Password { user, .. }) => match string(user) {
+            Ok(_) => Ok(()),
+            Err(why) => Err(Failure::usage(format!("invalid user name: {why}"))),
+        },
+        None => Ok(()),
     }
 }
 

@@ -91,7 +91,7 @@ enum Compression {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum AcksArg {
+pub(super) enum AcksArg {
     /// Wait for all in-sync replicas.
     All,
     /// Wait for the leader only.
@@ -100,6 +100,16 @@ enum AcksArg {
     /// Do not wait.
     #[value(name = "0")]
     None,
+}
+
+impl From<AcksArg> for Acks {
+    fn from(acks: AcksArg) -> Self {
+        match acks {
+            AcksArg::All => Self::All,
+            AcksArg::Leader => Self::Leader,
+            AcksArg::None => Self::None,
+        }
+    }
 }
 
 /// Runs `produce`.
@@ -236,11 +246,7 @@ impl Session<'_> {
             let args = self.args;
             let found = client.topic(&args.topic, false);
             let is_missing = found.is_err_and(|error| error.is_unknown_topic());
-            let acks = match args.acks {
-                AcksArg::All => Acks::All,
-                AcksArg::Leader => Acks::Leader,
-                AcksArg::None => Acks::None,
-            };
+            let acks = args.acks.into();
             let codec = match args.compression {
                 Compression::None => Codec::None,
                 Compression::Gzip => Codec::Gzip,

@@ -9,8 +9,8 @@ mod tls;
 pub use client_config::ClientConfig;
 pub use error::LoginError;
 pub use sasl::{Exchange, SECRET_BYTES_MAX, Sasl, read_secret};
-pub use stream::{DialError, Stream, is_closed, is_timeout, is_tls_alert, reason};
-pub use tls::{Tls, provider};
+pub use stream::{DialError, Stream, connect_socket, is_closed, is_timeout, is_tls_alert, reason};
+pub use tls::{Tls, host, provider};
 
 /// The security settings of a command. The default is plaintext without authentication.
 #[derive(Clone, Default)]

@@ -1,7 +1,7 @@
 //! A blocking connection to a broker, with or without TLS.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
@@ -42,8 +42,17 @@ impl Stream {
     /// # Errors
     /// See [`DialError`].
     pub fn dial(addr: &str, tls: Option<&Tls>, timeout: Duration) -> Result<Self, DialError> {
+        let tcp = connect(addr, timeout).map_err(DialError::Connect)?;
+        Self::over(tcp, addr, tls)
+    }
+
+    /// Completes the TLS handshake, if any, on `tcp`, which is connected to `addr`.
+    ///
+    /// # Errors
+    /// See [`DialError`].
+    pub fn over(tcp: TcpStream, addr: &str, tls: Option<&Tls>) -> Result<Self, DialError> {
         let mut socket = Socket {
-            tcp: connect(addr, timeout).map_err(DialError::Connect)?,
+            tcp,
             is_closed: false,
         };
         let Some(tls) = tls else {
@@ -69,6 +78,15 @@ impl Stream {
         match &self.0 {
             Inner::Plain(reader) => &reader.get_ref().tcp,
             Inner::Tls(stream) => &stream.sock.tcp,
+        }
+    }
+
+    /// The peer's certificate in DER; `None` without TLS.
+    #[must_use]
+    pub fn peer_certificate(&self) -> Option<&[u8]> {
+        match &self.0 {
+            Inner::Plain(_) => None,
+            Inner::Tls(stream) => Some(stream.conn.peer_certificates()?.first()?),
         }
     }
 
@@ -160,17 +178,24 @@ impl Write for Socket {
 fn connect(addr: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut rejected = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
     for addr in addr.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&addr, timeout) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(timeout))?;
-                stream.set_write_timeout(Some(timeout))?;
-                return Ok(stream);
-            }
+        match connect_socket(&addr, timeout) {
+            Ok(stream) => return Ok(stream),
             Err(error) => rejected = error,
         }
     }
     Err(rejected)
+}
+
+/// Connects to one IP address. `timeout` limits the attempt, and each later read and write.
+///
+/// # Errors
+/// If the connection is refused or times out.
+pub fn connect_socket(addr: &SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(addr, timeout)?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    Ok(stream)
 }
 
 /// Whether the first bytes from a peer are a TLS alert record (RFC 8446, 5.1).

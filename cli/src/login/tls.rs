@@ -158,7 +158,8 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 /// The host of `HOST:PORT`, without the brackets of an IPv6 address.
-fn host(addr: &str) -> &str {
+#[must_use]
+pub fn host(addr: &str) -> &str {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     host.trim_matches(['[', ']'])
 }

@@ -25,7 +25,8 @@ impl Connection {
             let version = this.version::<Q>(version_max)?;
             this.send(request, version)?;
             this.await_response(limit, is_cancelled)?;
-            let mut response = this.receive(Q::Response::header_version(version))?;
+            let mut response =
+                this.receive(this.correlation_id, Q::Response::header_version(version))?;
             Q::Response::decode(&mut response, version)
                 .map_err(|error| this.malformed(error.to_string()))
         })

@@ -22,7 +22,10 @@ const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_millis(1_050);
 impl Connection {
     /// Authenticates if the connection is new or its session is about to expire. No response may be
     /// outstanding. An idle connection may also re-authenticate after the expiry.
-    pub(super) fn authenticate_if_due(&mut self) -> Result<(), ClientError> {
+    ///
+    /// # Errors
+    /// [`ClientError::Login`] if the login fails. Others: see [`ClientError`].
+    pub fn authenticate_if_due(&mut self) -> Result<(), ClientError> {
         let is_due = self.login_due.is_some_and(|due| due <= Instant::now());
         let Some(sasl) = self.login.sasl.as_ref().filter(|_| is_due).cloned() else {
             return Ok(());

@@ -13,11 +13,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::super::failure::Failure;
+use super::super::interrupt;
 use super::super::output;
 use super::handoff::{Assignment, Handoff};
 use super::printer::Printer;
 use super::reader::{Offsets, RETRY_PAUSE};
-use super::signals;
 use super::sink::Sink;
 use crate::client::{ClientError, Member};
 
@@ -58,7 +58,8 @@ struct Membership {
 pub(super) fn run(member: Member, printer: Printer) -> Result<(), Failure> {
     let handoff = Arc::clone(&printer.handoff);
     let no_thread = |error: io::Error| Failure::failed(format!("cannot start a thread: {error}"));
-    signals::stop_on_signal(Arc::clone(&handoff)).map_err(no_thread)?;
+    let stopped = Arc::clone(&handoff);
+    interrupt::on_signal(Box::new(move || stopped.stop(None))).map_err(no_thread)?;
     // The thread is never joined: it may be blocked on standard output when the process exits.
     let thread = thread::Builder::new().name("printer".to_owned());
     thread.spawn(|| printer.run()).map_err(no_thread)?;

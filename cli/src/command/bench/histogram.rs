@@ -30,10 +30,15 @@ impl Default for Histogram {
 impl Histogram {
     /// Records `duration`; values beyond the last octave are counted in it.
     pub fn record(&mut self, duration: Duration) {
+        self.record_many(duration, 1);
+    }
+
+    /// Records `duration` `count` times.
+    pub fn record_many(&mut self, duration: Duration, count: u64) {
         let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let at = bucket(ns).min(self.buckets.len() - 1);
-        self.buckets[at] += 1;
-        self.count += 1;
+        self.buckets[at] += count;
+        self.count += count;
         self.max_ns = self.max_ns.max(ns);
     }
 
@@ -66,7 +71,7 @@ impl Histogram {
         for (at, count) in self.buckets.iter().enumerate() {
             seen += count;
             if seen >= wanted {
-                return middle_ns(at as u64) / 1e6;
+                return (middle_ns(at as u64) / 1e6).min(self.max_ms());
             }
         }
         0.0

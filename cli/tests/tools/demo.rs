@@ -1,0 +1,86 @@
+//! `demo` shows both directions, and removes only what it has created.
+
+use crate::harness::{failure_of, succeeded};
+use crate::{ADMIN, Site, directory, interrupt};
+
+impl Site {
+    /// The topic names of all retained messages. It adds `last/a`, so the list is never empty.
+    fn retained(&self) -> Vec<String> {
+        self.ok("pub --retain last/a 1");
+        let lines = self.ok("sub # --idle-timeout 1s");
+        let names = lines.lines().filter_map(|line| line.split(' ').next());
+        names.map(str::to_owned).collect()
+    }
+}
+
+#[test]
+fn both_directions_are_shown_in_80_columns() {
+    let text = Site::secured("").ok(&format!("demo --duration 1s {ADMIN}"));
+    for part in [
+        "/kitchen/temp ",
+        " offset 0",
+        "mqtt.retain=1",
+        "property source=thermostat",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert!(
+        text.lines().all(|line| line.chars().count() <= 80),
+        "{text}"
+    );
+    assert!(!text.contains('\x1b'), "{text}");
+}
+
+#[test]
+fn ctrl_c_removes_only_what_the_demo_created() {
+    let site = Site::start("--nodes 3");
+    site.ok("map set before/# before");
+    let demo = site.spawn("demo --duration 0");
+    site.await_records();
+    site.ok("map set during/# during");
+    succeeded(&["demo"], interrupt(demo));
+    assert_eq!(site.rules(), ["before/#", "during/#"]);
+    assert_eq!(site.topics(), [""; 0]);
+    assert_eq!(site.retained(), ["last/a"]);
+}
+
+#[test]
+fn the_rules_of_the_settings_file_apply_again_and_get_no_message() {
+    for filter in ["other/#", "+/+/temp"] {
+        let dir = directory();
+        let settings = format!("\"mqtt.mapping.rules\" = \"{filter} -> mine\"");
+        std::fs::write(dir.path().join("broker.toml"), settings).expect("it is writable");
+        let site = Site::start_in(
+            dir,
+            "127.0.0.1:0",
+            "--config broker.toml --mqtt 127.0.0.1:0",
+        );
+        site.ok("demo --duration 1s");
+        assert_eq!(
+            (site.rules(), site.topics()),
+            (vec![filter.to_owned()], vec![])
+        );
+        let source = site.column("config get mqtt.mapping.rules", "source");
+        assert_eq!(source, ["broker, static"]);
+    }
+}
+
+#[test]
+fn keep_leaves_everything_and_says_how_to_remove_it() {
+    let site = Site::start("");
+    let text = site.ok("demo --duration 1s --keep");
+    let name = site.topics().pop().expect("the topic is kept");
+    assert_eq!(site.rules(), [format!("{name}/#")]);
+    assert!(site.retained().contains(&format!("{name}/kitchen/temp")));
+    assert!(
+        text.contains(&format!("highwater topic delete {name}")),
+        "{text}"
+    );
+}
+
+#[test]
+fn without_a_broker_it_says_how_to_start_one() {
+    let (code, stderr) = failure_of(&["demo", "-b", "127.0.0.1:1"]);
+    assert_eq!(code, Some(3));
+    assert!(stderr.contains("`highwater start`"), "{stderr}");
+}
