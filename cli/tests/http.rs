@@ -3,6 +3,8 @@
 #[path = "http/cluster_view.rs"]
 mod cluster_view;
 mod harness;
+#[path = "http/records.rs"]
+mod records;
 
 use std::fs;
 use std::io::{Read, Write};
