@@ -7,6 +7,7 @@ import time
 import mqtt
 from brokers import Baseline, Highwater, Kafka, Load
 from clusters import FLAT, catch_up, cluster, scale
+from monitoring import metrics
 from security import acls, tls
 
 # Parameters of the produce rows, as documented in docs/benchmarks.md.
@@ -292,7 +293,7 @@ def restart(bench):
 
 ROWS = {row.__name__: row for row in (
     start, produce, produce_sync_many, produce_compressed, requests, tail, fetch, e2e, e2e_sync,
-    transactions, compaction, tls, acls, restart, cluster, catch_up, scale, *mqtt.ROWS)}
+    transactions, compaction, tls, acls, metrics, restart, cluster, catch_up, scale, *mqtt.ROWS)}
 
 # The figures that a run prints after each measurement.
 SHOWN = {"mb_s", "mb_cpu_s", "broker_cpu_s_mreq",

@@ -127,6 +127,24 @@ SECURITY_LINES = [
     ("acls", "cpu_ratio", "the same for broker CPU per request", "", None),
 ]
 
+# load, description, its rate with the unit, its CPU cost with the unit
+METRICS_LOADS = [
+    ("requests", "1 record a request", ("requests_s", "requests/s"), ("broker_cpu_s_mreq", "s/M requests")),
+    ("batches", "batches of 1 KiB records", ("mb_s", "MB/s"), ("broker_cpu_s_gb", "s/GB")),
+]
+METRICS_CASES = {"scraped": "a scrape every second", "unscraped": "no scrape", "baseline": "the baseline"}
+
+METRICS_LINES = [
+    line
+    for load, name, (rate, rate_unit), (cpu, cpu_unit) in METRICS_LOADS
+    for case, words in METRICS_CASES.items()
+    for line in (
+        (f"metrics_{load}_{case}", rate, f"{name}, {words}: rate", rate_unit, None),
+        (f"metrics_{load}_{case}", cpu, "the same: broker CPU", cpu_unit, None),
+        (f"metrics_{load}_{case}", "rate_ratio", "rate with scrapes / this rate", "", ("value", ">=", 0.98)),
+    )
+]
+
 MQTT_LINES = [
     ("mqtt_fan_out", "messages_s", "QoS 0 fan-out, 1 to 500: rate", "deliveries/s", ("ratio", ">=", 1)),
     ("mqtt_fan_out", "lost", "the same: lost", "deliveries", ("value", "<=", 0)),
@@ -206,6 +224,11 @@ MQTT_LINES = [
 QUOTIENTS = {
     ("acls", "rate_ratio"): ("requests_s", f"acls_{ACL_COUNT}", "acls_0"),
     ("acls", "cpu_ratio"): ("broker_cpu_s_mreq", f"acls_{ACL_COUNT}", "acls_0"),
+    **{
+        (f"metrics_{load}_{case}", "rate_ratio"): (rate, f"metrics_{load}_scraped", f"metrics_{load}_{case}")
+        for load, _, (rate, _), _ in METRICS_LOADS
+        for case in ("unscraped", "baseline")
+    },
     ("mqtt_stalled", "p99_ratio"): ("p99_ms", "mqtt_stalled_1", "mqtt_stalled_0"),
     **{
         (row, "cpu_ratio"):
@@ -313,6 +336,7 @@ def markdown(result):
         *kafka_table(result),
         *goal_table(result, TXN_AND_COMPACTION_LINES, kafka_peer(result)),
         *goal_table(result, SECURITY_LINES, kafka_peer(result)),
+        *goal_table(result, METRICS_LINES, kafka_peer(result)),
         *goal_table(result, MQTT_LINES, "mosquitto"),
         *render(["not measured", "error"], failures),
     ]
