@@ -62,5 +62,5 @@ pub use limits::response_memory::ResponseMemory;
 pub use membership::registration::ControllerCallError;
 pub use peer::{PeerError, Peers};
 pub use quotas::{ClientQuotas, QuotaClient, Throttle};
-pub use security::{Authenticated, Login, LoginFailed, Security, Step};
+pub use security::{Authenticated, Login, LoginFailed, Security, SecurityCounters, Step};
 pub use usage::Usage;

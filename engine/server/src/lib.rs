@@ -24,6 +24,7 @@ use highwater_metadata::settings::{self, Protocol};
 use highwater_runtime::{DiskError, Listener, Runtime};
 
 use crate::cluster_view::Reporter;
+use crate::metrics::TopicAppends;
 
 /// A running broker. Clones share it and may be sent to other cores.
 ///
@@ -35,7 +36,9 @@ pub struct Server<R: Runtime> {
     quotas: Arc<ClientQuotas<R>>,
     kafka: Arc<KafkaFrontend<R>>,
     mqtt: Arc<MqttFrontend<R>>,
+    quotas: Arc<ClientQuotas<R>>,
     reporter: Arc<Reporter<R>>,
+    topic_appends: Arc<TopicAppends>,
 }
 
 impl<R: Runtime> Server<R> {
@@ -86,7 +89,9 @@ impl<R: Runtime> Server<R> {
                 quotas,
                 kafka,
                 mqtt,
+                quotas,
                 reporter,
+                topic_appends: Arc::default(),
             },
             report,
         ))

@@ -11,6 +11,7 @@ mod grown;
 mod health;
 mod majority;
 mod members;
+mod metrics;
 mod misplaced;
 mod restored_directory;
 mod scrub;

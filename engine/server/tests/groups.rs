@@ -1,6 +1,7 @@
 //! Groups and transactions on a single-node broker, and the state that survives a crash.
 
 mod lag;
+mod metrics;
 pub mod transactions;
 
 use std::time::Duration;

@@ -9,6 +9,7 @@ mod cluster;
 mod cold;
 mod failing_disk;
 mod groups;
+mod metrics;
 mod mqtt_security;
 mod quotas;
 mod random_requests;

@@ -3,6 +3,7 @@
 mod acls;
 pub mod client;
 mod login;
+mod metrics;
 mod sessions;
 mod shared;
 

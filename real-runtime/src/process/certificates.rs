@@ -62,6 +62,12 @@ impl Certificates {
         RealNet::new(self.inter_broker.clone())
     }
 
+    /// The contexts, each with the name of its listener or `inter-broker`.
+    pub(super) fn contexts(&self) -> impl Iterator<Item = (&str, &Arc<TlsContext>)> {
+        let listeners = self.listeners.iter().map(|(name, it)| (&**name, it));
+        listeners.chain(self.inter_broker.iter().map(|it| ("inter-broker", it)))
+    }
+
     /// Keeps the contexts current, in tasks on this core.
     ///
     /// # Errors

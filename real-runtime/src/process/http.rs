@@ -17,7 +17,9 @@ use highwater_server::Server;
 use highwater_types::BrokerId;
 use tokio::sync::oneshot;
 
+use super::certificates::Certificates;
 use super::listeners::{Bound, ListenerPlan, Socket};
+use super::metrics::ProcessMetrics;
 use super::{ProcessError, limits, start_error};
 use crate::net::ByteStream;
 use crate::runtime::{EventLoop, RealRuntime};
@@ -31,9 +33,10 @@ const CONNECTIONS_MAX: u64 = 256;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Builds the parts of `server` that handlers call. Runs in the event loop of the API thread.
-fn engine(server: &Server<RealRuntime>) -> Engine {
+fn engine(server: &Server<RealRuntime>, certificates: Certificates) -> Engine {
     Engine {
         cluster: server.cluster_view(),
+        metrics: Box::new(ProcessMetrics::new(server, certificates)),
         logins: server.logins(),
         records: server.record_browser(),
         mqtt: server.mqtt_browser(),
@@ -47,6 +50,7 @@ impl Stream for ByteStream {}
 pub(super) struct Http {
     pub lifecycle: Lifecycle,
     engine: EngineHandle,
+    certificates: Certificates,
     /// Empty if the broker has no HTTP listener.
     threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -66,6 +70,7 @@ impl Http {
         if !plan.has_http() {
             return Ok(http);
         }
+        http.certificates = plan.certificates.clone();
         let (config, handshake_limit) = config(plan, settings, runtime);
         let (plan, runtime) = (plan.clone(), runtime.clone());
         let (lifecycle, engine) = (http.lifecycle.clone(), http.engine.clone());
@@ -96,9 +101,10 @@ impl Http {
             return Ok(());
         }
         let (own, handle) = (server.clone(), self.engine.clone());
+        let certificates = self.certificates.clone();
         let (sender, attached) = oneshot::channel();
         self.spawn("highwater-api", async move || {
-            handle.attach(engine(&own));
+            handle.attach(engine(&own, certificates));
             let _ = sender.send(());
         })?;
         attached.await.expect("the thread runs until it is stopped");

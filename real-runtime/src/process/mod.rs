@@ -16,6 +16,7 @@ mod listeners;
 mod local_broker;
 mod local_cluster;
 mod members;
+mod metrics;
 mod node;
 mod notify;
 mod ports;

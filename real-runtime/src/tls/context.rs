@@ -1,5 +1,6 @@
 //! The certificates of one listener, or of the connections between brokers, and their reloading.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -36,6 +37,7 @@ pub struct TlsContext {
     loaded: Mutex<Arc<Loaded>>,
     /// The files that were last loaded or rejected, and those that the last reload read.
     history: Mutex<[Result<Files, TlsFileError>; 2]>,
+    has_failed_reload: AtomicBool,
     created: Instant,
     connect_log: LogLimiter,
 }
@@ -75,6 +77,7 @@ impl TlsContext {
             settings: settings.clone(),
             loaded: Mutex::new(Arc::new(files.parse(settings.client_auth)?)),
             history: Mutex::new([Ok(files.clone()), Ok(files)]),
+            has_failed_reload: AtomicBool::new(false),
             created: Instant::now(),
             connect_log: LogLimiter::default(),
         }))
@@ -93,10 +96,21 @@ impl TlsContext {
         last.clone_from(&files);
         if is_due {
             tried.clone_from(&files);
-            let loaded = files?.parse(self.settings.client_auth)?;
-            *lock(&self.loaded) = Arc::new(loaded);
+            let loaded = files.and_then(|it| it.parse(self.settings.client_auth));
+            (self.has_failed_reload).store(loaded.is_err(), Ordering::Relaxed);
+            *lock(&self.loaded) = Arc::new(loaded?);
         }
         Ok(is_due)
+    }
+
+    /// Whether the files were rejected when [`TlsContext::reload`] last tried to apply them.
+    pub fn has_failed_reload(&self) -> bool {
+        self.has_failed_reload.load(Ordering::Relaxed)
+    }
+
+    /// When the broker's certificate expires, if that is known.
+    pub fn expiry(&self) -> Option<SystemTime> {
+        Some(self.loaded().validity?.not_after.to_system_time())
     }
 
     /// A sentence for the operator if the broker's certificate is not valid at `now`, or expires

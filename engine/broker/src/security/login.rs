@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
+use highwater_metadata::settings::Protocol;
 use highwater_runtime::{Runtime, warn};
 use highwater_sasl::{
     ClientFirst, Credential, Mechanism, SaslError, ScramHash, ScramServer, TokenError,
@@ -23,6 +24,7 @@ use super::{LOG_PAUSE, Security, logged};
 /// A login in progress.
 #[derive(Debug)]
 pub struct Login {
+    protocol: Protocol,
     mechanism: Mechanism,
     peer: SocketAddr,
     /// The name that the client claims; empty until it has sent one.
@@ -33,8 +35,9 @@ pub struct Login {
 impl Login {
     /// Starts a login of the client at `peer`. Its listener must have `mechanism` enabled.
     #[must_use]
-    pub fn new(mechanism: Mechanism, peer: SocketAddr) -> Self {
+    pub fn new(protocol: Protocol, mechanism: Mechanism, peer: SocketAddr) -> Self {
         Self {
+            protocol,
             mechanism,
             peer,
             user: String::new(),
@@ -101,17 +104,23 @@ impl<R: Runtime> Security<R> {
     /// [`LoginFailed`].
     pub async fn check_password(
         &self,
+        protocol: Protocol,
         peer: SocketAddr,
         user: &str,
         password: &[u8],
     ) -> Result<Authenticated, LoginFailed> {
-        let mut login = Login::new(Mechanism::Plain, peer);
+        let mut login = Login::new(protocol, Mechanism::Plain, peer);
         let proven = self.verify_password(&mut login, user, password).await;
         Ok(self.conclude(&login, proven).await?.0)
     }
 
-    /// Logs that the login of `peer` failed for a reason that only the front end sees.
-    pub fn log_failure(&self, peer: SocketAddr, why: std::fmt::Arguments<'_>) {
+    /// Logs and counts that the login of `peer` failed for a reason that only the front end sees.
+    pub fn log_failure(&self, protocol: Protocol, peer: SocketAddr, why: std::fmt::Arguments<'_>) {
+        self.counters.count_failure(protocol, None);
+        self.warn_of_failure(peer, why);
+    }
+
+    fn warn_of_failure(&self, peer: SocketAddr, why: std::fmt::Arguments<'_>) {
         if let Some(suppressed) = self.failure_log.try_log(self.runtime.mono(), LOG_PAUSE) {
             warn!(
                 self.runtime,
@@ -151,7 +160,8 @@ impl<R: Runtime> Security<R> {
             "" => String::new(),
             user => format!(" as \"{}\"", logged(user)),
         };
-        self.log_failure(login.peer, format_args!("{mechanism}{user}: {error}"));
+        self.counters.count_failure(login.protocol, Some(mechanism));
+        self.warn_of_failure(login.peer, format_args!("{mechanism}{user}: {error}"));
         self.delay_failure().await;
         let why = match error {
             SaslError::UnknownUser | SaslError::WrongPassword => {

@@ -3,6 +3,7 @@
 //! A front end carries the messages of a login to [`Security::step`], keeps the resulting
 //! [`Identity`] with the connection, and asks an [`Authorizer`] before each operation.
 
+mod counters;
 mod login;
 
 use std::fmt;
@@ -19,6 +20,7 @@ use highwater_runtime::{LogLimiter, Runtime, info};
 use highwater_sasl::{Jwks, JwksError};
 
 use crate::Broker;
+pub use counters::SecurityCounters;
 pub use login::{Authenticated, Login, LoginFailed, Step};
 
 /// Minimum interval between log lines about failed logins, and between those about denials.
@@ -39,6 +41,7 @@ pub struct Security<R: Runtime> {
     checks: Semaphore,
     failure_log: LogLimiter,
     denial_log: LogLimiter,
+    counters: SecurityCounters,
 }
 
 impl<R: Runtime> Security<R> {
@@ -53,7 +56,13 @@ impl<R: Runtime> Security<R> {
             checks: Semaphore::new(1),
             failure_log: LogLimiter::default(),
             denial_log: LogLimiter::default(),
+            counters: SecurityCounters::default(),
         })
+    }
+
+    /// The counters for metrics.
+    pub fn counters(&self) -> &SecurityCounters {
+        &self.counters
     }
 
     /// The settings, which are static.
@@ -113,6 +122,7 @@ impl<R: Runtime> Security<R> {
         if decision.is_allowed() {
             return true;
         }
+        self.counters.denials.add(1);
         if let Some(suppressed) = self.denial_log.try_log(self.runtime.mono(), LOG_PAUSE) {
             let (principal, name) = (logged(who.principal()), logged(name));
             let (operation, kind, why) = (operation.name(), kind.name(), self.explain(decision));

@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, Broker, Next, PartialRequest, Throttle};
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::Listener;
+use highwater_metadata::settings::{Listener, Protocol};
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
@@ -279,7 +279,9 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             let runtime = self.frontend.broker.runtime();
             if runtime.mono() >= end && !runtime.planted_bug("bug.login-never-expires") {
                 let why = format_args!("its session expired before it logged in again (KIP-368)");
-                self.frontend.security.log_failure(self.caller.peer, why);
+                self.frontend
+                    .security
+                    .log_failure(Protocol::Kafka, self.caller.peer, why);
                 // Earlier requests were accepted, and their batches are appended.
                 return self.send_all().await.and(Err(Closed));
             }

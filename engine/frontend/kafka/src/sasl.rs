@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use highwater_broker::{Authenticated, Login, Step};
-use highwater_metadata::settings::Listener;
+use highwater_metadata::settings::{Listener, Protocol};
 use highwater_protocol_kafka::message::messages::{
     ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
@@ -76,7 +76,7 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
             None => (None, self.frame_after_api_versions().await?),
         };
         let (mechanism, has_headers) = self.handshake(&frame, previous).await?;
-        let mut login = Login::new(mechanism, self.caller.peer);
+        let mut login = Login::new(Protocol::Kafka, mechanism, self.caller.peer);
         loop {
             let frame = self.next_frame().await?;
             let (header, message) = match has_headers {
@@ -267,7 +267,9 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
 
     /// Logs why the login failed.
     fn fail<T>(&self, why: std::fmt::Arguments<'_>) -> Option<T> {
-        self.frontend.security.log_failure(self.caller.peer, why);
+        self.frontend
+            .security
+            .log_failure(Protocol::Kafka, self.caller.peer, why);
         None
     }
 }

@@ -56,6 +56,16 @@ impl Protocol {
         (Self::Http, "http.listeners"),
     ];
 
+    /// The value of the label `protocol` in metrics.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Kafka => "kafka",
+            Self::Mqtt | Self::MqttWebSocket => "mqtt",
+            Self::Http => "http",
+        }
+    }
+
     /// The name of a listener that is given only an address.
     #[must_use]
     pub fn default_listener_name(self) -> &'static str {

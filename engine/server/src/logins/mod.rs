@@ -10,6 +10,7 @@ use std::time::Duration;
 pub use highwater_broker::{Accepted, LoginFailed};
 use highwater_broker::{Login, Security, Step};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
+use highwater_metadata::settings::Protocol;
 use highwater_runtime::Runtime;
 use highwater_sasl::{Mechanism, bearer_message};
 
@@ -101,14 +102,17 @@ impl<R: Runtime> Logins for BrokerLogins<R> {
         password: &'a [u8],
     ) -> PendingLogin<'a, Identity> {
         Box::pin(async move {
-            let client = self.security.check_password(peer, user, password).await?;
+            let client = self
+                .security
+                .check_password(Protocol::Http, peer, user, password)
+                .await?;
             Ok(client.identity)
         })
     }
 
     fn check_jwt<'a>(&'a self, peer: SocketAddr, jwt: &'a str) -> PendingLogin<'a, Identity> {
         Box::pin(async move {
-            let login = Login::new(Mechanism::OAuthBearer, peer);
+            let login = Login::new(Protocol::Http, Mechanism::OAuthBearer, peer);
             match self.security.step(login, &bearer_message(jwt)).await? {
                 Step::Done(client, _) => Ok(client.identity),
                 Step::Challenge(..) => unreachable!("OAUTHBEARER has one step"),
@@ -125,7 +129,10 @@ impl<R: Runtime> Logins for BrokerLogins<R> {
         Box::pin(async move {
             // Read before the check, so that a change during the check also ends the session.
             let users = self.security.users();
-            let client = self.security.check_password(peer, user, password).await?;
+            let client = self
+                .security
+                .check_password(Protocol::Http, peer, user, password)
+                .await?;
             let lifetime = client.lifetime.unwrap_or(Duration::MAX);
             let lifetime = lifetime.min(SESSION_LIFETIME);
             let words = [(); 4].map(|()| format!("{:016x}", self.runtime.draw("session-token")));
@@ -141,7 +148,7 @@ impl<R: Runtime> Logins for BrokerLogins<R> {
         let user = self.sessions().user_of(token, &users, now);
         if user.is_none() {
             let why = format_args!("the session token is unknown or no longer valid");
-            self.security.log_failure(peer, why);
+            self.security.log_failure(Protocol::Http, peer, why);
         }
         Some(self.security.identity(&user?, peer.ip()))
     }

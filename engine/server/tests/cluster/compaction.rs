@@ -8,9 +8,11 @@ use highwater_protocol_kafka::message::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use highwater_protocol_kafka::message::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use highwater_server::metrics::Metric;
 use highwater_types::{CompactionState, Offset};
 
 use super::*;
+use crate::metrics::scrape;
 
 /// The cleaner looks for work every 15 s, and a tombstone needs two passes on every replica.
 const PASSES: Duration = Duration::from_secs(90);
@@ -222,5 +224,33 @@ fn a_corrupt_compacted_segment_is_repaired_from_another_replica() {
             .await;
             assert_eq!(offsets(&world, node).await, [1, 2]);
         }
+    });
+}
+
+#[test]
+fn metrics_show_the_dirty_ratio_before_a_pass_and_the_bytes_after_it() {
+    let world = TestRuntime::new(40);
+    world.block_on(async {
+        let nodes = three_with_policy(&world, "compact").await;
+        configure(
+            &world,
+            &nodes,
+            &[("min.compaction.lag.ms", "9000000000000")],
+        )
+        .await;
+        write(&world, &nodes, "a=1 a=2 a=3").await;
+        world.sleep(PASSES).await;
+        let before = scrape(&nodes[0].broker.0).await;
+        assert_eq!(before.get(Metric::DirtyRatio, &[]), 1);
+        assert_eq!(before.get(Metric::CompactionPasses, &[]), 0);
+
+        configure(&world, &nodes, &[("min.compaction.lag.ms", "0")]).await;
+        world.sleep(PASSES).await;
+        let after = scrape(&nodes[0].broker.0).await;
+        assert_eq!(after.0.sum(Metric::DirtyRatio, &[]), Some(0.0));
+        assert_eq!(after.get(Metric::CompactionPasses, &[]), 1);
+        let bytes = [Metric::CompactionRead, Metric::CompactionWritten];
+        let [read, written] = bytes.map(|it| after.get(it, &[]));
+        assert!(0 < written && written < read, "{written} of {read}");
     });
 }

@@ -15,8 +15,10 @@ use highwater_protocol_kafka::message::messages::{
     ProduceRequest, TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use highwater_runtime::task::timeout;
+use highwater_server::metrics::Metric;
 
 use super::*;
+use crate::metrics::scrape;
 
 const TRANSACTIONAL: u16 = 1 << 4;
 const CONTROL: u16 = 1 << 5;
@@ -287,5 +289,39 @@ fn a_transaction_completes_although_one_of_its_topics_was_deleted() {
             read_committed(&mut producer.client).await,
             (vec!["a".to_owned()], true)
         );
+    });
+}
+
+#[test]
+fn metrics_count_transactions_by_outcome_and_show_the_open_one() {
+    let world = TestRuntime::with_sync_time(1, SYNC);
+    world.block_on(async {
+        let (broker, _, address) = start_with(&world, NO_DELAY).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let mut producer = Producer::init(&world, &address).await;
+        for commit in [true, true, true, false, false] {
+            assert_eq!(producer.produce("t", "v").await, 0);
+            assert_eq!(producer.end(commit).await, 0);
+        }
+        assert_eq!(producer.produce("t", "v").await, 0);
+        world.sleep(Duration::from_secs(4)).await;
+        let open = scrape(&broker.0).await;
+        assert_eq!(open.get(Metric::TransactionsOpen, &[]), 1);
+        assert_eq!(open.get(Metric::TransactionOldest, &[]), 4);
+        let offsets = [Metric::LastStable, Metric::HighWatermark];
+        assert_eq!(offsets.map(|it| open.get(it, &["t", "0"])), [10, 11]);
+
+        world.sleep(Duration::from_secs(10)).await;
+        assert_eq!(client.read("t", 0).await.len(), 12, "with the markers");
+        let after = scrape(&broker.0).await;
+        let outcomes = ["committed", "aborted", "timed_out"];
+        assert_eq!(
+            outcomes.map(|it| after.get(Metric::Transactions, &[it])),
+            [3, 2, 1]
+        );
+        assert_eq!(after.get(Metric::TransactionsOpen, &[]), 0);
+        assert_eq!(after.get(Metric::RecordsIn, &["kafka"]), 6);
+        assert_eq!(after.get(Metric::RecordsOut, &["kafka"]), 6);
     });
 }

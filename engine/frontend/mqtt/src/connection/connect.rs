@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::Listener;
+use highwater_metadata::settings::{Listener, Protocol};
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
@@ -76,7 +76,11 @@ pub(super) async fn accept<R: Runtime>(
                 Some(Err(reason)) => Err(reason?),
                 None => {
                     let why = "MQTT: it took longer than connection.authentication.timeout.ms";
-                    (hub.frontend.security).log_failure(peer, format_args!("{why}"));
+                    (hub.frontend.security).log_failure(
+                        Protocol::Mqtt,
+                        peer,
+                        format_args!("{why}"),
+                    );
                     return None;
                 }
             };

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, Login, Step};
 use highwater_metadata::acl::Identity;
+use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
 use highwater_runtime::{Reader, Runtime, Writer};
 use highwater_sasl::Mechanism;
@@ -80,7 +81,10 @@ pub(super) async fn log_in<R: Runtime>(
         ),
         (None, Some(user)) => {
             let password = connect.password.unwrap_or_default();
-            return match security.check_password(*peer, user, password).await {
+            return match security
+                .check_password(Protocol::Mqtt, *peer, user, password)
+                .await
+            {
                 Ok(client) => Ok(without_exchange(client.identity)),
                 Err(_) => Err(Some(ReasonCode::BAD_USER_NAME_OR_PASSWORD)),
             };
@@ -101,7 +105,9 @@ async fn exchange<R: Runtime>(
     let connect = decode_connect(&input.buffered()[..len]);
     let packet_bytes_max = super::connect::options_of(&connect).packet_bytes_max;
     let (_, first) = authentication(connect.properties);
-    let mut step = security.step(Login::new(mechanism, peer), first).await;
+    let mut step = security
+        .step(Login::new(Protocol::Mqtt, mechanism, peer), first)
+        .await;
     let (reason, why) = loop {
         let (login, challenge) = match step {
             Ok(Step::Challenge(login, challenge)) => (login, challenge),
@@ -160,7 +166,9 @@ pub(super) async fn reauthenticate<R: Runtime>(
         return Err(connection.reject(ReasonCode::PACKET_TOO_LARGE, why));
     }
     let (current, data) = match (decode_auth(packet, mechanism), login.take()) {
-        (Some((ReasonCode::RE_AUTHENTICATE, data)), None) => (Login::new(mechanism, *peer), data),
+        (Some((ReasonCode::RE_AUTHENTICATE, data)), None) => {
+            (Login::new(Protocol::Mqtt, mechanism, *peer), data)
+        }
         (Some((ReasonCode::CONTINUE_AUTHENTICATION, data)), Some(login)) => (*login, data),
         _ => return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, NOT_CONTINUED)),
     };
@@ -189,7 +197,7 @@ pub(super) async fn reauthenticate<R: Runtime>(
 /// Logs and delays a failure that is not about the credentials.
 async fn fail<R: Runtime>(hub: &Hub<R>, peer: SocketAddr, why: &str) {
     let security = &hub.frontend.security;
-    security.log_failure(peer, format_args!("MQTT: {why}"));
+    security.log_failure(Protocol::Mqtt, peer, format_args!("MQTT: {why}"));
     security.delay_failure().await;
 }
 

@@ -1,0 +1,221 @@
+//! The name, type, labels and meaning of every metric. `docs/monitoring.md` has the same table.
+
+/// A Prometheus metric type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Only increases while the process runs.
+    Counter,
+    /// A current value.
+    Gauge,
+    /// A distribution of durations.
+    Histogram,
+}
+
+/// The description of one metric.
+#[derive(Debug)]
+pub struct Family {
+    /// The full name.
+    pub name: &'static str,
+    /// The type.
+    pub kind: Kind,
+    /// The names of the labels.
+    pub labels: &'static [&'static str],
+    /// What the metric means.
+    pub help: &'static str,
+}
+
+macro_rules! metrics {
+    ($($metric:ident: $kind:ident $name:literal [$($label:ident)*] $help:literal;)*) => {
+        /// A metric, as an index into [`FAMILIES`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Metric {
+            $(#[doc = $help] $metric,)*
+        }
+
+        /// All metrics, in the order of [`Metric`].
+        pub static FAMILIES: &[Family] = &[$(Family {
+            name: concat!("highwater_", $name),
+            kind: Kind::$kind,
+            labels: &[$(stringify!($label)),*],
+            help: $help,
+        },)*];
+    };
+}
+
+metrics! {
+    BuildInfo: Gauge "build_info" [version node_id cluster_id]
+        "Always 1. The labels identify the broker.";
+    Healthy: Gauge "healthy" []
+        "1 if `/health` of this broker reports `ok`, else 0.";
+    HealthReason: Gauge "health_reason" [code]
+        "1 for each reason that `/health` of this broker gives.";
+    DroppedSeries: Gauge "metrics_dropped_series" [kind]
+        "Series of a `group`, `topic` or `partition` that this scrape left out because of `metrics.max.series`.";
+    ProcessCpu: Counter "process_cpu_seconds_total" []
+        "User and system CPU time of the process.";
+    ProcessMemory: Gauge "process_resident_memory_bytes" []
+        "Resident memory, including mapped pages of log segments.";
+    ProcessAnonymousMemory: Gauge "process_anonymous_memory_bytes" []
+        "Resident memory that the kernel cannot reclaim: without mapped files.";
+    ProcessFds: Gauge "process_open_fds" []
+        "Open file descriptors.";
+    ProcessFdsMax: Gauge "process_max_fds" []
+        "The limit on open file descriptors.";
+    ProcessStart: Gauge "process_start_time_seconds" []
+        "When the process started, as Unix time.";
+
+    Connections: Gauge "connections" [protocol listener]
+        "Open client connections.";
+    ConnectionsAccepted: Counter "connections_accepted_total" [protocol listener]
+        "Client connections that were accepted.";
+    ConnectionsRejected: Counter "connections_rejected_total" [protocol listener]
+        "Client connections that were closed at once because of a connection limit.";
+    TlsHandshakeFailures: Counter "tls_handshake_failures_total" [protocol listener]
+        "Connections that ended before their TLS handshake was complete, including TCP health checks.";
+    CertificateExpiry: Gauge "tls_certificate_expiry_time_seconds" [listener]
+        "When the certificate in use expires, as Unix time. Inter-broker connections are the listener `inter-broker`.";
+    CertificateReload: Gauge "tls_reload_success" [listener]
+        "0 if the last attempt to reload the certificate files failed, else 1.";
+    LoginFailures: Counter "login_failures_total" [protocol mechanism]
+        "Failed logins. The mechanism is `none` for a timeout or a protocol violation.";
+    Denials: Counter "acl_denials_total" []
+        "Operations that the ACLs denied.";
+    Throttled: Counter "quota_throttled_seconds_total" [quota]
+        "The time for which connections were paused by `producer_byte_rate` or `consumer_byte_rate`.";
+    RecordsIn: Counter "received_records_total" [protocol]
+        "Kafka records that this broker appended as the leader, and PUBLISH packets that it received.";
+    BytesIn: Counter "received_bytes_total" [protocol]
+        "The size of those record batches and PUBLISH packets on the wire.";
+    RecordsOut: Counter "sent_records_total" [protocol]
+        "Records in Fetch responses, and PUBLISH packets sent to subscribers. Replication is not included.";
+    BytesOut: Counter "sent_bytes_total" [protocol]
+        "The size of those record batches and PUBLISH packets on the wire.";
+    CrossProtocol: Counter "cross_protocol_records_total" [from to]
+        "Records sent to a client of the other protocol than the one that wrote them. Retained messages are not included.";
+
+    KafkaRequests: Counter "kafka_requests_total" [api version]
+        "Requests from clients, without those of a SASL login.";
+    KafkaErrors: Counter "kafka_request_errors_total" [api error]
+        "Responses with an error, by their first error code, at any level of the response.";
+    KafkaLatency: Histogram "kafka_request_duration_seconds" [api]
+        "The time from reading a request until its response is written to the socket, including the waits of Produce, Fetch and JoinGroup.";
+
+    MqttSessions: Gauge "mqtt_sessions" [state]
+        "Sessions that are `connected` to this broker, and stored sessions that it coordinates and that are `offline`.";
+    MqttSubscriptions: Gauge "mqtt_subscriptions" []
+        "Subscriptions of the connected sessions, without shared subscriptions.";
+    MqttInFlight: Gauge "mqtt_inflight_messages" []
+        "Messages with QoS 1 or 2 that connected subscribers have not acknowledged yet.";
+    MqttRetained: Gauge "mqtt_retained_messages" []
+        "Retained messages of the cluster. 0 on all brokers but the leader of `__mqtt_retained`.";
+    MqttPublishes: Counter "mqtt_publishes_total" [direction qos]
+        "PUBLISH packets that were `received` or `sent`, including retransmissions.";
+    MqttDropped: Counter "mqtt_dropped_messages_total" [reason]
+        "Messages that subscribers did not get: `expired`, `oversized` for the client, `deleted` by retention, or Kafka records that are `unmappable`.";
+    MqttDroppedHeaders: Counter "mqtt_dropped_headers_total" []
+        "Kafka headers that could not be delivered as user properties.";
+
+    Controller: Gauge "controller_active" []
+        "1 on the controller, else 0.";
+    ControllerKnown: Gauge "controller_reachable" []
+        "1 if this broker is the controller or has heard from it in the last 3 seconds, else 0.";
+    QuorumTerm: Gauge "quorum_term" []
+        "The Raft term of the metadata quorum. It increases with each controller election.";
+    QuorumApplied: Gauge "quorum_applied_index" []
+        "The last entry of the metadata log that this broker has applied.";
+    QuorumVoters: Gauge "quorum_voters" []
+        "Voters of the metadata quorum. Controller only.";
+    QuorumLag: Gauge "quorum_member_lag_entries" [broker]
+        "Entries of the metadata log that a member lacks. Controller only.";
+    BrokerUp: Gauge "cluster_broker_up" [broker]
+        "1 for each registered broker, or 0 if it is fenced. Controller only.";
+    ClusterTopics: Gauge "cluster_topics" []
+        "Topics, including internal ones. Controller only.";
+    ClusterPartitions: Gauge "cluster_partitions" []
+        "Partitions. Controller only.";
+    PartitionsOffline: Gauge "partitions_offline" []
+        "Partitions without a leader. Controller only.";
+    UnderReplicated: Gauge "partitions_under_replicated" []
+        "Partitions that this broker leads whose ISR is smaller than their replication factor.";
+    UnderMinIsr: Gauge "partitions_under_min_isr" []
+        "Partitions that this broker leads whose ISR is smaller than `min.insync.replicas`. They commit no records.";
+    Replicas: Gauge "replicas" [state]
+        "Replicas on this broker: `leader`, `follower`, or `offline` after a disk failure.";
+    IsrChanges: Counter "isr_changes_total" [direction]
+        "Replicas that left (`shrink`) or joined (`expand`) an ISR while this broker was the leader.";
+    Elections: Counter "leader_elections_total" [reason]
+        "Partitions whose leadership this broker took over: as the `preferred` replica, as any `other` complete replica, or `unclean`.";
+    ReplicaLagMax: Gauge "replica_lag_max_records" []
+        "The largest lag of a follower, over the partitions that this broker leads.";
+
+    DiskFree: Gauge "disk_free_bytes" []
+        "Free space of the data directory's file system.";
+    DiskTotal: Gauge "disk_total_bytes" []
+        "The size of the data directory's file system.";
+    DiskFull: Gauge "disk_full" []
+        "1 while writes are rejected for lack of space or inodes, else 0.";
+    DiskFailures: Counter "disk_failures_total" []
+        "Failed writes and fsyncs that took a replica offline.";
+    LogBytes: Gauge "log_size_bytes" []
+        "The size of all logs on this broker.";
+    Fsyncs: Histogram "log_fsync_duration_seconds" []
+        "The duration of a partition's group commit, including the wait for a thread.";
+    Recovery: Gauge "log_recovery_seconds" []
+        "How long opening and recovering the logs took at startup.";
+    RecoveryTruncated: Gauge "log_recovery_truncated_bytes" []
+        "Bytes of torn writes that were truncated at startup.";
+    Truncated: Counter "log_truncated_records_total" []
+        "Records that followers on this broker truncated because they diverged from the leader.";
+    CompactionPasses: Counter "compaction_passes_total" []
+        "Completed passes of the log cleaner.";
+    CompactionFailures: Counter "compaction_failures_total" []
+        "Failed passes of the log cleaner.";
+    CompactionRead: Counter "compaction_read_bytes_total" []
+        "The size of the segments that the passes processed.";
+    CompactionWritten: Counter "compaction_written_bytes_total" []
+        "The size of those segments afterwards.";
+    CompactionBusy: Counter "compaction_busy_seconds_total" []
+        "The duration of the completed passes.";
+    DirtyRatio: Gauge "compaction_dirty_ratio_max" []
+        "The largest share of a compacted log's sealed segments that the cleaner has not processed.";
+
+    Groups: Gauge "groups" [state]
+        "Consumer groups that this broker coordinates.";
+    TransactionalIds: Gauge "transactional_ids" []
+        "Transactional ids that this broker coordinates.";
+    TransactionsOpen: Gauge "transactions_open" []
+        "Their transactions that are open, or whose markers are being written.";
+    TransactionOldest: Gauge "transaction_oldest_open_seconds" []
+        "The age of the oldest of those transactions; 0 if there is none.";
+    Transactions: Counter "transactions_total" [outcome]
+        "Transactions that were `committed`, `aborted` or `timed_out`.";
+
+    GroupLag: Gauge "group_lag_records" [group topic]
+        "Records between the group's committed offsets and the high watermarks. Absent while a leader does not respond.";
+    GroupLagSeconds: Gauge "group_lag_seconds" [group topic]
+        "The age of the oldest of those records, by its timestamp.";
+    GroupMembers: Gauge "group_members" [group]
+        "Members of the group.";
+    GroupRebalances: Counter "group_rebalances_total" [group reason]
+        "Rebalances, by their cause: `join`, `rejoin`, `leave`, `timeout` or `write_failure`.";
+    TopicRecords: Counter "topic_appended_records_total" [topic protocol]
+        "Records that this broker appended as a leader. Not for internal topics.";
+    TopicBytes: Counter "topic_appended_bytes_total" [topic protocol]
+        "The size of those records in the log.";
+    TopicSize: Gauge "topic_size_bytes" [topic]
+        "The size of the topic's replicas on this broker.";
+    LogStart: Gauge "partition_log_start_offset" [topic partition]
+        "The log start offset. Leader only.";
+    LastStable: Gauge "partition_last_stable_offset" [topic partition]
+        "The last stable offset. Leader only.";
+    HighWatermark: Gauge "partition_high_watermark" [topic partition]
+        "The high watermark. Leader only.";
+    LogEnd: Gauge "partition_log_end_offset" [topic partition]
+        "The log end offset. Leader only.";
+    LeaderEpoch: Gauge "partition_leader_epoch" [topic partition]
+        "The leader epoch. Leader only.";
+    IsrSize: Gauge "partition_isr_size" [topic partition]
+        "Replicas in the ISR. Leader only.";
+    ReplicaLag: Gauge "replica_lag_records" [topic partition replica]
+        "How far a follower's log ends before the leader's. Leader only.";
+}

@@ -1,0 +1,74 @@
+//! The metrics of the broker's core: the quorum, the cluster, replication and the disk.
+
+use std::collections::BTreeSet;
+
+use highwater_broker::BrokerCounters;
+use highwater_metadata::MetadataState;
+use highwater_quorum::Status;
+use highwater_runtime::metrics::Counter;
+use highwater_types::BrokerId;
+
+use super::{Metric as M, Scrape};
+use crate::health::Report;
+
+pub(super) fn add_health(scrape: &mut Scrape, report: &Report) {
+    scrape.count(M::Healthy, &[], report.is_ok().into());
+    let codes: BTreeSet<_> = report.reasons.iter().map(|it| it.code).collect();
+    for code in codes {
+        scrape.count(M::HealthReason, &[&code], 1);
+    }
+}
+
+/// Adds what the controller `me` reports for the whole cluster.
+pub(super) fn add_controller(
+    scrape: &mut Scrape,
+    me: BrokerId,
+    state: &MetadataState,
+    quorum: &Status,
+) {
+    for broker in state.brokers() {
+        scrape.count(M::BrokerUp, &[&broker.id.0], (!broker.fenced).into());
+    }
+    let voters = quorum.members.iter().filter(|it| it.is_voter);
+    scrape.count(M::QuorumVoters, &[], voters.count() as u64);
+    for member in &quorum.members {
+        let own = (member.id == me).then_some(quorum.last);
+        let lag = quorum
+            .last
+            .saturating_sub(own.or(member.matched).unwrap_or(0));
+        scrape.count(M::QuorumLag, &[&member.id.0], lag);
+    }
+    let partitions = state.topics().flat_map(|topic| &topic.partitions);
+    let offline = partitions.filter(|it| it.leader.is_none());
+    scrape.count(M::PartitionsOffline, &[], offline.count() as u64);
+    scrape.count(M::ClusterTopics, &[], state.topic_count() as u64);
+    scrape.count(M::ClusterPartitions, &[], state.partition_count());
+}
+
+pub(super) fn add_counters(scrape: &mut Scrape, counters: &BrokerCounters) {
+    let (partitions, cleaner) = (&counters.partitions, &counters.cleaner);
+    for (metric, label, counter) in [
+        (M::IsrChanges, "shrink", &partitions.isr_shrinks),
+        (M::IsrChanges, "expand", &partitions.isr_expansions),
+        (M::Elections, "preferred", &partitions.preferred_elections),
+        (M::Elections, "other", &partitions.other_elections),
+        (M::Elections, "unclean", &partitions.unclean_elections),
+    ] {
+        scrape.count(metric, &[&label], counter.get());
+    }
+    for (metric, counter) in [
+        (M::DiskFailures, &partitions.disk_failures),
+        (M::Truncated, &partitions.truncated_records),
+        (M::RecoveryTruncated, &counters.recovery_truncated_bytes),
+        (M::CompactionPasses, &cleaner.passes),
+        (M::CompactionFailures, &cleaner.failures),
+        (M::CompactionRead, &cleaner.read_bytes),
+        (M::CompactionWritten, &cleaner.written_bytes),
+    ] {
+        scrape.count(metric, &[], counter.get());
+    }
+    let seconds = |micros: &Counter| micros.get() as f64 / 1e6;
+    scrape.add(M::CompactionBusy, &[], seconds(&cleaner.busy_us));
+    scrape.add(M::Recovery, &[], seconds(&counters.recovery_us));
+    scrape.histogram(M::Fsyncs, &[], partitions.fsyncs.get());
+}

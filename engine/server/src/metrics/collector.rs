@@ -1,0 +1,123 @@
+//! Reads a running broker for a scrape. This is the only generic part of the metrics.
+
+use std::pin::Pin;
+
+use highwater_broker::TopicEntry;
+use highwater_metadata::settings::MetricsDetail;
+use highwater_runtime::{Disk, Runtime};
+
+use super::topics::{self, TopicSample};
+use super::{Metric as M, Metrics, Scrape, clients, cluster, coordinators};
+use crate::Server;
+use crate::cluster_view::{ClusterView, GroupLag};
+
+struct Collector<R: Runtime> {
+    server: Server<R>,
+    view: ClusterView,
+}
+
+impl<R: Runtime> Server<R> {
+    /// The source of this broker's metrics. It must stay on the calling thread.
+    pub fn metrics(&self) -> Box<dyn Metrics> {
+        let (server, view) = (self.clone(), self.cluster_view());
+        Box::new(Collector { server, view })
+    }
+}
+
+impl<R: Runtime> Metrics for Collector<R> {
+    fn scrape(&self) -> Pin<Box<dyn Future<Output = Scrape> + '_>> {
+        Box::pin(async move {
+            let lags = match self.server.broker.settings().metrics.detail {
+                MetricsDetail::None => Vec::new(),
+                _ => self.view.local_group_lags().await,
+            };
+            self.collect(&lags)
+        })
+    }
+}
+
+impl<R: Runtime> Collector<R> {
+    fn collect(&self, lags: &[GroupLag]) -> Scrape {
+        let Server {
+            broker,
+            kafka,
+            mqtt,
+            ..
+        } = &self.server;
+        let (mut all, settings) = (Scrape::default(), broker.settings().metrics);
+        let scrape = &mut all;
+        // Without a lease, another broker may have taken over and reports the same partitions.
+        let has_lease = !broker.lease_expired();
+        self.add_cluster(scrape, has_lease);
+        self.add_disk(scrape);
+        cluster::add_health(scrape, &self.server.health());
+        cluster::add_counters(scrape, broker.counters());
+        clients::add_connections(scrape, broker.counters(), self.server.security.counters());
+        clients::add_kafka(scrape, kafka.counters());
+        clients::add_mqtt(scrape, &mqtt.totals(), mqtt.publishes(), mqtt.stats());
+        let [produce, fetch] = self.server.quotas.throttled_time();
+        scrape.add(
+            M::Throttled,
+            &[&"producer_byte_rate"],
+            produce.as_secs_f64(),
+        );
+        scrape.add(M::Throttled, &[&"consumer_byte_rate"], fetch.as_secs_f64());
+        coordinators::add_groups(scrape, kafka.group_samples(), lags, settings);
+        let now_ms = broker.runtime().wall_ms();
+        coordinators::add_transactions(scrape, &kafka.transaction_totals(), now_ms);
+        let catalog = broker.catalog();
+        let samples: Vec<_> = catalog.topics().map(|it| sample(it, has_lease)).collect();
+        topics::add(scrape, &samples, &self.server.topic_appends, settings);
+        all
+    }
+
+    fn add_cluster(&self, scrape: &mut Scrape, has_lease: bool) {
+        let (broker, metadata) = (&self.server.broker, self.server.broker.metadata());
+        let (me, state, quorum) = (
+            metadata.broker(),
+            metadata.state(),
+            metadata.quorum().status(),
+        );
+        let version = env!("CARGO_PKG_VERSION");
+        scrape.count(M::BuildInfo, &[&version, &me.0, state.cluster_id()], 1);
+        let is_controller = metadata.is_controller() && has_lease;
+        let has_controller = broker.live_controller().is_some();
+        scrape.count(M::Controller, &[], is_controller.into());
+        scrape.count(M::ControllerKnown, &[], has_controller.into());
+        scrape.count(M::QuorumTerm, &[], quorum.term);
+        scrape.count(M::QuorumApplied, &[], quorum.applied);
+        if is_controller {
+            cluster::add_controller(scrape, me, &state, &quorum);
+        }
+    }
+
+    fn add_disk(&self, scrape: &mut Scrape) {
+        let (broker, runtime) = (&self.server.broker, self.server.broker.runtime());
+        let (free, total) = match runtime.limits() {
+            Some(limits) => (limits.free_bytes, limits.total_bytes),
+            None => (runtime.disk().free_bytes().unwrap_or(u64::MAX), u64::MAX),
+        };
+        for (metric, bytes) in [(M::DiskFree, free), (M::DiskTotal, total)] {
+            if bytes < u64::MAX {
+                scrape.count(metric, &[], bytes);
+            }
+        }
+        scrape.count(M::DiskFull, &[], broker.disk_is_full().into());
+    }
+}
+
+/// Takes each partition's lock once.
+fn sample<R: Runtime>(topic: &TopicEntry<R>, has_lease: bool) -> TopicSample {
+    let replicas = topic.online_partitions().map(|partition| {
+        let mut sample = partition.take_sample();
+        sample.leader.take_if(|_| !has_lease);
+        (partition.name().partition, sample)
+    });
+    TopicSample {
+        name: topic.name.clone(),
+        id: topic.id,
+        is_internal: topic.internal,
+        replicas: replicas.collect(),
+        unopened_count: topic.partitions.iter().filter(|it| it.is_offline()).count(),
+    }
+}

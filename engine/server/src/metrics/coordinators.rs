@@ -1,0 +1,76 @@
+//! The metrics of the groups and transactions that this broker coordinates.
+
+use highwater_coordinator::groups::{GroupSample, GroupState, RebalanceReason};
+use highwater_frontend_kafka::TransactionTotals;
+use highwater_metadata::settings::{MetricsDetail, MetricsSettings};
+
+use super::scrape::SeriesLimit;
+use super::{Metric as M, Scrape};
+use crate::cluster_view::GroupLag;
+
+/// A group with a longer id has no series of its own. Clients may use ids of 32 KiB.
+const GROUP_ID_BYTES_MAX: usize = 255;
+
+/// Adds the metrics of `groups`. `lags` are ordered by group id.
+pub(super) fn add_groups(
+    scrape: &mut Scrape,
+    mut groups: Vec<GroupSample>,
+    lags: &[GroupLag],
+    settings: MetricsSettings,
+) {
+    for state in GroupState::ALL {
+        if state != GroupState::Dead {
+            let count = groups.iter().filter(|it| it.state == state).count();
+            scrape.count(M::Groups, &[&state.name()], count as u64);
+        }
+    }
+    let mut limit = SeriesLimit::new(settings.series_max);
+    if settings.detail >= MetricsDetail::Topic {
+        // At the limit, abandoned groups must not displace those that have members.
+        groups.sort_by_cached_key(|it| (it.member_count == 0, it.id.clone()));
+        for group in &groups {
+            let lag = lags.binary_search_by(|it| it.group.as_str().cmp(&group.id));
+            add_group(scrape, group, lag.ok().map(|at| &lags[at]), &mut limit);
+        }
+    }
+    limit.report("group", scrape);
+}
+
+fn add_group(
+    scrape: &mut Scrape,
+    group: &GroupSample,
+    lag: Option<&GroupLag>,
+    limit: &mut SeriesLimit,
+) {
+    let (id, topics) = (&group.id, lag.map_or(&[][..], |it| &it.topics));
+    let count = 1 + group.rebalances.len() + 2 * topics.len();
+    if id.len() > GROUP_ID_BYTES_MAX {
+        return limit.reject(count);
+    }
+    if !limit.admit(count) {
+        return;
+    }
+    scrape.count(M::GroupMembers, &[id], group.member_count as u64);
+    for (reason, count) in RebalanceReason::ALL.iter().zip(group.rebalances) {
+        scrape.count(M::GroupRebalances, &[id, reason], count);
+    }
+    for topic in topics {
+        if let Some(lag) = topic.lag {
+            scrape.count(M::GroupLag, &[id, &topic.topic], lag);
+        }
+        if let Some(seconds) = topic.lag_seconds {
+            scrape.add(M::GroupLagSeconds, &[id, &topic.topic], seconds);
+        }
+    }
+}
+
+pub(super) fn add_transactions(scrape: &mut Scrape, totals: &TransactionTotals, now_ms: i64) {
+    let oldest_ms = totals.oldest_started_ms.unwrap_or(now_ms);
+    let age_ms = now_ms.saturating_sub(oldest_ms).max(0);
+    scrape.count(M::TransactionalIds, &[], totals.id_count as u64);
+    scrape.count(M::TransactionsOpen, &[], totals.open_count as u64);
+    scrape.add(M::TransactionOldest, &[], age_ms as f64 / 1e3);
+    scrape.count(M::Transactions, &[&"committed"], totals.outcomes.committed);
+    scrape.count(M::Transactions, &[&"aborted"], totals.outcomes.aborted);
+    scrape.count(M::Transactions, &[&"timed_out"], totals.outcomes.timed_out);
+}

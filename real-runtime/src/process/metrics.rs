@@ -1,0 +1,92 @@
+//! Adds what only the process knows to a broker's metrics: its resource usage and its certificates.
+
+use std::fs;
+use std::pin::Pin;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use highwater_runtime::Runtime;
+use highwater_server::Server;
+use highwater_server::metrics::{Metric, Metrics, Scrape};
+
+use super::certificates::Certificates;
+use crate::rlimit::limit_of;
+use crate::runtime::RealRuntime;
+
+/// The metrics of one broker. The brokers of `--nodes` all report the usage of their one process.
+pub(super) struct ProcessMetrics {
+    broker: Box<dyn Metrics>,
+    certificates: Certificates,
+    /// Computed once, so that the metric changes only with a restart.
+    started: SystemTime,
+}
+
+impl ProcessMetrics {
+    pub(super) fn new(server: &Server<RealRuntime>, certificates: Certificates) -> Self {
+        Self {
+            broker: server.metrics(),
+            certificates,
+            started: SystemTime::now() - server.broker().runtime().mono(),
+        }
+    }
+}
+
+impl Metrics for ProcessMetrics {
+    fn scrape(&self) -> Pin<Box<dyn Future<Output = Scrape> + '_>> {
+        Box::pin(async move {
+            let mut scrape = self.broker.scrape().await;
+            scrape.add(Metric::ProcessStart, &[], unix_seconds(self.started));
+            add_usage(&mut scrape);
+            for (name, context) in self.certificates.contexts() {
+                let is_current = !context.has_failed_reload();
+                scrape.count(Metric::CertificateReload, &[&name], is_current.into());
+                if let Some(end) = context.expiry() {
+                    scrape.add(Metric::CertificateExpiry, &[&name], unix_seconds(end));
+                }
+            }
+            scrape
+        })
+    }
+}
+
+fn unix_seconds(time: SystemTime) -> f64 {
+    let since = time.duration_since(UNIX_EPOCH);
+    since.unwrap_or_default().as_secs_f64()
+}
+
+/// Leaves out what cannot be read, for example without `/proc`.
+fn add_usage(scrape: &mut Scrape) {
+    let mut cpu = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: `cpu` outlives the call, which fills it in.
+    if unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut cpu) } == 0 {
+        let seconds = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
+        scrape.add(Metric::ProcessCpu, &[], seconds);
+    }
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let bytes = |field| {
+        let value = status.lines().find_map(|line| line.strip_prefix(field))?;
+        Some(value.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+    };
+    let fds_max = limit_of(libc::RLIMIT_NOFILE).map(|it| it.rlim_cur);
+    for (metric, value) in [
+        (Metric::ProcessMemory, bytes("VmRSS:")),
+        (Metric::ProcessAnonymousMemory, bytes("RssAnon:")),
+        (Metric::ProcessFds, open_fds()),
+        (Metric::ProcessFdsMax, fds_max),
+    ] {
+        if let Some(value) = value {
+            scrape.count(metric, &[], value);
+        }
+    }
+}
+
+fn open_fds() -> Option<u64> {
+    const DIR: &str = "/proc/self/fd";
+    // Since Linux 6.2 the directory's size is the number, which saves listing every connection.
+    match fs::metadata(DIR).ok()?.len() {
+        0 => Some(fs::read_dir(DIR).ok()?.count() as u64),
+        count => Some(count),
+    }
+}
