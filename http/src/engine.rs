@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use highwater_server::browser::{MqttBrowser, RecordBrowser};
 use highwater_server::cluster_view::ClusterView;
 use highwater_server::logins::Logins;
+use highwater_server::metrics::Metrics;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::ApiError;
@@ -16,6 +17,8 @@ use crate::ApiError;
 pub struct Engine {
     /// Brokers, topics and groups.
     pub cluster: ClusterView,
+    /// The values of `/metrics`.
+    pub metrics: Box<dyn Metrics>,
     /// Passwords, tokens and sessions.
     pub logins: Box<dyn Logins>,
     /// The records of Kafka topics.

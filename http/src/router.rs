@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 
-use crate::{EngineHandle, HttpConfig, api};
+use crate::{EngineHandle, HttpConfig, api, metrics};
 
 /// The state of every handler.
 #[derive(Clone)]
@@ -21,6 +21,7 @@ pub(crate) fn router(state: AppState) -> Router {
         .merge(api::groups::routes())
         .merge(api::mqtt::routes())
         .merge(api::records::routes())
+        .merge(metrics::routes())
         .merge(api::session::routes())
         .merge(api::topics::routes())
         .with_state(state)

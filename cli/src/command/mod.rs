@@ -16,6 +16,7 @@ pub mod doctor;
 pub mod each;
 pub mod failure;
 pub mod format;
+pub mod generate;
 pub mod group;
 mod interrupt;
 pub mod jsonl;
@@ -141,6 +142,9 @@ enum Command {
     Completions(completions::CompletionsArgs),
     /// Write the manual pages to a directory.
     Man(man::ManArgs),
+    /// Print a Grafana dashboard, alerting rules or a Prometheus scrape configuration.
+    #[command(subcommand)]
+    Generate(generate::GenerateCommand),
     /// Print the version.
     Version,
 }
@@ -231,6 +235,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Config(command) => config::run(command),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
+        Command::Generate(command) => generate::run(&command),
         Command::Version => {
             writeln!(io::stdout(), "highwater {}", env!("CARGO_PKG_VERSION"))?;
             Ok(())
