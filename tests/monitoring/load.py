@@ -1,0 +1,59 @@
+"""Clients that give every metric something to show: both protocols, groups, transactions and compaction."""
+
+import contextlib
+import subprocess
+import threading
+
+from prometheus import run
+
+# Its name needs every escape of the text format.
+ODD_GROUP = 'abandoned "a\\b"\nc'
+ABANDONED_LAG = 500
+
+
+class Load:
+    def __init__(self, nodes):
+        self.nodes, self.processes, self.stopping = nodes, [], threading.Event()
+
+    def start(self):
+        binary, brokers = self.nodes.binary, ("-b", self.nodes.bootstrap)
+        mqtt = {number: ("--mqtt", f"127.0.0.1:{it.mqtt_port}") for number, it in self.nodes.brokers.items()}
+        run(binary, "topic", "create", "orders", "backlog", "payments", "-p", 3, *brokers)
+        run(binary, "topic", "create", "prices", "--compact", "-c", "segment.ms=1000", *brokers)
+        subprocess.run([binary, "topic", "create", "orders", *brokers], capture_output=True, check=False)
+        run(binary, "produce", "prices", "-k", "same", *brokers, input="1\n" * 100)
+        run(binary, "produce", "backlog", *brokers, input="x\n" * ABANDONED_LAG)
+        run(binary, "group", "reset", ODD_GROUP, "--topic", "backlog", "--to", "start", *brokers)
+        run(binary, "pub", "sensors/unit", "C", "--retain", *mqtt[1])
+        transactional = ("kcat", "-P", "-t", "payments", *brokers, "-X")
+        run(*transactional, "transactional.id=committed", input="x\n")
+        self.spawn("kcat", "-G", "live", *brokers, "-X", "auto.offset.reset=earliest", "-X",
+                   "auto.commit.interval.ms=500", "orders", "mqtt.messages")
+        self.spawn(binary, "sub", "sensors/#", *mqtt[2])
+        writers = [
+            # Its transaction stays open as long as its input.
+            self.spawn(*transactional, "transactional.id=open"),
+            self.spawn(binary, "produce", "orders", *brokers),
+            self.spawn(binary, "produce", "mqtt.messages", "-k", "sensors/kafka", *brokers),
+            self.spawn(binary, "pub", "sensors/mqtt", *mqtt[3]),
+        ]
+        threading.Thread(target=self.feed, args=(writers,), daemon=True).start()
+
+    def spawn(self, *command):
+        process = subprocess.Popen(command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
+                                   stderr=subprocess.DEVNULL)
+        self.processes.append(process)
+        return process
+
+    def feed(self, writers):
+        while not self.stopping.wait(0.1):
+            for writer in writers:
+                # An MQTT client ends when its broker is killed.
+                with contextlib.suppress(BrokenPipeError):
+                    writer.stdin.write((b"v" * 99 + b"\n") * 20)
+
+    def stop(self):
+        self.stopping.set()
+        for process in self.processes:
+            process.kill()
+            process.wait()
