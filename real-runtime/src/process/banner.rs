@@ -229,19 +229,27 @@ fn example_commands(text: &mut String, flag: &str, bound: &Bound) {
         _ => " --client-config FILE",
     };
     let flag = format!("{flag}{}", options(&bound.listeners[0]));
-    let _ = writeln!(
-        text,
-        "Try:  echo hello | highwater produce greetings{flag}   then   \
-         highwater consume greetings --offset start{flag}"
-    );
-    if let Some(first) = bound.of(Protocol::Mqtt).next() {
-        let mqtt = match first.address.port() {
+    let mqtt = bound.of(Protocol::Mqtt).next().map(|first| {
+        let address = match first.address.port() {
             MQTT_PORT if local(first.address).ip() == Ipv4Addr::LOCALHOST => String::new(),
             _ => format!(" --mqtt {}", local(first.address)),
-        } + options(first);
+        };
+        (address, options(first))
+    });
+    *text += "Try:  ";
+    // The demo needs both protocols.
+    if let Some((address, _)) = &mqtt {
+        let _ = write!(text, "highwater demo{address}{flag}\n      ");
+    }
+    let _ = writeln!(
+        text,
+        "echo hello | highwater produce greetings{flag}   then   \
+         highwater consume greetings --offset start{flag}"
+    );
+    if let Some((address, options)) = &mqtt {
         let _ = writeln!(
             text,
-            "      highwater pub sensors/a 21.5{mqtt}   then   \
+            "      highwater pub sensors/a 21.5{address}{options}   then   \
              highwater consume mqtt.messages --offset start{flag}"
         );
     }
