@@ -265,6 +265,19 @@ mod tests {
     }
 
     #[test]
+    fn http_listeners_need_a_login_if_a_kafka_listener_does() {
+        let http = "ssl.keystore.location=k http.listeners=a:1,https://a:2";
+        assert_eq!(
+            protocols(http),
+            "PLAINTEXT:PLAINTEXT HTTP:PLAINTEXT HTTPS:SSL "
+        );
+        assert_eq!(
+            protocols(&format!("{http} listeners=SASL_SSL://a:3")),
+            "SASL_SSL:SASL_SSL HTTP:SASL_PLAINTEXT HTTPS:SASL_SSL "
+        );
+    }
+
+    #[test]
     fn overrides_apply_to_their_listener_only() {
         let settings = resolve(
             "listeners=SSL://a:1,SASL_SSL://a:2 advertised.listeners=SASL_SSL://b:3 \
