@@ -48,7 +48,7 @@ pub struct Member {
     /// Empty until the coordinator assigns one, and after it has expired.
     id: StrBytes,
     generation: i32,
-    /// If this member is the leader: the topics of all members, and the partitions that it assigned.
+    /// If this member is the leader: the topics of all members, and their partition counts.
     assigned_topics: Option<(BTreeSet<String>, BTreeMap<String, usize>)>,
 }
 

@@ -53,7 +53,8 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
     offset: Option<StartPosition>,
     /// Join this consumer group: share the partitions with its members, and commit offsets.
-    #[arg(short, long, conflicts_with = "partitions", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(short, long, conflicts_with = "partitions")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
     /// Output format.
     #[arg(short, long, default_value = "lines", value_parser = StyleParser)]

@@ -30,7 +30,8 @@ pub(super) struct MqttArgs {
     #[arg(long, value_name = "ID", value_parser = string)]
     client_id: Option<String>,
     /// The keep alive interval; 0 disables it.
-    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u16>, default_value = "60s")]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u16>)]
+    #[arg(default_value = "60s")]
     keep_alive: u16,
     #[command(flatten)]
     login: LoginArgs,

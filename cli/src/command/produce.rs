@@ -74,7 +74,8 @@ pub struct ProduceArgs {
     acks: AcksArg,
     /// How long to retry a batch while its leader is unavailable. At least one broker must be
     /// reachable at startup.
-    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, default_value = "2m")]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>)]
+    #[arg(default_value = "2m")]
     delivery_timeout: u64,
     /// Output format of the summary.
     #[arg(short, long, value_enum, default_value = "table")]

@@ -45,7 +45,8 @@ pub struct DrainArgs {
     /// The broker id.
     broker: i32,
     /// How long to wait for other brokers to take over leadership.
-    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, default_value = "60s")]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>)]
+    #[arg(default_value = "60s")]
     timeout: u64,
 }
 
@@ -57,7 +58,8 @@ pub struct UndrainArgs {
     /// The broker id.
     broker: i32,
     /// How long to wait for the broker's replicas to join the ISR.
-    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, default_value = "60s")]
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>)]
+    #[arg(default_value = "60s")]
     timeout: u64,
 }
 

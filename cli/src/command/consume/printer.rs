@@ -193,7 +193,8 @@ fn explain_nothing(assignment: &Assignment) {
         "No records: the other members of the group own all partitions."
     } else if assignment.committed.is_empty() {
         "No records: the group had no committed offsets, and there is no record after the position \
-         of --offset (default: end). The group now continues there; `highwater group reset` moves it."
+         of --offset (default: end). The group now continues there; `highwater group reset` \
+         moves it."
     } else {
         "No records: the group has read its partitions to the end. --offset applies only without a \
          committed offset; `highwater group reset` moves the group."
