@@ -2,7 +2,7 @@
 
 import json
 import time
-from urllib.parse import parse_qsl, urlencode
+from urllib.parse import urlencode
 
 from browser import TIMEOUT, Browser
 
@@ -11,7 +11,7 @@ IS_LOADED = "!!document.querySelector('main') && !document.querySelector('.skele
 EXPECTED_STATUSES = (401, 403, 404, 503)
 
 
-def address(path, **params):
+def address(path, /, **params):
     """The fragment of a page's URL."""
     return f"#{path}?{urlencode(params)}" if params else f"#{path}"
 
@@ -41,13 +41,10 @@ class Console(Browser):
     def reload(self):
         self.load(self.evaluate("location.hash"))
 
-    def go(self, path, **params):
+    def go(self, path, /, **params):
         """Follows a link to a page."""
         self.evaluate(f"location.hash = {json.dumps(address(path, **params))}")
         self.wait(IS_LOADED)
-
-    def params(self):
-        return dict(parse_qsl(self.evaluate("location.hash").partition("?")[2]))
 
     def until(self, expression, accept):
         """The value of `expression` once `accept` returns true for it."""
@@ -69,7 +66,7 @@ class Console(Browser):
         rows = f"[...document.querySelectorAll({json.dumps(f'{within} tbody tr')})]"
         return self.until(f"{rows}.map(row => [...row.querySelectorAll('td')].map(cell => cell.textContent))", accept)
 
-    def count(self, selector):
+    def count_of(self, selector):
         return self.evaluate(f"document.querySelectorAll({json.dumps(selector)}).length")
 
     def activate(self, selector):

@@ -46,14 +46,15 @@ def test_hostile_names_and_contents_are_shown_as_text(tab, brokers):
     def check(*texts, within="main"):
         text = tab.sees(*texts, within=within)
         assert not set("\u202e\x1b\x00") & set(text + tab.evaluate("document.title")), text
-        assert tab.count("main img, main script, a[href]:not([href^='#/'])") == 0
+        assert tab.count_of("main img, main script, a[href]:not([href^='#/'])") == 0
         assert tab.evaluate("window.attacked") is None
         tab.check_clean()
 
-    tab.go("/topic", name="hostile", tab="messages", record="0:0")
+    tab.go("/topic", name="hostile", tab="messages", record="0:0", format="text")
     check(SHOWN, URL, "<script>window.attacked=1</script>\\u001b[2J\\u0000", within=".panel")
     tab.save("hostile")
     tab.activate("[data-record='0:1'] a")
+    tab.activate("[data-value=json]")
     check("onerror", "\\u202e", within=".payload.json")
     for path, params in [
         ("/topic", {"name": "hostile"}),

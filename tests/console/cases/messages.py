@@ -119,7 +119,7 @@ def test_the_form_publishes_as_a_kafka_producer(tab, brokers):
     tab.fill("value", "ff 00")
     tab.activate(".publish [type=submit]")
     tab.sees("Partition 1, offset 0", "ff 00", "schlüssel", "trace", within=".panel")
-    tab.sees("Nothing.", within=".as-mqtt")
+    tab.sees("do not get this record", within=".as-mqtt")
     (record,) = brokers.consume("inbox")
     assert (record["partition"], record["key"], record["value_base64"]) == (1, "schlüssel", "/wA="), record
     assert record["headers"] == [{"key": "trace", "value": "abc"}], record

@@ -8,7 +8,7 @@ def test_a_killed_broker_shows_on_every_page(tab, brokers):
     tab.sees("The cluster is healthy", "3 / 3")
     brokers.kill_or_restart(3)
     tab.sees("2 / 3", "1 down", "offline", "on 2 of 3 brokers")
-    assert "healthy" not in tab.text(".health") and tab.count(".health li") > 0
+    assert "healthy" not in tab.text(".health") and tab.count_of(".health li") > 0
     tab.save("outage-overview")
     tab.go("/brokers")
     tab.sees("Fenced", "Log size–", within="[data-broker='3']")

@@ -51,7 +51,7 @@ const COLUMNS = [
   },
   {
     title: "Backlog",
-    hint: "Records that the session has not read",
+    hint: "Messages that were not sent yet",
     isNumber: true,
     cell: (session) => figure(backlog(session)),
   },
@@ -167,7 +167,7 @@ function loadedSession(session) {
     stats([
       { label: "Subscriptions", value: count(session.subscriptions?.length) },
       { label: "In flight", value: count(session.in_flight), note: "Sent and not acknowledged" },
-      { label: "Backlog", value: backlog(session), note: "Records not read" },
+      { label: "Backlog", value: backlog(session), note: "Not sent yet" },
     ]),
     h(
       "div.columns.top",

@@ -91,9 +91,7 @@ export function protocolSections(record) {
     h(
       "section.part.as-mqtt",
       h("header", chip("MQTT", "mqtt"), h("h3", "What a subscriber receives")),
-      record.mqtt
-        ? mqttView(record.mqtt)
-        : h("p.muted", "Nothing. ", format.sentence(record.mqtt_absent ?? "")),
+      record.mqtt ? mqttView(record.mqtt) : h("p.muted", format.sentence(record.mqtt_absent ?? "")),
     ),
   ];
 }
