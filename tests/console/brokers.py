@@ -51,6 +51,11 @@ class Brokers:
         ]
         return cls(binary, directory, flags, ["--user", "admin", "--password-file", secure / "admin.password"])
 
+    @classmethod
+    def read_only(cls, binary, directory):
+        """One broker whose console cannot publish."""
+        return cls(binary, directory, ["--kafka", "127.0.0.1:0", "-c", "console.mode=read"], [])
+
     def __init__(self, binary, directory, flags, login):
         directory.mkdir(exist_ok=True)
         self.binary, self.directory, self.login, self.clients = binary, directory, login, []
