@@ -7,6 +7,9 @@ from urllib.parse import urlencode
 from browser import TIMEOUT, Browser
 
 IS_LOADED = "!!document.querySelector('main') && !document.querySelector('.skeleton')"
+# On a loaded machine a request may time out, and a search of records is repeated only on request.
+RETRY_FAILED_SEARCH = """document.querySelector('#tail[aria-pressed=false]')
+    && document.querySelector('.tab > .notice, .failed') && document.querySelector('#reload').click()"""
 # Chromium logs each response with an error status. The tests check what the page makes of these.
 EXPECTED_STATUSES = (401, 403, 404, 503)
 
@@ -51,9 +54,7 @@ class Console(Browser):
         deadline = time.monotonic() + TIMEOUT
         while not accept(value := self.evaluate(expression)):
             assert time.monotonic() < deadline, f"{self.evaluate('location.hash')}: {expression} is {value!r:.3000}"
-            # On a loaded machine a request may time out. The message browser does not repeat it unasked.
-            self.evaluate("""location.hash.includes('tab=messages') && document.querySelector('.tab > .notice, .failed')
-                             && document.querySelector('#reload').click()""")
+            self.evaluate(RETRY_FAILED_SEARCH)
             time.sleep(0.05)
         return value
 

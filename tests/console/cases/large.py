@@ -24,7 +24,7 @@ PAGES = [
 
 
 def prepare(brokers):
-    for start in range(0, COUNT, 250):
+    for start in range(0, len(TOPICS), 250):
         brokers.run("topic", "create", *TOPICS[start : start + 250], "-r", 3)
     # With one replica, these partitions go offline when a broker is killed.
     brokers.run("topic", "create", "wide", "-p", COUNT, "-r", 1)

@@ -260,9 +260,9 @@ function recordDetails(topic, partition, offset) {
   const record = (single && single.data?.records.find(isWanted)) || selected?.record;
   if (!record) {
     if (!single.data) return pending(single);
-    const text = single.data.unavailable_partitions.length
-      ? "The partition is unavailable."
-      : "The record was deleted, compacted or is not committed.";
+    if (single.data.unavailable_partitions.length > 0)
+      return failure({ message: "The partition is unavailable." });
+    const text = "The record was deleted, compacted or is not committed.";
     return emptyState({ icon: "search", title: "No record at this offset", text });
   }
   const loadAction = !full

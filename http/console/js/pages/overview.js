@@ -28,7 +28,7 @@ const TOP_COUNT = 5;
 const HEALTH = {
   ok: { tone: "ok", icon: "ok", title: "The cluster is healthy" },
   degraded: { tone: "warn", icon: "warning", title: "The cluster is degraded" },
-  down: { tone: "bad", icon: "warning", title: "Some or all partitions are unavailable" },
+  down: { tone: "bad", icon: "warning", title: "The cluster is not fully available" },
 };
 
 export function overviewPage() {
