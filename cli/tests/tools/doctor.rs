@@ -198,7 +198,7 @@ fn a_hung_broker_and_the_lost_controller_are_found() {
     wait_until(|| {
         let status = site.run("cluster status").stdout;
         let status = String::from_utf8_lossy(&status);
-        status.matches("follower").count() == 2 && status.matches(" live ").count() == 3
+        status.matches(" voter\n").count() == 2 && status.matches(" live ").count() == 3
     });
     third.broker.send(libc::SIGSTOP);
     let args = format!("{} --timeout 1s", third.kafka());
