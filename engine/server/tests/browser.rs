@@ -147,7 +147,7 @@ impl World {
             ..NewTopic::named(name)
         };
         let created = self.controller().create_topics(&[topic], false).await;
-        assert!(created.expect("the quorum is available")[0].is_ok());
+        assert!(created.expect("the quorum is available").0[0].is_ok());
         self.pass(2_000).await;
     }
 

@@ -138,7 +138,8 @@ pub struct RecordPage {
     /// How many records were examined.
     pub scanned: u64,
     /// How many offsets after the starting point were deleted, or were passed over because of
-    /// [`RecordQuery::is_tail`].
+    /// [`RecordQuery::is_tail`]. If [`Seek::Latest`] returns fewer records than the limit, how
+    /// many older offsets it did not search.
     pub skipped: u64,
     /// The partitions that could not be read. The cursor keeps their positions.
     pub unavailable_partitions: Vec<u32>,
@@ -207,7 +208,7 @@ impl<R: Runtime> Browser<R> {
 fn denied(who: &Identity, operation: Operation, (kind, name): (ResourceType, &str)) -> BrowseError {
     BrowseError::Denied(format!(
         "The ACLs do not allow {} on {}:{name} to {}. Ask an operator for this right.",
-        operation.name(),
+        operation.name().to_uppercase(),
         kind.name(),
         who.principal()
     ))

@@ -33,7 +33,7 @@ pub(super) struct Scan {
     limit: usize,
     renderer: RecordRenderer,
     is_tail: bool,
-    /// Whether this is the first round of [`Seek::Latest`], whose older records are not skipped.
+    /// Whether this is the first round of [`Seek::Latest`].
     is_latest: bool,
     /// The partitions of this round, by their slot in the cursor.
     partitions: BTreeMap<usize, PartitionScan>,
@@ -165,6 +165,10 @@ impl Scan {
             let (remaining, is_available) = (scan.remaining(), self.is_available(slot));
             self.page.scanned += scan.scanned;
             if self.is_latest {
+                // A limit on the work has ended the search before the start of the log.
+                if self.taken.len() < self.limit {
+                    self.page.skipped += remaining.end - remaining.start;
+                }
                 continue;
             }
             self.page.skipped += scan.deleted;

@@ -357,6 +357,7 @@ fn a_request_scans_and_returns_a_bounded_part_of_huge_records() {
             .await;
         assert!(page.records.iter().map(|it| it.offset).eq(11..14));
         assert!(values(&page) == [&huge; 3]);
+        assert_eq!(page.skipped, 11);
     });
 }
 
