@@ -36,7 +36,6 @@ pub struct Server<R: Runtime> {
     quotas: Arc<ClientQuotas<R>>,
     kafka: Arc<KafkaFrontend<R>>,
     mqtt: Arc<MqttFrontend<R>>,
-    quotas: Arc<ClientQuotas<R>>,
     reporter: Arc<Reporter<R>>,
     topic_appends: Arc<TopicAppends>,
 }
@@ -89,7 +88,6 @@ impl<R: Runtime> Server<R> {
                 quotas,
                 kafka,
                 mqtt,
-                quotas,
                 reporter,
                 topic_appends: Arc::default(),
             },
