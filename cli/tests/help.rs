@@ -75,6 +75,10 @@ const COMMANDS: &[&[&str]] = &[
     &["config", "check"],
     &["config", "get"],
     &["config", "set"],
+    &["generate"],
+    &["generate", "dashboard"],
+    &["generate", "alerts"],
+    &["generate", "scrape"],
     &["completions"],
     &["man"],
 ];

@@ -1,6 +1,8 @@
 """Clients that give every metric something to show: both protocols, groups, transactions and compaction."""
 
 import contextlib
+import socket
+import struct
 import subprocess
 import threading
 
@@ -47,10 +49,18 @@ class Load:
 
     def feed(self, writers):
         while not self.stopping.wait(0.1):
+            self.cause_error()
             for writer in writers:
                 # An MQTT client ends when its broker is killed.
                 with contextlib.suppress(BrokenPipeError):
                     writer.stdin.write((b"v" * 99 + b"\n") * 20)
+
+    def cause_error(self):
+        """Sends ApiVersions in a version that does not exist."""
+        request = struct.pack(">hhihb", 18, 999, 1, -1, 0)
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.nodes.brokers[1].port), 5) as it:
+            it.sendall(struct.pack(">i", len(request)) + request)
+            it.recv(4096)
 
     def stop(self):
         self.stopping.set()

@@ -7,6 +7,12 @@ use highwater_http::generate;
 
 use super::failure::Failure;
 
+const EXAMPLES: &str = "\
+Examples:
+  highwater generate scrape a:9640 b:9640 c:9640   the scrape job for prometheus.yml
+  highwater generate alerts > highwater.rules.yml
+  highwater generate dashboard > highwater.json";
+
 const DASHBOARD_EXAMPLES: &str = "\
 Examples:
   highwater generate dashboard > highwater.json    then import the file in Grafana";
@@ -23,6 +29,7 @@ Examples:
 
 /// The files that can be generated.
 #[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
 pub enum GenerateCommand {
     /// Print a Grafana dashboard as JSON.
     #[command(alias = "grafana", after_help = DASHBOARD_EXAMPLES)]

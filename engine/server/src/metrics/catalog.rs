@@ -65,7 +65,7 @@ metrics! {
         "When the process started, as Unix time.";
 
     Connections: Gauge "connections" [protocol listener]
-        "Open client connections.";
+        "Open connections of Kafka and MQTT clients.";
     ConnectionsAccepted: Counter "connections_accepted_total" [protocol listener]
         "Client connections that were accepted.";
     ConnectionsRejected: Counter "connections_rejected_total" [protocol listener]
