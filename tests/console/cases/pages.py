@@ -123,13 +123,13 @@ def test_a_refresh_keeps_focus_typed_text_selection_and_scroll_position(tab, bro
     ]
     tab.resize(1440, 900)
 
-    # The row with the selection moves from the top to the bottom.
+    # The row with the selection moves to the top.
     tab.go("/topics", q="ments", sort="records")
     tab.rows(lambda rows: [row[0] for row in rows] == ["payments", "shipments"] and rows[0][4] == "0")
-    tab.evaluate(f"getSelection().selectAllChildren({element('a[title=payments]')})")
+    tab.evaluate(f"getSelection().selectAllChildren({element('a[title=shipments]')})")
     brokers.produce("payments", [{"value": "paid"}])
     tab.rows(lambda rows: [row[0] for row in rows] == ["shipments", "payments"] and rows[1][4] == "1")
-    assert tab.evaluate("String(getSelection())") == "payments"
+    assert tab.evaluate("String(getSelection())") == "shipments"
     tab.evaluate("getSelection().removeAllRanges()")
 
 

@@ -1,6 +1,6 @@
 // One topic: its key figures, and tabs for partitions, messages, consumer groups and settings.
 
-import { addressOption, sessionQuery } from "../cluster.js";
+import { addressOption, clusterQuery, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference, duration, plural, rate, sum } from "../format.js";
 import { perSecond } from "../rates.js";
@@ -65,7 +65,8 @@ function loadedTopic({ data: topic, earlier }) {
   );
   const chips = [
     healthChip({
-      offline: partitions.filter(isOffline).length,
+      // The count is null if the responding broker's metadata may be stale.
+      offline: clusterQuery().data?.offline === null ? null : partitions.filter(isOffline).length,
       under_replicated: partitions.filter(isUnderReplicated).length,
     }),
     topicChips({

@@ -118,7 +118,10 @@ function payload(value, name, isValidJson) {
   if (text.length > TEXT_LEN_MAX)
     return pre(block(text.slice(0, TEXT_LEN_MAX)), cutAt(TEXT_LEN_MAX));
   if (name === "text")
-    return pre(block(text), value.text == null && "The value is not valid UTF-8.");
+    return pre(
+      block(text),
+      value.text == null && "The value is binary. Bytes that are not UTF-8 are shown as \ufffd.",
+    );
   if (!isValidJson)
     return pre(
       block(text),
