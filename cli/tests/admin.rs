@@ -1,8 +1,6 @@
 //! Commands that change topics, groups and settings of a running broker.
 
-mod harness;
-
-use harness::{Broker, failure_of, run, run_with_input, stdout_of};
+use crate::harness::{Broker, failure_of, run, run_with_input, stdout_of};
 use serde_json::Value;
 
 fn started() -> (tempfile::TempDir, Broker, String) {
@@ -123,8 +121,8 @@ fn an_unknown_cleanup_policy_is_rejected_wherever_it_can_be_set() {
     let (dir, _broker, b) = started();
     let file = dir.path().join("highwater.toml");
     std::fs::write(&file, "log.cleanup.policy = \"compress\"\n").expect("it can be written");
-    let file = harness::text(&file);
-    let nowhere = harness::text(&dir.path().join("not made"));
+    let file = crate::harness::text(&file);
+    let nowhere = crate::harness::text(&dir.path().join("not made"));
     for (args, code) in [
         (
             vec![
@@ -197,12 +195,12 @@ fn a_list_of_addresses_is_tried_in_order() {
     drop(free);
     let list = format!("{dead},PLAINTEXT://{b}");
     assert!(stdout_of(&["topic", "list", "-b", &list]).contains("t  "));
-    let output = harness::highwater(&["topic", "list"])
+    let output = crate::harness::highwater(&["topic", "list"])
         .env("HIGHWATER_BOOTSTRAP", &b)
         .output()
         .expect("the binary starts");
     assert!(output.status.success());
-    let output = harness::highwater(&["topic", "list"])
+    let output = crate::harness::highwater(&["topic", "list"])
         .env("HIGHWATER_BOOTSTRAP", "")
         .output()
         .expect("the binary starts");
@@ -260,14 +258,14 @@ fn an_unknown_partition_is_rejected_with_the_valid_range() {
 fn a_new_data_directory_passes_verification() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     Broker::start(dir.path(), &[]).stop();
-    let data = harness::text(&dir.path().join("data"));
+    let data = crate::harness::text(&dir.path().join("data"));
     let verified = stdout_of(&["log", "verify", &data, "-o", "json"]);
     let verified: serde_json::Value = serde_json::from_str(&verified).expect("it is JSON");
     assert_eq!(verified, serde_json::json!({"damage": [], "segments": []}));
     let (code, message) = failure_of(&["log", "verify", "/nonexistent"]);
     assert_eq!(code, Some(1), "{message}");
     assert!(!message.contains("--data-dir"), "{message}");
-    let empty = harness::text(dir.path());
+    let empty = crate::harness::text(dir.path());
     assert_eq!(run(&["log", "verify", &empty]).status.code(), Some(1));
 }
 
@@ -296,7 +294,7 @@ fn settings_accept_units_everywhere_and_tables_show_them() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("highwater.toml");
     std::fs::write(&file, "log.retention.hours = \"2d\"\n").expect("the file is writable");
-    let file = harness::text(&file);
+    let file = crate::harness::text(&file);
     let flags = ["--config", &file, "-c", "log.segment.bytes=64MiB"];
     let broker = Broker::start(dir.path(), &flags);
     let b = broker.addr.as_str();

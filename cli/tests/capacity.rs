@@ -1,8 +1,6 @@
 //! At a limit of the machine, the broker rejects the operation that would pass it, keeps serving,
 //! and starts again under the same limit with all acknowledged records.
 
-mod harness;
-
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -11,7 +9,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use harness::{Broker, highwater, run_with_input, succeeded};
+use crate::harness::{Broker, highwater, run_with_input, succeeded};
 use highwater_runtime::Disk;
 use tempfile::TempDir;
 

@@ -1,16 +1,14 @@
 //! Three-broker clusters run by the binary: in one process, controlled from a terminal, or as
 //! separate nodes.
 
-mod harness;
-
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::fd::FromRawFd;
 use std::path::Path;
 use std::process::Stdio;
 
-use harness::member::Member;
-use harness::{
+use crate::harness::member::Member;
+use crate::harness::{
     Broker, eventually, failure_of, free_addresses, run, run_with_input, stdout_of, succeeded,
 };
 use serde_json::{Value, json};
@@ -64,7 +62,7 @@ fn three_brokers_in_one_process_hold_every_record() {
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("3 brokers in one process"), "{said}");
 
-    let data = |number: u8| harness::text(&dir.path().join(format!("data/node-{number}")));
+    let data = |number: u8| crate::harness::text(&dir.path().join(format!("data/node-{number}")));
     let compared = json_of(&["log", "diff", &data(1), &data(2)]);
     let mut partitions = compared["partitions"].as_array().expect("a list").iter();
     let greetings = partitions.find(|one| one["partition"] == "greetings-0");
@@ -90,7 +88,7 @@ fn operator_commands_transfer_leadership_and_reassign_replicas() {
 
     for (to, why) in [("1,2,9", "broker 9 is not"), ("1,2,2", "broker 2 twice")] {
         let reassign = ["cluster", "reassign", "t", "--dry-run", "--to", to];
-        let (_, message) = harness::failure_of(&[&reassign[..], &b].concat());
+        let (_, message) = crate::harness::failure_of(&[&reassign[..], &b].concat());
         assert!(message.contains(why), "{message}");
     }
 
@@ -402,7 +400,7 @@ fn a_cluster_node_started_without_its_peers_is_rejected() {
     three(dir.path()).0.stop();
     let moved = dir.path().join("moved");
     fs::rename(dir.path().join("data/node-1"), &moved).expect("it is not in use");
-    let moved = harness::text(&moved);
+    let moved = crate::harness::text(&moved);
     let (code, message) = failure_of(&["start", "--kafka", "127.0.0.1:0", "--data-dir", &moved]);
     assert_eq!(code, Some(1), "{message}");
     assert!(
@@ -418,7 +416,7 @@ fn a_node_without_a_quorum_logs_the_missing_nodes_and_exits_on_a_signal() {
     let log = File::create(&path).expect("it can be created");
     let nodes = nodes_at(&free_addresses::<3>());
     let [addr] = free_addresses();
-    let mut command = harness::highwater(&["start", "--ephemeral", "--kafka", &addr]);
+    let mut command = crate::harness::highwater(&["start", "--ephemeral", "--kafka", &addr]);
     command.args(["--node-id", "1", "--cluster", &nodes]);
     let mut child = command.stderr(log).spawn().expect("the binary starts");
     eventually("a line about another node", || {

@@ -1,11 +1,9 @@
 //! `highwater topic` and `consume` on compacted topics.
 
-mod harness;
-
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::{Broker, failure_of, run_with_input, stdout_of, succeeded};
+use crate::harness::{Broker, failure_of, run_with_input, stdout_of, succeeded};
 
 /// How long the log cleaner may take on a loaded machine.
 const CLEAN_LIMIT: Duration = Duration::from_secs(60);

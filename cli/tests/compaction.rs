@@ -1,11 +1,9 @@
 //! The commands that read a compacted topic or its files.
 
-mod harness;
-
 use std::fs;
 use std::time::{Duration, Instant};
 
-use harness::{Broker, run_with_input, stdout_of, text};
+use crate::harness::{Broker, run_with_input, stdout_of, text};
 
 /// Waits until the dump of the partition directory `dir` satisfies `is_so`, and returns it.
 fn dump_once(dir: &str, is_so: impl Fn(&str) -> bool) -> String {

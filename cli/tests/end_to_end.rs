@@ -1,10 +1,8 @@
 //! A broker and the client commands: produced records can be consumed, also after a clean shutdown
 //! or a kill.
 
-mod harness;
-
-use harness::member::Member;
-use harness::{Broker, eventually, run, run_with_input, stdout_of, succeeded};
+use crate::harness::member::Member;
+use crate::harness::{Broker, eventually, run, run_with_input, stdout_of, succeeded};
 use serde_json::Value;
 
 fn produce(broker: &Broker, topic: &str, more: &[&str], input: &str) -> Value {
@@ -176,7 +174,7 @@ fn consume_starts_at_the_requested_offset() {
     ];
     assert_eq!(stdout_of(&args), "0/0=0 0/1=1 ");
     let (code, message) =
-        harness::failure_of(&["consume", "t", "-b", &broker.addr, "--offset", "99"]);
+        crate::harness::failure_of(&["consume", "t", "-b", &broker.addr, "--offset", "99"]);
     assert_eq!(code, Some(1));
     assert!(
         message.contains("OFFSET_OUT_OF_RANGE") && message.contains("[0, 5)"),
@@ -187,8 +185,8 @@ fn consume_starts_at_the_requested_offset() {
 #[test]
 fn an_ephemeral_data_directory_is_removed_at_shutdown() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let ready = harness::text(&dir.path().join("ready.json"));
-    let mut command = harness::highwater(&[
+    let ready = crate::harness::text(&dir.path().join("ready.json"));
+    let mut command = crate::harness::highwater(&[
         "start",
         "--ephemeral",
         "--kafka",
@@ -228,12 +226,16 @@ fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
     );
     assert_eq!(broker.stop().0, Some(0));
     let partition = dir.path().join("data/orders-0");
-    let partition = harness::text(&partition);
+    let partition = crate::harness::text(&partition);
 
     let dumped = stdout_of(&["log", "dump", &partition, "--records"]);
     assert!(dumped.contains("orders-0  segment 0  active"), "{dumped}");
     assert!(dumped.contains("\"key\"  \"second\"  1 header"), "{dumped}");
-    let verified = stdout_of(&["log", "verify", &harness::text(&dir.path().join("data"))]);
+    let verified = stdout_of(&[
+        "log",
+        "verify",
+        &crate::harness::text(&dir.path().join("data")),
+    ]);
     assert!(
         verified.contains("good") && !verified.contains("CORRUPT"),
         "{verified}"
@@ -247,7 +249,7 @@ fn the_log_of_a_stopped_broker_is_dumped_and_verified() {
         .expect("it holds the record");
     bytes[at] ^= 1;
     std::fs::write(&file, bytes).expect("it can be written");
-    let (code, message) = harness::failure_of(&["log", "verify", &partition]);
+    let (code, message) = crate::harness::failure_of(&["log", "verify", &partition]);
     assert_eq!(code, Some(6), "{message}");
     assert!(
         message.contains("0.msg: corrupt record at byte"),
@@ -262,7 +264,7 @@ fn trailing_bytes_that_recovery_left_in_a_sealed_segment_are_not_corruption() {
     let lines: String = (0..3000).map(|n| format!("{n:01000}\n")).collect();
     produce(&broker, "orders", &[], &lines);
     assert_eq!(broker.stop().0, Some(0));
-    let partition = harness::text(&dir.path().join("data/orders-0"));
+    let partition = crate::harness::text(&dir.path().join("data/orders-0"));
     let sealed = dir.path().join("data/orders-0/0.msg");
     let whole = std::fs::read(&sealed).expect("it is there");
     let first_batches = &whole[highwater_record::SegmentHeader::LEN..200_000];
@@ -276,7 +278,7 @@ fn trailing_bytes_that_recovery_left_in_a_sealed_segment_are_not_corruption() {
     }
     let short = whole.len() - 40;
     std::fs::write(&sealed, &whole[..short]).expect("it can be written");
-    let (code, message) = harness::failure_of(&["log", "verify", &partition]);
+    let (code, message) = crate::harness::failure_of(&["log", "verify", &partition]);
     assert_eq!(code, Some(6), "{message}");
 }
 
@@ -290,7 +292,7 @@ fn log_commands_explain_mismatched_directories() {
     }
     produce(&broker, "u", &[], "1\n");
     assert_eq!(broker.stop().0, Some(0));
-    let root = harness::text(dir.path());
+    let root = crate::harness::text(dir.path());
     let data = format!("{root}/data");
     let of = |partition: &str| format!("{data}/{partition}");
 
@@ -301,7 +303,7 @@ fn log_commands_explain_mismatched_directories() {
         (of("t-1"), "partitions 0 and 1 of a topic"),
         (format!("{root}/copy/t-0"), "two topics, with the ids"),
     ] {
-        let (code, message) = harness::failure_of(&["log", "diff", &of("t-0"), &other]);
+        let (code, message) = crate::harness::failure_of(&["log", "diff", &of("t-0"), &other]);
         assert_eq!(code, Some(2), "{message}");
         assert!(message.contains(whose), "{message}");
     }
@@ -315,14 +317,15 @@ fn log_commands_explain_mismatched_directories() {
 
     // A segment in the directory of another partition of the same topic.
     std::fs::copy(of("t-1/0.msg"), format!("{root}/copy/t-0/0.msg")).expect("space");
-    let (code, message) = harness::failure_of(&["log", "verify", &format!("{root}/copy")]);
+    let (code, message) = crate::harness::failure_of(&["log", "verify", &format!("{root}/copy")]);
     assert_eq!(code, Some(6), "{message}");
     assert!(message.contains("belongs to partition 1"), "{message}");
-    let (code, message) = harness::failure_of(&["log", "diff", &data, &format!("{root}/copy")]);
+    let (code, message) =
+        crate::harness::failure_of(&["log", "diff", &data, &format!("{root}/copy")]);
     assert_eq!(code, Some(6), "{message}");
 
     for command in ["dump", "verify", "scrub"] {
-        let (code, message) = harness::failure_of(&["log", command, &root]);
+        let (code, message) = crate::harness::failure_of(&["log", command, &root]);
         assert_eq!(code, Some(1), "{message}");
         let named = format!("Specify one of them, such as {data}.");
         assert!(message.contains(&named), "{command}: {message}");
@@ -395,7 +398,7 @@ fn a_group_resumes_after_the_last_printed_record() {
     assert_eq!(consume(&broker, "t", &["-g", "g"]), "4\n");
 
     // A new group starts at the end, and stays there.
-    let (code, message) = harness::failure_of(&["consume", "t", "-g", "new", "-e", "-b", b]);
+    let (code, message) = crate::harness::failure_of(&["consume", "t", "-g", "new", "-e", "-b", b]);
     assert_eq!(code, Some(0));
     assert!(message.contains("no committed offsets"), "{message}");
     produce(&broker, "t", &[], "5\n");
@@ -453,7 +456,7 @@ fn a_member_with_a_full_or_closed_pipe_commits_only_what_it_has_flushed() {
     let blocked = Member::start(b);
     eventually("a commit", || committed() > Some(0));
     // Only a member that sends heartbeats learns of a rebalance and takes part in it.
-    let mut other = harness::highwater(&["consume", "t", "-g", "g", "-n", "0", "-b", b]);
+    let mut other = crate::harness::highwater(&["consume", "t", "-g", "g", "-n", "0", "-b", b]);
     assert!(other.status().expect("it starts").success());
     await_assignment(&broker, &[1]);
     let flushed = blocked.stop(libc::SIGTERM).matches('\n').count() as u64;
@@ -466,7 +469,7 @@ fn a_member_with_a_full_or_closed_pipe_commits_only_what_it_has_flushed() {
     let before = committed();
     let (reader, writer) = std::io::pipe().expect("the system gives a pipe");
     drop(reader);
-    let mut closed = harness::highwater(&["consume", "t", "-g", "g", "-b", b]);
+    let mut closed = crate::harness::highwater(&["consume", "t", "-g", "g", "-b", b]);
     assert!(closed.stdout(writer).status().expect("it starts").success());
     assert_eq!(committed(), before);
     assert_eq!(group_of(&broker)["state"], "Empty");

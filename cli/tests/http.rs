@@ -1,9 +1,6 @@
 //! The HTTP listener, against the binary: browser security, logins, limits and probes.
 
-#[path = "http/cluster_view.rs"]
 mod cluster_view;
-mod harness;
-#[path = "http/records.rs"]
 mod records;
 
 use std::fs;
@@ -13,9 +10,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::harness::http::{HttpClient, JSON, Response};
+use crate::harness::{Broker, failure_of, free_addresses, stdout_of, text};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use harness::http::{HttpClient, JSON, Response};
-use harness::{Broker, failure_of, free_addresses, stdout_of, text};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -3,14 +3,12 @@
 //! `ulimit`, systemd and containers set these limits. Under any of them, the broker either runs or
 //! reports which limit to raise, and it keeps all acknowledged records.
 
-mod harness;
-
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use harness::{Broker, run_with_input, stdout_of};
+use crate::harness::{Broker, run_with_input, stdout_of};
 
 /// Returns the command for a broker whose standard error goes to the file `log` in `dir`.
 fn command(dir: &Path) -> Command {

@@ -1,12 +1,10 @@
 //! The broker's log on standard error: formats, levels and `RUST_LOG`.
 
-mod harness;
-
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use harness::{Broker, stdout_of};
+use crate::harness::{Broker, stdout_of};
 use serde_json::Value;
 
 /// An event at each level that [`log_of`] causes.

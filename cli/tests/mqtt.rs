@@ -1,13 +1,11 @@
 //! `pub`, `sub` and `log dump` against a running broker, together with `produce` and `consume`.
 
-mod harness;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStderr, Stdio};
 use std::thread::{self, JoinHandle};
 
-use harness::{Broker, failure_of, highwater, run_with_input, stdout_of, succeeded, text};
+use crate::harness::{Broker, failure_of, highwater, run_with_input, stdout_of, succeeded, text};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

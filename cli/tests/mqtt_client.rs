@@ -1,14 +1,12 @@
 //! `pub` and `sub` against a scripted server: flow control, keep alive, failures and usage errors.
 
-mod harness;
-
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use crate::harness::{failure_of, highwater};
 use bytes::BytesMut;
-use harness::{failure_of, highwater};
 use highwater_protocol_mqtt::{
     Ack, ConnAck, FixedHeader, Packet, PacketType, Properties, Property, ReasonCode, SubAck,
     Version,

@@ -1,10 +1,8 @@
 //! The operator's view of a broker: signals and log lines.
 
-mod harness;
-
 use std::fs::{self, File};
 
-use harness::{Broker, run, stdout_of};
+use crate::harness::{Broker, run, stdout_of};
 
 #[test]
 fn sighup_does_not_stop_the_broker() {
@@ -64,7 +62,7 @@ fn changes_are_logged_and_requests_are_not() {
         b,
     ]);
     stdout_of(&["config", "set", "num.partitions=2", "-b", b]);
-    harness::run_with_input(&["produce", "orders", "-b", b], "1\n2\n");
+    crate::harness::run_with_input(&["produce", "orders", "-b", b], "1\n2\n");
     stdout_of(&["topic", "describe", "orders", "-b", b]);
     stdout_of(&["topic", "delete", "orders", "--yes", "-b", b]);
     broker.stop();

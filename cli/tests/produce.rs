@@ -1,13 +1,11 @@
 //! The output and behaviour of `produce` when the broker is unavailable or the input is invalid.
 
-mod harness;
-
 use std::io::Write;
 use std::net::TcpListener;
 use std::process::{Output, Stdio};
 use std::time::Instant;
 
-use harness::{Broker, highwater, run_with_input, stdout_of};
+use crate::harness::{Broker, highwater, run_with_input, stdout_of};
 use serde_json::Value;
 
 fn consumed(broker: &Broker, topic: &str) -> String {
@@ -80,7 +78,7 @@ fn a_broker_restart_neither_loses_nor_duplicates_records() {
 
 /// Returns the records of `t`, or an empty string if no broker responds.
 fn consumed_or_nothing(addr: &str) -> String {
-    let output = harness::run(&["consume", "t", "-b", addr, "--offset", "start", "-e"]);
+    let output = crate::harness::run(&["consume", "t", "-b", addr, "--offset", "start", "-e"]);
     String::from_utf8(output.stdout).expect("it writes text")
 }
 

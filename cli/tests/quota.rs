@@ -1,8 +1,6 @@
 //! `highwater quota` and `cluster reassign --throttle` against real brokers.
 
-mod harness;
-
-use harness::{Broker, failure_of, stdout_of};
+use crate::harness::{Broker, failure_of, stdout_of};
 use serde_json::{Value, json};
 
 fn words<'a>(command: &'a str, broker: &'a Broker) -> Vec<&'a str> {
@@ -55,7 +53,7 @@ fn a_throttle_holds_a_reassignment_back_and_is_removed_when_it_completes() {
     let run = |command| stdout_of(&words(command, &broker));
     run("topic create t -p 1 -r 1");
     for _ in 0..3 {
-        let produced = harness::run_with_input(&words("produce t", &broker), "record\n");
+        let produced = crate::harness::run_with_input(&words("produce t", &broker), "record\n");
         assert!(produced.status.success());
     }
     let slow = "cluster reassign t --to 1,2,3 --throttle 1 --wait 1";
@@ -99,7 +97,7 @@ fn produce_and_consume_say_once_that_they_are_throttled() {
     stdout_of(&words(set, &broker));
     let input = format!("{}\n", "x".repeat(200_000));
     for (command, input) in [("produce t", &*input), ("consume t --offset start -e", "")] {
-        let output = harness::run_with_input(&words(command, &broker), input);
+        let output = crate::harness::run_with_input(&words(command, &broker), input);
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{command}: {message}");
         let count = message.matches("throttles this client").count();

@@ -1,11 +1,9 @@
 //! `log scrub` and `log repair` on the data directories of stopped brokers.
 
-mod harness;
-
 use std::fs;
 use std::path::Path;
 
-use harness::{failure_of, run, stdout_of, text};
+use crate::harness::{failure_of, run, stdout_of, text};
 use highwater_log::{DataDir, DataDirOptions, Log, LogConfig, OpenOptions, SegmentDigest};
 use highwater_metadata::state::Registration;
 use highwater_metadata::{

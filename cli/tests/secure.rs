@@ -1,13 +1,11 @@
 //! The files that `highwater secure` writes.
 
-mod harness;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use harness::{failure_of, stdout_of, text};
+use crate::harness::{failure_of, stdout_of, text};
 
 fn contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let entries = fs::read_dir(dir).expect("it is a directory");

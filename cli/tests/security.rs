@@ -1,16 +1,14 @@
 //! The client commands against a broker that runs with the settings of `highwater secure init`.
 
-mod harness;
-
 use std::fs;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::harness::http::HttpClient;
+use crate::harness::{Broker, highwater, stdout_of, succeeded, text};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
-use harness::http::HttpClient;
-use harness::{Broker, highwater, stdout_of, succeeded, text};
 use rcgen::{KeyPair, SigningKey};
 use serde_json::{Value, json};
 use tempfile::TempDir;

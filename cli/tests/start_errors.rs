@@ -1,11 +1,9 @@
 //! Error messages of a failed startup: what happened, why, and what to do.
 
-mod harness;
-
 use std::fs;
 use std::net::TcpListener;
 
-use harness::{Broker, failure_of, text};
+use crate::harness::{Broker, failure_of, text};
 
 /// Runs `start` with `args`, which must fail with `code`, and returns its standard error. The
 /// values in `hidden` differ between runs, so they are replaced by their names.
@@ -278,10 +276,10 @@ fn the_environment_overrides_the_file_and_a_flag_overrides_both() {
     fs::write(&path, file).expect("the file is writable");
     let (file, flag) = (text(&path), "broker.rack=flag");
     let args = ["config", "check", &file, "-c", flag, "-o", "json"];
-    let mut check = harness::highwater(&args);
+    let mut check = crate::harness::highwater(&args);
     check.env("HIGHWATER_NUM_PARTITIONS", "5");
     check.env("HIGHWATER_BROKER_RACK", "environment");
-    let json = harness::succeeded(&args, check.output().expect("the binary starts"));
+    let json = crate::harness::succeeded(&args, check.output().expect("the binary starts"));
     assert_eq!(
         serde_json::from_str::<serde_json::Value>(&json).expect("valid JSON"),
         serde_json::json!({"broker.rack": "flag", "log.retention.hours": "1", "num.partitions": "5"})
@@ -302,7 +300,9 @@ fn a_bad_environment_variable_is_named_and_no_secret_is_shown() {
             &["config", "check"][..],
             &["start", "--data-dir", "/sys/highwater"],
         ] {
-            let output = harness::highwater(args).env(name, "hunter2").output();
+            let output = crate::harness::highwater(args)
+                .env(name, "hunter2")
+                .output();
             let output = output.expect("the binary starts");
             let message = String::from_utf8_lossy(&output.stderr);
             assert_eq!(output.status.code(), Some(2), "{message}");

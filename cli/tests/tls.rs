@@ -1,7 +1,5 @@
 //! Named listeners, TLS and reloading, against the binary.
 
-mod harness;
-
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -10,8 +8,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::harness::{Broker, failure_of, run_with_input, stdout_of, succeeded, text};
 use bytes::Bytes;
-use harness::{Broker, failure_of, run_with_input, stdout_of, succeeded, text};
 use kafka_protocol::messages::MetadataResponse;
 use kafka_protocol::protocol::Decodable;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};

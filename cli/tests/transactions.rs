@@ -1,11 +1,9 @@
 //! `highwater txn`, and `consume` on topics with transactions.
 
-mod harness;
-
 use std::fs;
 
-use harness::txn_producer::TxnProducer;
-use harness::{Broker, failure_of, run_with_input, stdout_of, succeeded};
+use crate::harness::txn_producer::TxnProducer;
+use crate::harness::{Broker, failure_of, run_with_input, stdout_of, succeeded};
 use serde_json::{Value, json};
 
 /// Kafka's PRODUCER_FENCED error code.

@@ -1,6 +1,6 @@
 //! The API of brokers, topics and groups.
 
-use harness::{run_with_input, succeeded};
+use crate::harness::{run_with_input, succeeded};
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use harness::highwater;
+use crate::harness::highwater;
 
 use super::*;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::{ADMIN, Site, interrupt};
+use super::{ADMIN, Site, interrupt};
 
 /// The name and the record count of each phase.
 fn phases(report: &Value) -> Value {

@@ -1,7 +1,7 @@
 //! `demo` shows both directions, and removes only what it has created.
 
+use super::{ADMIN, Site, directory, interrupt};
 use crate::harness::{failure_of, succeeded};
-use crate::{ADMIN, Site, directory, interrupt};
 
 impl Site {
     /// The topic names of all retained messages. It adds `last/a`, so the list is never empty.

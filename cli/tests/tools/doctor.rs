@@ -8,7 +8,7 @@ use std::thread;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::Value;
 
-use crate::{ADMIN, Site, directory, wait_until};
+use super::{ADMIN, Site, directory, wait_until};
 
 /// An address on which nothing listens.
 const CLOSED: &str = "127.0.0.1:1";

@@ -3,15 +3,13 @@
 mod bench;
 mod demo;
 mod doctor;
-#[path = "../harness/mod.rs"]
-mod harness;
 
 use std::fs;
 use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::{Broker, highwater, stdout_of, succeeded, text};
+use crate::harness::{Broker, highwater, stdout_of, succeeded, text};
 use serde_json::Value;
 use tempfile::TempDir;
 
