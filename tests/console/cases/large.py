@@ -1,5 +1,6 @@
 """1,000 topics, groups, MQTT sessions and retained messages, and a topic with 1,000 partitions."""
 
+import json
 import statistics
 
 import wire
@@ -8,7 +9,7 @@ from console import IS_LOADED, address
 
 COUNT = 1000
 TOPICS = [f"fleet.{n:04}" for n in range(COUNT)]
-MEASUREMENT_COUNT = 5
+MEASUREMENT_COUNT = 3
 PAGES = [
     ("overview", "/", {}, ["The cluster is healthy", "Busiest topics"]),
     ("brokers", "/brokers", {}, ["Broker 3"]),
@@ -77,20 +78,33 @@ def test_every_broker_shows_the_whole_cluster(tab, brokers):
 
 def measure(tab):
     """Prints the time from the start of a navigation until the frame that has the page's data."""
-    script = tab.call(
-        "Page.addScriptToEvaluateOnNewDocument",
-        source=f"""new MutationObserver((_, observer) => {{
+    source = f"""window.loaded = () => new Promise(done => new MutationObserver((_, observer) => {{
         if (!({IS_LOADED})) return;
         observer.disconnect();
-        requestAnimationFrame(() => setTimeout(() => window.openedMs = performance.now()));
-    }}).observe(document, {{ childList: true, subtree: true }})""",
-    )
-    print(f"      new document, empty cache, {MEASUREMENT_COUNT} times: median and maximum")
+        requestAnimationFrame(() => setTimeout(() => done(performance.now())));
+    }}).observe(document, {{ childList: true, subtree: true }}));
+    window.opened = loaded();"""
+    script = tab.call("Page.addScriptToEvaluateOnNewDocument", source=source)
+
+    def as_new_document(fragment):
+        tab.call("Network.clearBrowserCache")
+        tab.open(tab.base + fragment)
+        return tab.evaluate("opened")
+
+    def from_another_page(fragment):
+        tab.go("/missing")
+        return tab.evaluate(f"""import('./js/store.js').then(async store => {{
+            store.clearCache();
+            const [start, end] = [performance.now(), loaded()];
+            location.hash = {json.dumps(fragment)};
+            return await end - start;
+        }})""")
+
+    print(f"      median of {MEASUREMENT_COUNT}, with nothing cached: as a new document, from another page")
     for name, path, params, _ in PAGES:
-        times = []
-        for _ in range(MEASUREMENT_COUNT):
-            tab.call("Network.clearBrowserCache")
-            tab.open(tab.base + address(path, **params))
-            times.append(tab.wait("window.openedMs"))
-        print(f"      {name:10}{statistics.median(times):6.0f} ms{max(times):6.0f} ms", flush=True)
+        medians = [
+            statistics.median(method(address(path, **params)) for _ in range(MEASUREMENT_COUNT))
+            for method in (as_new_document, from_another_page)
+        ]
+        print(f"      {name:10}{medians[0]:6.0f} ms{medians[1]:6.0f} ms", flush=True)
     tab.call("Page.removeScriptToEvaluateOnNewDocument", identifier=script["identifier"])
