@@ -40,7 +40,8 @@ impl Site {
     fn secured(more: &str) -> Self {
         let dir = directory();
         stdout_of(&["secure", "init", &text(&dir.path().join("secure"))]);
-        let more = format!("--config secure/broker.toml --mqtt-tls 127.0.0.1:0 {more}");
+        let listeners = "--mqtt-tls 127.0.0.1:0 --https 127.0.0.1:0";
+        let more = format!("--config secure/broker.toml {listeners} {more}");
         Self::start_in(dir, "127.0.0.1:0", &more)
     }
 
