@@ -259,7 +259,7 @@ fn a_token_lasts_until_logout_or_a_change_of_the_password() {
         rejected.header("www-authenticate"),
         Some("Bearer realm=\"highwater\"")
     );
-    for user in ["ann", "nobody"] {
+    for user in ["ann", "absent"] {
         log_in(&client, user, "wrong").assert_error(401, "Invalid user name or password");
     }
     client

@@ -6,7 +6,7 @@
 //!                                                         +--> its session coordinators
 //!                                                         '--> the retained index, if it has it
 //! ```
-//! Every query reads the state that the front end keeps anyway. Nothing runs while nobody asks.
+//! Every query reads the state that the front end keeps anyway. It adds no background work.
 
 mod level;
 mod mailbox;
