@@ -131,7 +131,7 @@ impl<R: Runtime> MqttFrontend<R> {
         list.sessions.pop().ok_or_else(|| match list.is_complete {
             true => BrowseError::NotFound("No session has this client id.".into()),
             false => BrowseError::Unavailable(
-                "A broker that may have this session is unavailable. Try again later.".into(),
+                "A broker that may hold the MQTT session is unavailable. Try again.".into(),
             ),
         })
     }
