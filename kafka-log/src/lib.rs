@@ -1,0 +1,1 @@
+//! Reads and writes the data directories of Apache Kafka.
