@@ -95,6 +95,15 @@ impl Client {
         Ok(client)
     }
 
+    /// Sends the requests that any broker can handle to `addr`, for as long as it is reachable.
+    /// Returns false if they already went there.
+    pub fn prefer(&mut self, addr: &str) -> bool {
+        let is_new = self.bootstrap.first().is_none_or(|first| first != addr);
+        self.bootstrap.retain(|other| other != addr);
+        self.bootstrap.insert(0, addr.to_owned());
+        is_new
+    }
+
     /// Creates a client of the same cluster, with no connections, for use on another thread.
     fn sibling(&self) -> Self {
         Self {

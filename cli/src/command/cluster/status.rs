@@ -105,9 +105,17 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
 fn fetch_status(
     client: &mut Client,
 ) -> Result<(View, Option<PartitionHealth>, Quorum), ClientError> {
-    let view = View::of(client)?;
-    let trouble = PartitionHealth::of(client, &view)?;
     let quorum = client.quorum()?;
+    let mut view = View::of(client)?;
+    // A broker that is back from an isolation knows the controller before it has caught up, and
+    // still describes the healthy cluster that it left. Only the controller is always up to date.
+    if let Some(BrokerState::Live | BrokerState::Drained) = view.states.get(&quorum.leader)
+        && let Some(controller) = view.brokers.brokers.get(&quorum.leader)
+        && client.prefer(&controller.addr)
+    {
+        view = View::of(client)?;
+    }
+    let trouble = PartitionHealth::of(client, &view)?;
     Ok((view, (quorum.leader >= 0).then_some(trouble), quorum))
 }
 
