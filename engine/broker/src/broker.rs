@@ -108,7 +108,7 @@ impl<R: Runtime> Broker<R> {
 
     /// This broker's node id.
     pub fn node_id(&self) -> i32 {
-        i32::try_from(self.settings().node_id).expect("a node id is a positive 32-bit number")
+        i32::try_from(self.settings().node_id).expect("a node id is at most i32::MAX")
     }
 
     /// Whether the broker is stopping.

@@ -37,8 +37,8 @@ const QUOTAS_CHANGED: u8 = 18;
 /// The version that this code writes and reads.
 pub const VERSION: u8 = 5;
 
-/// Written for "no broker": broker ids start at 1.
-const NO_BROKER: u32 = 0;
+/// Written for "no broker": -1 as a signed number, as in Kafka.
+const NO_BROKER: u32 = u32::MAX;
 
 /// Appends the record's bytes to `out`.
 pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {

@@ -59,10 +59,10 @@ pub(crate) fn log_id(input: &mut Bytes) -> Option<LogId> {
     })
 }
 
-/// Decodes a node id, which is never 0.
-fn broker(input: &mut Bytes) -> Option<BrokerId> {
-    let id = input.try_get_u32().ok()?;
-    (id != 0).then_some(BrokerId(id))
+/// Decodes a node id, which is below 2^31.
+fn broker(input: &mut impl Buf) -> Option<BrokerId> {
+    let id = input.try_get_i32().ok()?;
+    u32::try_from(id).ok().map(BrokerId)
 }
 
 fn put_members(members: &Members, out: &mut Vec<u8>) {
@@ -175,10 +175,7 @@ pub(crate) fn change_bytes(change: Change) -> [u8; 5] {
 
 pub(crate) fn change_from(bytes: &[u8]) -> Option<Change> {
     let [kind, id @ ..] = <[u8; 5]>::try_from(bytes).ok()?;
-    let id = BrokerId(u32::from_be_bytes(id));
-    if id.0 == 0 {
-        return None;
-    }
+    let id = broker(&mut &id[..])?;
     match kind {
         ADD_LEARNER => Some(Change::AddLearner(id)),
         ADD_VOTER => Some(Change::AddVoter(id)),

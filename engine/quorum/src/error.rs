@@ -12,15 +12,15 @@ pub enum OpenError {
     /// An I/O error while reading the log or creating a new one.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// A newer version of Highwater wrote this file: run that version.
-    #[error("{path:?} has format version {version}; this version reads up to {newest}")]
-    Newer {
+    /// Another version of Highwater wrote this file: run that version.
+    #[error("{path:?} has format version {version}; this version reads only {supported}")]
+    OtherVersion {
         /// The file's path.
         path: String,
         /// The file's format version.
         version: u16,
-        /// The newest format version that this build reads.
-        newest: u16,
+        /// The format version that this build reads.
+        supported: u16,
     },
     /// The file is corrupt in a way that a crash cannot explain: restore it from a backup, or
     /// remove the node from the quorum and add it again.

@@ -110,7 +110,6 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         machine: Arc<M>,
         options: Options,
     ) -> Result<(Self, Recovery), OpenError> {
-        assert!(me.0 > 0, "broker ids start at 1");
         let disk = runtime.disk().clone();
         let found = recover(&disk)?;
         let is_new = found.is_none();
@@ -124,7 +123,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         if is_new {
             disk.create_dir(DIR_NAME)?;
         }
-        let mut start = replay(&*machine, me, log)?;
+        let mut start = replay(&*machine, Some(me), log)?;
         // Planted bug: the term is taken from the last entry instead of the hard state.
         if runtime.planted_bug("bug.term-forgotten") {
             let term = start
@@ -246,8 +245,7 @@ pub fn read_log<D: Disk, M: Machine>(disk: &D, machine: &M) -> Result<bool, Open
     };
     let mut log = found.log;
     log.hard.commit = log.base.log_id.index + log.entries.len() as u64;
-    // No broker has id 0, so `commit` alone determines which entries are applied.
-    replay(machine, BrokerId(0), log)?;
+    replay(machine, None, log)?;
     Ok(true)
 }
 
@@ -271,10 +269,11 @@ fn bootstrap_log(me: BrokerId, state: Bytes) -> FullState {
 /// Applies all entries that are known to be committed to the state machine.
 ///
 /// A sole voter's log is committed up to the entry that adds another voter: no other node's
-/// acknowledgement was needed, and no other node can overwrite these entries.
+/// acknowledgement was needed, and no other node can overwrite these entries. Without `me`, the
+/// commit index alone determines which entries are applied.
 fn replay<M: Machine>(
     machine: &M,
-    me: BrokerId,
+    me: Option<BrokerId>,
     log: FullState,
 ) -> Result<InitialState, OpenError> {
     let FullState {
@@ -289,7 +288,7 @@ fn replay<M: Machine>(
     }
     let (mut applied, mut members) = (base.log_id, base.members);
     for entry in &entries {
-        if entry.index > hard.commit && !members.is_sole_voter(me) {
+        if entry.index > hard.commit && !me.is_some_and(|me| members.is_sole_voter(me)) {
             break;
         }
         match &entry.body {

@@ -284,7 +284,7 @@ impl Consensus for Raft {
             self.acked_index = self.acked_index.max(*commit);
             self.lost_entries = (1..self.acked_index).contains(&self.last());
         }
-        if from == self.me || from.0 == 0 || !self.admits(from, &message) {
+        if from == self.me || !self.admits(from, &message) {
             return false;
         }
         match message.content {

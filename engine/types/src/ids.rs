@@ -29,7 +29,7 @@ impl fmt::Display for LeaderEpoch {
     }
 }
 
-/// A broker's id within its cluster, starting at 1.
+/// A broker's id within its cluster, from 0 to `i32::MAX`, as in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BrokerId(pub u32);
 

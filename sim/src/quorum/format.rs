@@ -130,7 +130,7 @@ impl Journal {
     fn apply(&mut self, mut payload: &[u8], is_initial: bool) -> Option<()> {
         let input = &mut payload;
         self.term = input.try_get_u64().ok()?;
-        self.vote = Some(input.try_get_u32().ok()? as u8).filter(|node| *node > 0);
+        self.vote = u8::try_from(input.try_get_u32().ok()?).ok();
         let (_commit, index) = (input.try_get_u64().ok()?, input.try_get_u64().ok()?);
         if is_initial {
             self.base = index;

@@ -203,6 +203,27 @@ fn bytes_of_a_commit_are_golden() {
 }
 
 #[test]
+fn broker_0_is_distinct_from_no_broker() {
+    for broker in [None, Some(BrokerId(0))] {
+        let state = PartitionState {
+            leader: broker,
+            last_known: broker,
+            ..PartitionState::new(vec![BrokerId(0)], &[])
+        };
+        let (id, partition, changes) = (TopicId([7; 16]), 0, Vec::new());
+        let records = vec![
+            MetadataRecord::BrokerConfigured { broker, changes },
+            MetadataRecord::PartitionChanged {
+                id,
+                partition,
+                state,
+            },
+        ];
+        assert_eq!(decode_all(&encode_all(&records)), Some(records));
+    }
+}
+
+#[test]
 fn bytes_of_quotas_are_golden() {
     let mut bytes = Vec::new();
     encode(&quotas_changed(), &mut bytes);

@@ -296,7 +296,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The listeners for MQTT over WebSocket; the default name is `MQTT_WS`, and `MQTT_WSS` has TLS. Port 0 picks a free port.",
     )
     .at_start(),
-    key("node.id", int(1), Some("1"), "The broker's id in its cluster. It must not change.")
+    key("node.id", int(0), Some("1"), "The broker's id in its cluster. It must not change.")
         .aliases(&["broker.id"])
         .at_start(),
     key(

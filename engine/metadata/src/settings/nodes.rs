@@ -40,8 +40,7 @@ fn parse_one(part: &str) -> Result<ClusterNode, BadValue> {
     };
     let (id, address) = part.split_once('@').ok_or_else(bad)?;
     let id: i32 = id.parse().map_err(|_| bad())?;
-    let id = u32::try_from(id).ok().filter(|id| *id > 0);
-    let id = BrokerId(id.ok_or_else(bad)?);
+    let id = BrokerId(u32::try_from(id).map_err(|_| bad())?);
     let address = address::parse_one(address).map_err(|_| bad())?;
     // Other nodes must be able to connect to this address.
     let everywhere = matches!(address.host.as_str(), "" | "0.0.0.0" | "::");
@@ -57,12 +56,12 @@ mod tests {
 
     #[test]
     fn nodes_are_sorted_by_id() {
-        let nodes = parse("2@b:7002, 1@[::1]:7001").expect("the list is valid");
+        let nodes = parse("2@b:7002, 0@[::1]:7001").expect("the list is valid");
         let shown: Vec<String> = nodes
             .iter()
             .map(|node| format!("{}@{}", node.id, node.address.addr()))
             .collect();
-        assert_eq!(shown, ["1@[::1]:7001", "2@b:7002"]);
+        assert_eq!(shown, ["0@[::1]:7001", "2@b:7002"]);
     }
 
     #[test]
@@ -71,7 +70,6 @@ mod tests {
             "",
             "a:1",
             "x@a:1",
-            "0@a:1",
             "-1@a:1",
             "1@a",
             "1@a:0",

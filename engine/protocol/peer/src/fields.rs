@@ -184,8 +184,8 @@ macro_rules! wrapped {
 }
 
 wrapped! {
-    BrokerId(u32) in 1..=u32::MAX;
-    // Clients get both as signed numbers.
+    // Clients get these three as signed numbers.
+    BrokerId(u32) in 0..=i32::MAX as u32;
     LeaderEpoch(u32) in 0..=i32::MAX as u32;
     Offset(u64) in 0..=Offset::MAX.0;
     SegmentNo(u64) in 0..=u64::MAX;

@@ -71,8 +71,8 @@ impl Hello {
             random: *random,
             cluster: u64::from_be_bytes(cluster.try_into().ok()?),
         };
-        let is_valid =
-            magic == MAGIC && hello.oldest <= hello.version && hello.node.0 > 0 && *secret <= 1;
+        let is_node = i32::try_from(hello.node.0).is_ok();
+        let is_valid = magic == MAGIC && hello.oldest <= hello.version && is_node && *secret <= 1;
         is_valid.then_some(hello)
     }
 

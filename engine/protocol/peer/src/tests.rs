@@ -250,17 +250,17 @@ fn a_hello_has_the_same_bytes_in_every_version() {
     expected.extend([0xcd; 8]);
     assert_eq!(hello().encode()[..], expected);
     assert_eq!(Hello::decode(&hello().encode()), Some(hello()));
-    // A wrong magic, a version below the oldest, an invalid secret flag, and node id 0.
-    for (at, byte) in [(0, b'G'), (9, 1), (24, 2)] {
+    // A wrong magic, a version below the oldest, a negative node id, an invalid secret flag.
+    for (at, byte) in [(0, b'G'), (9, 1), (12, 0x80), (24, 2)] {
         let mut bytes = hello().encode();
         bytes[at] = byte;
         assert_eq!(Hello::decode(&bytes), None, "byte {at}");
     }
-    let nobody = Hello {
+    let zero = Hello {
         node: BrokerId(0),
         ..hello()
     };
-    assert_eq!(Hello::decode(&nobody.encode()), None);
+    assert_eq!(Hello::decode(&zero.encode()), Some(zero));
     assert!(Hello::may_start_with(b"") && Hello::may_start_with(&hello().encode()));
     assert!(!Hello::may_start_with(b"GET / HTTP/1.1"));
 }

@@ -21,8 +21,10 @@ use highwater_types::BrokerId;
 use crate::codec;
 use crate::entry::{Entry, HardState, LogId, Snapshot};
 
-/// The format version that this build writes, and the newest that it reads.
-pub(crate) const VERSION: u16 = 1;
+/// The format version that this build writes and reads.
+pub(crate) const VERSION: u16 = 2;
+/// Written for "no vote"; 0 is a valid node id.
+const NO_VOTE: u32 = u32::MAX;
 /// The length of the file header.
 pub(crate) const HEADER_LEN: usize = 24;
 /// The length of a frame without its payload.
@@ -36,8 +38,8 @@ const FRAME_MAGIC: [u8; 4] = *b"HWqf";
 pub(crate) enum BadHeader {
     /// The header is too short, corrupt, or not that of a journal.
     Corrupt,
-    /// Written by a newer version of this program.
-    Newer { version: u16 },
+    /// Written by another version of this program.
+    OtherVersion { version: u16 },
 }
 
 /// The content of a journal's first frame: the node's full Raft state when the journal was created.
@@ -116,10 +118,10 @@ pub(crate) fn read_header(file: &[u8]) -> Result<u64, BadHeader> {
         return Err(BadHeader::Corrupt);
     }
     let version = u16::from_be_bytes([body[8], body[9]]);
-    if version > VERSION {
-        return Err(BadHeader::Newer { version });
+    if version != VERSION {
+        return Err(BadHeader::OtherVersion { version });
     }
-    if version == 0 || body[10..12] != [0, 0] {
+    if body[10..12] != [0, 0] {
         return Err(BadHeader::Corrupt);
     }
     let number = body[12..20].try_into().expect("eight bytes");
@@ -188,7 +190,7 @@ pub(crate) fn read_delta(mut payload: Bytes) -> Option<Delta> {
 
 fn put_hard_state(hard: &HardState, out: &mut Vec<u8>) {
     out.put_u64(hard.term);
-    out.put_u32(hard.vote.map_or(0, |vote| vote.0));
+    out.put_u32(hard.vote.map_or(NO_VOTE, |vote| vote.0));
     out.put_u64(hard.commit);
 }
 
@@ -198,7 +200,7 @@ fn hard_state(input: &mut Bytes) -> Option<HardState> {
     let commit = codec::number(input)?;
     Some(HardState {
         term,
-        vote: (vote != 0).then_some(BrokerId(vote)),
+        vote: (vote != NO_VOTE).then_some(BrokerId(vote)),
         commit,
     })
 }

@@ -57,11 +57,11 @@ fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredJournal, Ope
     match frame::read_header(&content) {
         Ok(found) if found == number => {}
         Ok(_) | Err(BadHeader::Corrupt) => return Err(corrupt(0, Corruption::Header)),
-        Err(BadHeader::Newer { version }) => {
-            return Err(OpenError::Newer {
+        Err(BadHeader::OtherVersion { version }) => {
+            return Err(OpenError::OtherVersion {
                 path: path.to_owned(),
                 version,
-                newest: frame::VERSION,
+                supported: frame::VERSION,
             });
         }
     }

@@ -12,13 +12,14 @@ use crate::entry::{Body, Entry, HardState, LogId, Snapshot};
 use crate::members::{Change, Members};
 use crate::message::{Content, Envelope, Message, VoteKind};
 
+/// raft-rs reserves id 0 for "no node", and 0 is a valid broker id, so raft ids are one higher.
 pub(super) fn raft_id(id: BrokerId) -> u64 {
-    u64::from(id.0)
+    u64::from(id.0) + 1
 }
 
 pub(super) fn broker(id: u64) -> Option<BrokerId> {
-    let id = u32::try_from(id).expect("every raft id is a broker id");
-    (id != 0).then_some(BrokerId(id))
+    let id = u32::try_from(id.checked_sub(1)?).expect("every raft id belongs to a broker id");
+    Some(BrokerId(id))
 }
 
 fn brokers(ids: &[u64]) -> Vec<BrokerId> {

@@ -183,7 +183,7 @@ fn a_journal_has_its_golden_bytes() {
         "00020000000100000002000100000003",
         "000000057374617465"
     );
-    let header = "485751554f524d0a000100000000000000000007";
+    let header = "485751554f524d0a000200000000000000000007";
     let crc = hex(&crc32c::crc32c(&begun[..20]).to_be_bytes());
     assert_eq!(hex(&begun[..24]), [header, &crc].concat());
     let frame_crc = hex(&frame::frame_crc(&begun[24..]).to_be_bytes());
@@ -194,6 +194,17 @@ fn a_journal_has_its_golden_bytes() {
     let fixed = ["485771660000004e", &frame_crc, "0000000000000063"].concat();
     let first = "0000000000000005";
     assert_eq!(hex(&step), [&fixed, hard, first, entries].concat());
+}
+
+#[test]
+fn a_vote_for_node_0_is_distinct_from_no_vote() {
+    for vote in [None, Some(BrokerId(0))] {
+        let mut state = whole();
+        state.hard.vote = vote;
+        let file = Bytes::from(frame::encode_start(7, &state));
+        let payload = file.slice(frame::HEADER_LEN + frame::FRAME_FIXED..);
+        assert_eq!(frame::read_full_state(payload), Some(state));
+    }
 }
 
 #[test]

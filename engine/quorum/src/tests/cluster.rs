@@ -37,7 +37,7 @@ fn heal(cluster: &mut Cluster) {
 /// Injects or clears one random fault.
 fn disturb(cluster: &mut Cluster) {
     let draw = |below: u64| cluster.world.draw("disturb") % below;
-    let id = BrokerId(1 + draw(cluster.nodes.len() as u64) as u32);
+    let id = cluster.nodes[draw(cluster.nodes.len() as u64) as usize].id;
     let tear = Tear {
         unit: [1, 7, 64, 512, 4096][draw(5) as usize],
         keep_percent: draw(101) as u32,
@@ -60,13 +60,15 @@ fn disturb(cluster: &mut Cluster) {
         10 => cluster
             .quorum(id)
             .expect("it runs")
-            .transfer(BrokerId(1 + count % 3)),
+            .transfer(cluster.nodes[count as usize % 3].id),
         _ => {}
     }
 }
 
 fn run(seed: u64, count: u32, tally: &mut Tally) {
-    let mut cluster = Cluster::new(seed, count, 400);
+    // Half of the seeds have a node 0, an id that raft-rs reserves.
+    let first = (seed % 2) as u32;
+    let mut cluster = Cluster::with_ids(seed, first..first + count, 400, None);
     cluster.set_bad(true);
     for _ in 0..40 {
         disturb(&mut cluster);

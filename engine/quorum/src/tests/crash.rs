@@ -157,12 +157,12 @@ fn any_bit_flip_is_corruption_or_a_reported_truncation_of_the_last_commit() {
 #[test]
 fn a_newer_format_version_is_rejected_and_reported() {
     let (mut newer, witness) = journal();
-    newer[9] = 2;
+    newer[9] = 3;
     let crc = crc32c::crc32c(&newer[..20]);
     newer[20..24].copy_from_slice(&crc.to_be_bytes());
     let error = open(&newer, &witness).err().expect("rejected");
     assert_eq!(
         error.to_string(),
-        "\"quorum/00000000000000000001.journal\" has format version 2; this version reads up to 1"
+        "\"quorum/00000000000000000001.journal\" has format version 3; this version reads only 2"
     );
 }

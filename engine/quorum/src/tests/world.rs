@@ -1,6 +1,7 @@
 //! A test cluster on one clock, whose network loses, delays, duplicates and reorders messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -99,6 +100,8 @@ pub struct Cluster {
     journal_bytes_max: u64,
     /// The fsync latency of the next machine; random if `None`.
     sync: Option<Duration>,
+    /// The id of `nodes[0]`; the others are consecutive.
+    first_id: u32,
 }
 
 impl Cluster {
@@ -111,6 +114,16 @@ impl Cluster {
     pub fn with_slow(
         seed: u64,
         count: u32,
+        journal_bytes_max: u64,
+        slow: Option<(u32, Duration)>,
+    ) -> Self {
+        Self::with_ids(seed, 1..count + 1, journal_bytes_max, slow)
+    }
+
+    /// Like [`Cluster::with_slow`], with one voter for each of `ids`.
+    pub fn with_ids(
+        seed: u64,
+        ids: Range<u32>,
         journal_bytes_max: u64,
         slow: Option<(u32, Duration)>,
     ) -> Self {
@@ -129,11 +142,12 @@ impl Cluster {
             witness: Arc::default(),
             network: Arc::new(Mutex::new(wires)),
             journal_bytes_max,
-            sync: sync(1),
+            sync: sync(ids.start),
+            first_id: ids.start,
         };
         let snapshot = Bytes::new();
         cluster.add(StartMode::Bootstrap { snapshot });
-        for node in 2..=count {
+        for node in ids.skip(1) {
             cluster.sync = sync(node);
             let id = cluster.add(StartMode::Join);
             cluster.add_member(id);
@@ -144,7 +158,7 @@ impl Cluster {
 
     /// Adds a new machine and starts it.
     pub fn add(&mut self, begin: StartMode) -> BrokerId {
-        let id = BrokerId(self.nodes.len() as u32 + 1);
+        let id = BrokerId(self.nodes.len() as u32 + self.first_id);
         let machine = self.new_machine(id);
         self.nodes.push(Node {
             id,
@@ -162,7 +176,7 @@ impl Cluster {
     }
 
     pub fn node(&mut self, id: BrokerId) -> &mut Node {
-        &mut self.nodes[id.0 as usize - 1]
+        &mut self.nodes[(id.0 - self.first_id) as usize]
     }
 
     pub fn start(&mut self, id: BrokerId, begin: StartMode) {

@@ -72,6 +72,7 @@ impl ForwardOrder {
     /// Records that the producers must retry the given batches.
     pub(super) fn reject(&mut self, places: &[(StreamKey, Producer)]) {
         for (key, place) in places {
+            // The route of a new stream is not read while nothing is in flight.
             let line = self.stream(key, (BrokerId(0), 0));
             let first = line.rejected.get_or_insert(RejectedBatch::new(place));
             if !first.record_rejection(place) {

@@ -348,7 +348,7 @@ fn unregister_error_message(state: &MetadataState, id: Id) -> String {
 }
 
 fn node(id: i32) -> Option<Id> {
-    u32::try_from(id).ok().filter(|id| *id > 0).map(Id)
+    u32::try_from(id).ok().map(Id)
 }
 
 fn wire(id: Id) -> BrokerId {

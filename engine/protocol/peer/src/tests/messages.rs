@@ -442,7 +442,7 @@ fn epoch(draw: &mut Draw) -> LeaderEpoch {
 }
 
 fn node(draw: &mut Draw) -> BrokerId {
-    BrokerId(1 + draw.below(5) as u32)
+    BrokerId(draw.below(5) as u32)
 }
 
 fn topic(draw: &mut Draw) -> TopicId {
