@@ -5,11 +5,13 @@
 mod client;
 mod command;
 mod inspect;
+mod kafka_settings;
 mod login;
 mod mqtt;
 mod sealed;
 mod settings_environment;
 mod settings_file;
+mod settings_sources;
 mod units;
 
 use std::backtrace::{Backtrace, BacktraceStatus};

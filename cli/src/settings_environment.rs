@@ -68,22 +68,28 @@ fn suggestion(nearest: &Option<String>) -> String {
     text.unwrap_or_default()
 }
 
-/// The settings in the environment of this process, each with its variable as its origin. An empty
+/// Environment variables by name.
+pub type Variables = BTreeMap<String, OsString>;
+
+/// The environment of this process.
+pub fn variables() -> Variables {
+    let all = env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
+    all.collect()
+}
+
+/// The settings in `variables`, each with its variable as its origin. An empty
 /// variable counts as unset. [`crate::settings_file::check`] validates the values.
 ///
 /// # Errors
 /// One line for each [`VariableError`].
-pub fn read() -> Result<Vec<LocatedSetting>, String> {
-    let all = env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
-    settings_of(&all.collect()).map_err(|errors| {
+pub fn read(variables: &Variables) -> Result<Vec<LocatedSetting>, String> {
+    settings_of(variables).map_err(|errors| {
         let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
         lines.join("\n")
     })
 }
 
-fn settings_of(
-    variables: &BTreeMap<String, OsString>,
-) -> Result<Vec<LocatedSetting>, Vec<VariableError>> {
+fn settings_of(variables: &Variables) -> Result<Vec<LocatedSetting>, Vec<VariableError>> {
     let (mut settings, mut errors) = (Vec::new(), Vec::new());
     let mut set_by: BTreeMap<String, &String> = BTreeMap::new();
     for (name, value) in variables {
@@ -119,7 +125,7 @@ fn settings_of(
 
 /// Whether Kubernetes set `name`. For a Service `highwater-x`, it gives every pod of the namespace
 /// `HIGHWATER_X_SERVICE_HOST`, `HIGHWATER_X_SERVICE_PORT*` and `HIGHWATER_X_PORT*`.
-fn is_service_link(name: &str, variables: &BTreeMap<String, OsString>) -> bool {
+pub fn is_service_link(name: &str, variables: &Variables) -> bool {
     let hosts = variables.keys();
     let services = hosts.filter_map(|host| host.strip_suffix("_SERVICE_HOST"));
     let mut suffixes = services.filter_map(|service| name.strip_prefix(service));

@@ -44,6 +44,12 @@ pub enum FileError {
         /// Advice, if the file appears to be in another format.
         hint: &'static str,
     },
+    /// A properties file has a `\u` that four hexadecimal digits do not follow.
+    #[error("{place}: malformed \\uXXXX escape; write a backslash as \\\\")]
+    BadEscape {
+        /// File and line.
+        place: String,
+    },
     /// A value of a type that no setting accepts.
     #[error("{place}: {key} is {found}; expected a string, an integer or a boolean")]
     WrongType {
@@ -90,7 +96,7 @@ pub fn read(path: &Path) -> Result<Vec<Entry>, FileError> {
         why: error.message().to_owned(),
         hint: match error.message().contains("dotted key") {
             true => QUOTE_HINT,
-            false => hint(path, &text, error.span().map_or(0, |span| span.start)),
+            false => hint(&text, error.span().map_or(0, |span| span.start)),
         },
     })?;
     let mut entries = Vec::new();
@@ -147,19 +153,18 @@ fn as_text(value: &DeValue<'_>) -> Result<String, &'static str> {
 }
 
 /// A hint for a file in Kafka's properties format: `key=value` lines without quotes.
-fn hint(path: &Path, text: &str, at: usize) -> &'static str {
+fn hint(text: &str, at: usize) -> &'static str {
     let line = text.lines().nth(line_of(text, at) - 1).unwrap_or_default();
     let plain = line
         .split_once('=')
         .is_some_and(|(_, value)| !value.trim().is_empty() && !value.contains(['"', '\'', '[']));
-    let is_properties = path.extension().is_some_and(|end| end == "properties");
     let has_unit = line.split_once('=').is_some_and(|(key, value)| {
         let value = value.split('#').next().unwrap_or_default();
         to_plain(key, value).is_ok_and(|plain| plain != value)
     });
-    if has_unit && !is_properties {
+    if has_unit {
         UNIT_HINT
-    } else if is_properties || plain {
+    } else if plain {
         PROPERTIES_HINT
     } else {
         ""
@@ -171,9 +176,8 @@ const QUOTE_HINT: &str = ". If the name of one setting continues that of another
 
 const UNIT_HINT: &str = ". Put a value with a unit in quotes, such as `\"7d\"`.";
 
-const PROPERTIES_HINT: &str = ". The .properties format is not supported. Use Kafka's setting \
-    names in TOML, with strings in quotes, such as `log.dirs = \"/data\"` and `num.partitions = \
-    3`; `highwater config default` prints such a file.";
+const PROPERTIES_HINT: &str = ". TOML needs strings in quotes, such as `log.dirs = \"/data\"`. A \
+    file in Kafka's format needs a name that ends in .properties.";
 
 fn line_of(text: &str, at: usize) -> usize {
     text.as_bytes()
@@ -308,10 +312,7 @@ mod tests {
         let (_dir, path) = file("num.partitions=3\nlog.dirs=/var/lib/kafka\n");
         let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(text.contains("highwater.toml:2: not TOML"), "{text}");
-        assert!(
-            text.contains("The .properties format is not supported"),
-            "{text}"
-        );
+        assert!(text.contains("a name that ends in .properties"), "{text}");
         let (_dir, path) = file("log.dirs = \"/var\nnum.partitions = 3\n");
         let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(!text.contains(".properties"), "{text}");

@@ -8,6 +8,7 @@ mod compaction;
 mod end_to_end;
 mod harness;
 mod http;
+mod kafka_settings;
 mod limits;
 mod logging;
 mod mqtt;

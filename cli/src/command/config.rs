@@ -15,8 +15,8 @@ use serde_json::json;
 use super::failure::Failure;
 use super::output::{self, Output};
 use super::topic::key_value;
+use crate::settings_sources::Sources;
 use crate::units::setting::to_readable;
-use crate::{settings_environment, settings_file};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,7 +34,8 @@ const CHECK_EXAMPLES: &str = "\
 Examples:
   highwater config check highwater.toml
   highwater config check highwater.toml -c num.partitions=8
-  highwater config check highwater.toml -o json";
+  highwater config check highwater.toml -o json
+  highwater config check server.properties -c insecure=true";
 
 /// The `config` subcommands.
 #[derive(Subcommand)]
@@ -65,7 +66,7 @@ pub struct DefaultArgs {
 /// Arguments of `config check`.
 #[derive(Args)]
 pub struct CheckArgs {
-    /// The settings file; HIGHWATER_* environment variables override it, as for `start`.
+    /// The settings file, TOML or .properties; environment variables override it, as for `start`.
     file: Option<PathBuf>,
     /// Override a setting of the file; may be repeated.
     #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
@@ -145,22 +146,15 @@ fn changes(key: &Key) -> &'static str {
 }
 
 fn check(args: &CheckArgs) -> Result<(), Failure> {
-    let flags = args
-        .c
-        .iter()
-        .map(|(key, value)| settings_file::from_flag(key, value));
-    let file = match &args.file {
-        Some(path) => {
-            settings_file::read_located(path).map_err(|error| Failure::usage(error.to_string()))?
-        }
-        None => Vec::new(),
-    };
-    let environment = settings_environment::read().map_err(Failure::usage)?;
-    let settings =
-        settings_file::check(&[file, environment, flags.collect()]).map_err(|errors| {
-            let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
-            Failure::usage(lines.join("\n"))
-        })?;
+    let read = Sources::read(args.file.as_deref(), &args.c, Vec::new(), false);
+    let sources = read.map_err(Failure::usage)?;
+    let settings = sources.check().map_err(|errors| {
+        let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        Failure::usage(lines.join("\n"))
+    })?;
+    for line in sources.report.lines() {
+        writeln!(io::stderr(), "{line}")?;
+    }
     highwater_real_runtime::process::check_cluster_settings(&settings)?;
     let values = settings.values().iter();
     let values: BTreeMap<_, _> = values
@@ -184,6 +178,7 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings_file;
 
     #[test]
     fn the_default_file_is_valid_with_every_line_uncommented() {

@@ -13,8 +13,9 @@ use highwater_real_runtime::subscriber::LevelFilter;
 
 use super::failure::Failure;
 use super::topic::key_value;
-use crate::settings_environment;
-use crate::settings_file::{self, FileError, LocatedSetting};
+use crate::kafka_settings::Report;
+use crate::settings_file::{FileError, LocatedSetting};
+use crate::settings_sources::Sources;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,13 +23,15 @@ Examples:
   highwater start --insecure --kafka 0.0.0.0:9092 --advertised broker.example:9092
   highwater start --insecure --kafka :9092 --mqtt :1883      both protocols, open to any host
   highwater start --config highwater.toml -c num.partitions=8
+  highwater start --config server.properties --insecure      with Kafka's settings file
   highwater start --ephemeral --kafka 127.0.0.1:0 --ready-file ready.json
   highwater start --nodes 3                                  three brokers, to try a cluster
   highwater start --node-id 1 --cluster 1@a:7001,2@b:7001,3@c:7001 --secret-file cluster.secret
 
-Setting precedence, lowest to highest: default, --config FILE, environment, -c KEY=VALUE, other
-flags, `highwater config set`. Settings use Kafka's names; `highwater config default` lists them
-all. The environment variable for log.retention.ms is HIGHWATER_LOG_RETENTION_MS, and so on.
+Setting precedence, lowest to highest: default, --config FILE, the KAFKA_* variables of Kafka's
+images, HIGHWATER_* variables, -c KEY=VALUE, other flags, `highwater config set`. Settings use
+Kafka's names; `highwater config default` lists them all. The environment variable for
+log.retention.ms is HIGHWATER_LOG_RETENTION_MS, and so on.
 SIGTERM or Ctrl-C shuts down cleanly, and a second signal exits immediately. kill -9 loses nothing
 that was acknowledged at durability=fsync. SIGHUP reloads certificates and token keys.
 
@@ -72,7 +75,7 @@ pub struct StartArgs {
     /// Write addresses and pid to this file as JSON when the broker is ready.
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
-    /// Settings file, in TOML.
+    /// Settings file: TOML, or Kafka's format if the name ends in .properties.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Override one setting; may be repeated.
@@ -110,9 +113,11 @@ pub struct StartArgs {
 /// See [`Failure`].
 pub fn run(args: &StartArgs) -> Result<(), Failure> {
     let began = Instant::now();
-    let settings = args.settings()?;
+    let (settings, report) = args.settings()?;
     Ok(process::run(Options {
         settings,
+        notes: report.notes,
+        warnings: report.warnings,
         ready_file: args.ready_file.clone(),
         ephemeral: args.ephemeral,
         nodes: args.nodes,
@@ -138,30 +143,46 @@ fn log_level() -> impl TypedValueParser<Value = LevelFilter> {
 impl StartArgs {
     /// Merges and validates the settings from the file, the environment and the flags, reporting
     /// every invalid one.
-    fn settings(&self) -> Result<StaticSettings, Failure> {
-        let file = match &self.config {
-            Some(path) => settings_file::read_located(path)
-                .map_err(|error| Failure::usage(error.to_string()))?,
-            None => Vec::new(),
-        };
-        let environment = settings_environment::read().map_err(Failure::usage)?;
-        let single = self
-            .c
-            .iter()
-            .map(|(key, value)| settings_file::from_flag(key, value));
+    fn settings(&self) -> Result<(StaticSettings, Report), Failure> {
+        let (file, flags) = (self.config.as_deref(), self.flags());
+        let read = Sources::read(file, &self.c, flags, self.nodes.is_some());
+        let mut sources = read.map_err(Failure::usage)?;
+        let below_flags = [&sources.file[..], &sources.kafka, &sources.environment].concat();
+        if let Some(name) = only_listener_name(&below_flags) {
+            for (flag, _, list) in &mut sources.flags {
+                if matches!(flag.as_str(), "--kafka" | "--advertised") {
+                    *list = named(list, &name);
+                }
+            }
+        }
+        let settings = sources.check().map_err(|errors| {
+            let lines: Vec<String> = errors.iter().map(setting_error_text).collect();
+            let all = "`highwater config default` lists every setting.";
+            Failure::usage(format!("{}\n{all}", lines.join("\n")))
+        })?;
+        let [mqtt_tls, mqtt_wss, https] = self.tls_listeners();
+        require_tls("--mqtt-tls", mqtt_tls.as_deref(), &settings)?;
+        require_tls("--mqtt-wss", mqtt_wss.as_deref(), &settings)?;
+        require_tls("--https", https.as_deref(), &settings)?;
+        Ok((settings, sources.report))
+    }
+
+    /// The listeners of `--mqtt-tls`, `--mqtt-wss` and `--https`, with their default names.
+    fn tls_listeners(&self) -> [Option<String>; 3] {
+        [
+            (&self.mqtt_tls, "MQTT_TLS"),
+            (&self.mqtt_wss, "MQTT_WSS"),
+            (&self.https, "HTTPS"),
+        ]
+        .map(|(list, name)| list.as_ref().map(|list| named(list, name)))
+    }
+
+    /// The settings of the flags other than `-c`.
+    fn flags(&self) -> Vec<LocatedSetting> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-        let (mqtt_tls, mqtt_wss) = (
-            named(&self.mqtt_tls, "MQTT_TLS"),
-            named(&self.mqtt_wss, "MQTT_WSS"),
-        );
-        let https = named(&self.https, "HTTPS");
-        let kafka_name = only_listener_name(&[&file[..], &environment].concat());
-        let kafka = |list: &Option<String>| match &kafka_name {
-            Some(name) => named(list, name),
-            None => list.clone(),
-        };
+        let [mqtt_tls, mqtt_wss, https] = self.tls_listeners();
         let flags = [
-            ("--kafka", "listeners", kafka(&self.kafka)),
+            ("--kafka", "listeners", self.kafka.clone()),
             with_tls(
                 ("--mqtt", &self.mqtt),
                 ("--mqtt-tls", &mqtt_tls),
@@ -185,7 +206,7 @@ impl StartArgs {
             (
                 "--advertised",
                 "advertised.listeners",
-                kafka(&self.advertised),
+                self.advertised.clone(),
             ),
             ("--data-dir", "data_dir", path(&self.data_dir)),
             (
@@ -204,18 +225,7 @@ impl StartArgs {
         let flags = flags.into_iter();
         let flags =
             flags.filter_map(|(flag, key, value)| Some((flag.to_owned(), key.to_owned(), value?)));
-        let settings =
-            settings_file::check(&[file, environment, single.collect(), flags.collect()]).map_err(
-                |errors| {
-                    let lines: Vec<String> = errors.iter().map(setting_error_text).collect();
-                    let all = "`highwater config default` lists every setting.";
-                    Failure::usage(format!("{}\n{all}", lines.join("\n")))
-                },
-            )?;
-        require_tls("--mqtt-tls", mqtt_tls.as_deref(), &settings)?;
-        require_tls("--mqtt-wss", mqtt_wss.as_deref(), &settings)?;
-        require_tls("--https", https.as_deref(), &settings)?;
-        Ok(settings)
+        flags.collect()
     }
 }
 
@@ -228,15 +238,12 @@ fn only_listener_name(settings: &[LocatedSetting]) -> Option<String> {
 }
 
 /// The listeners of a flag, with `name` for an entry that has none.
-fn named(list: &Option<String>, name: &str) -> Option<String> {
-    let entries = list
-        .as_ref()?
-        .split(',')
-        .map(|entry| match entry.contains("://") {
-            true => entry.to_owned(),
-            false => format!("{name}://{}", entry.trim()),
-        });
-    Some(entries.collect::<Vec<_>>().join(","))
+fn named(list: &str, name: &str) -> String {
+    let entries = list.split(',').map(|entry| match entry.contains("://") {
+        true => entry.to_owned(),
+        false => format!("{name}://{}", entry.trim()),
+    });
+    entries.collect::<Vec<_>>().join(",")
 }
 
 /// Joins the values of two flags that set `key`: one for plaintext listeners and one for TLS.

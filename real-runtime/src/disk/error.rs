@@ -42,6 +42,15 @@ pub enum OpenError {
         /// The version in its `highwater.meta`.
         version: u8,
     },
+    /// Apache Kafka wrote the directory.
+    #[error("{dir} is a log directory of Apache Kafka, which Highwater does not serve in place. \
+        Nothing was changed. Stop Kafka, copy the data with `highwater import --kafka-log-dir {dir} \
+        --data-dir NEW`, and start the broker with --data-dir NEW; an empty NEW starts without the \
+        data.", dir = directory.display())]
+    KafkaDirectory {
+        /// The directory.
+        directory: PathBuf,
+    },
     /// This process has too many files open.
     #[error("data directory {} cannot be opened: {}.", directory.display(), DiskErrorKind::FileLimit)]
     FileLimit {

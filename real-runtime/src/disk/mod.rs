@@ -77,6 +77,7 @@ impl RealDisk {
     /// [`OpenError::Locked`] with the pid of the lock holder. Other errors need operator action.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
         reject_older_format(root)?;
+        reject_kafka_directory(root)?;
         let lock = DirectoryLock::take(root)?;
         Ok(Self::over(root, Some(lock), Arc::clone(&PROCESS_CACHE)))
     }
@@ -402,6 +403,23 @@ pub(crate) fn reject_older_format(root: &Path) -> Result<(), OpenError> {
             version,
         }),
         None => Ok(()),
+    }
+}
+
+/// Rejects a log directory of Apache Kafka. Runs before anything is written to `root`.
+pub(crate) fn reject_kafka_directory(root: &Path) -> Result<(), OpenError> {
+    const KAFKA_FILES: [&str; 4] = [
+        "meta.properties",
+        "__cluster_metadata-0",
+        "recovery-point-offset-checkpoint",
+        "replication-offset-checkpoint",
+    ];
+    let has = |name: &str| root.join(name).exists();
+    match !has(META_FILE) && KAFKA_FILES.into_iter().any(has) {
+        true => Err(OpenError::KafkaDirectory {
+            directory: root.to_owned(),
+        }),
+        false => Ok(()),
     }
 }
 

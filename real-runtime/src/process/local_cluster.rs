@@ -64,6 +64,8 @@ pub(super) fn run(
         ))
     })?;
     // Checked here because `ports::nodes` writes to the cluster's directory.
+    crate::disk::reject_kafka_directory(dir.path())
+        .map_err(|error| start_error::directory_failed(&error))?;
     for number in 1..=count {
         crate::disk::reject_older_format(&dir.path().join(format!("node-{number}")))
             .map_err(|error| start_error::directory_failed(&error))?;

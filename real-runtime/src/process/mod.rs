@@ -53,6 +53,10 @@ const TAIL_BYTES: usize = 64 * 1024 * 1024;
 pub struct Options {
     /// The validated settings of the configuration file and the command line.
     pub settings: StaticSettings,
+    /// What became of Kafka's settings; logged at level info.
+    pub notes: Vec<String>,
+    /// The same, where the operator may have to act; logged at level warn.
+    pub warnings: Vec<String>,
     /// A file that receives the addresses and the process id as JSON once the broker serves.
     pub ready_file: Option<PathBuf>,
     /// Whether the data is kept in a temporary directory that is removed at exit.
@@ -75,6 +79,12 @@ pub struct Options {
 /// [`ProcessError`] if startup or the clean shutdown fails. Its message says what to do.
 pub fn run(options: Options) -> Result<(), ProcessError> {
     subscriber::install(options.log_format, options.log_level);
+    for note in &options.notes {
+        tracing::info!("{note}");
+    }
+    for warning in &options.warnings {
+        tracing::warn!("{warning}");
+    }
     let (settings, began) = (options.settings, options.began);
     let ready = options
         .ready_file
@@ -123,7 +133,8 @@ pub fn run(options: Options) -> Result<(), ProcessError> {
     on_core(started.run())
 }
 
-/// Validates the listener and cluster settings and reads their files, as [`run`] does.
+/// Validates the listener and cluster settings and reads their files, as [`run`] does. Also rejects
+/// a data directory that belongs to Apache Kafka.
 ///
 /// # Errors
 /// [`ProcessError`] with the setting that the operator must correct.
@@ -133,7 +144,9 @@ pub fn check_cluster_settings(settings: &StaticSettings) -> Result<(), ProcessEr
     if let Some(members) = members {
         members.config()?;
     }
-    Ok(())
+    let data_dir = Layers::of_statics(settings).broker_settings().data_dir;
+    crate::disk::reject_kafka_directory(data_dir.as_ref())
+        .map_err(|error| start_error::directory_failed(&error))
 }
 
 fn open_runtime(

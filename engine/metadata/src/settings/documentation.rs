@@ -10,7 +10,8 @@ use super::topic_keys::TOPIC_KEYS;
 const HEAD: &str = "\
 # Settings
 
-This page lists every setting that Highwater accepts. Any other key is rejected, never silently ignored. Some of
+This page lists every setting that Highwater accepts. Any other key is rejected, never silently ignored; in
+[Kafka's `server.properties` and `KAFKA_*` variables](kafka-settings.md) it may instead be reported as having no effect. Some of
 [Kafka's settings](#kafka-settings-without-effect) are accepted without having an effect. The page is generated from the code; regenerate it with
 `cargo run -p highwater-metadata --example configuration > docs/configuration.md`.
 

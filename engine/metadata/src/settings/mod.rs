@@ -41,7 +41,7 @@ pub use listener::{ClientAuth, Listener, Protocol, SecurityProtocol, TlsSettings
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
 pub use metrics_keys::{MetricsDetail, MetricsSettings};
-pub use nearest::nearest;
+pub use nearest::{is_misspelling, nearest};
 pub use nodes::{ClusterNode, parse as parse_nodes};
 pub use principal_mapping::PrincipalMapping;
 pub use quota_keys::{QuotaSettings, ThrottledReplicas};

@@ -16,6 +16,12 @@ pub fn nearest(word: &str, candidates: impl Iterator<Item = &'static str>) -> Op
         .map(|(_, candidate)| candidate)
 }
 
+/// Whether `word` differs from `name` by at most two edits, so that it is probably a misspelling.
+#[must_use]
+pub fn is_misspelling(word: &str, name: &str) -> bool {
+    word.len().abs_diff(name.len()) <= 2 && distance(word.as_bytes(), name.as_bytes()) <= 2
+}
+
 /// No accepted key is longer.
 const WORD_LEN_MAX: usize = 64;
 
