@@ -5,6 +5,7 @@ mod capacity;
 mod cluster;
 mod compacted;
 mod compaction;
+mod compatibility;
 mod end_to_end;
 mod harness;
 mod http;

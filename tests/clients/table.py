@@ -1,0 +1,101 @@
+"""Generates the table of clients and applications in docs/compatibility.md, or checks that it is up to date."""
+
+import argparse
+import difflib
+import json
+import re
+import sys
+from pathlib import Path
+
+import apps_runner
+import mqtt_runner
+import runner
+import security_runner
+
+HERE = Path(__file__).resolve().parent
+PAGE = HERE.parents[1] / "docs" / "compatibility.md"
+BEGIN, END = "<!-- begin generated: clients -->\n", "<!-- end generated: clients -->"
+
+SUITES = {
+    "Kafka": runner.CASES,
+    "MQTT": mqtt_runner.CASES + mqtt_runner.SLOW_CASES,
+    "security": security_runner.CASES + security_runner.SLOW_CASES,
+    "applications": apps_runner.CASES,
+}
+DEBIAN = "Debian's package"
+
+
+def pinned(file, pattern):
+    return re.search(pattern, (HERE / file).read_text(), re.MULTILINE)[1]
+
+
+def pip(name, file="requirements.txt"):
+    return pinned(file, rf"^{name}==(\S+)")
+
+
+def maven(artifact):
+    return pinned("pom.xml", rf"<artifactId>{artifact}</artifactId>\s*<version>([^<]+)")
+
+
+def npm(name):
+    return json.loads((HERE / "package.json").read_text())["dependencies"][name]
+
+
+def cargo(name):
+    return pinned("rust/Cargo.lock", rf'^name = "{name}"\nversion = "([^"]+)"')
+
+
+def programs():
+    """Returns (name, language, version, the values of `Case.client` that run it) for each row."""
+    librdkafka = cargo("rdkafka-sys").split("+")[1]
+    return [
+        ("Apache Kafka's client", "Java", maven("kafka-clients"), {"java", "cluster"}),
+        ("Apache Kafka's console tools", "Java", maven("kafka-tools"), {"console tools", "tools"}),
+        ("confluent-kafka", "Python", pip("confluent-kafka"), {"confluent-kafka"}),
+        ("kafka-python", "Python", pip("kafka-python"), {"kafka-python"}),
+        ("aiokafka", "Python", pip("aiokafka"), {"aiokafka"}),
+        ("kafkajs", "JavaScript", npm("kafkajs"), {"kafkajs"}),
+        ("rdkafka", "Rust", f"{cargo('rdkafka')}, with librdkafka {librdkafka}", {"rdkafka"}),
+        ("kcat", "C", DEBIAN, {"kcat"}),
+        ("Kafka Streams", "Java", maven("kafka-streams"), {"streams"}),
+        ("Kafka Connect", "Java", maven("connect-file"), {"connect"}),
+        ("MirrorMaker 2", "Java", maven("connect-mirror"), {"mirrormaker"}),
+        ("Quix Streams", "Python", pip("quixstreams", "quix/requirements.txt"), {"quix"}),
+        ("paho-mqtt", "Python", pip("paho-mqtt"), {"paho-mqtt", "paho"}),
+        ("MQTT.js", "JavaScript", npm("mqtt"), {"mqtt.js"}),
+        ("rumqttc", "Rust", cargo("rumqttc"), {"rumqttc"}),
+        ("Mosquitto's clients and bridge", "C", DEBIAN, {"mosquitto"}),
+    ]
+
+
+def table():
+    lines = ["| client or application | language | version | cases, by suite |", "|---|---|---|---|"]
+    for name, language, version, clients in programs():
+        # A case counts once, however many codecs, cluster sizes or interruptions it runs with.
+        counts = {suite: len({case.name.split("[")[0] for case in cases if case.client in clients})
+                  for suite, cases in SUITES.items()}
+        if not any(counts.values()):
+            sys.exit(f"no case runs {name}")
+        cases = ", ".join(f"{suite} {count}" for suite, count in counts.items() if count)
+        lines.append(f"| {name} | {language} | {version} | {cases} |")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--write", action="store_true", help="regenerate the table")
+    arguments = parser.parse_args()
+    before, rest = PAGE.read_text().split(BEGIN)
+    found, after = rest.split(END)
+    expected = table()
+    if arguments.write:
+        PAGE.write_text(before + BEGIN + expected + END + after)
+    elif found != expected:
+        print("\n".join(difflib.unified_diff(found.splitlines(), expected.splitlines(), "page", "cases", n=0, lineterm="")))
+        print("docs/compatibility.md is stale; regenerate it with tests/clients/table --write")
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
