@@ -1,5 +1,7 @@
 //! Group coordinator configuration.
 
+use crate::groups::Assignor;
+
 /// The limits and intervals of one coordinator. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -39,8 +41,53 @@ pub struct Config {
     /// How long a new member may wait in its first JoinGroup. It does not know its id yet, so it
     /// cannot send heartbeats, and a lost connection would go unnoticed.
     pub new_member_join_timeout_ms: u64,
+    /// The settings of groups that use the consumer protocol.
+    pub consumer: ConsumerConfig,
     /// All false, except in the simulator.
     pub planted_bugs: PlantedBugs,
+}
+
+/// The settings of groups that use the consumer protocol (KIP-848).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConsumerConfig {
+    /// The session timeout, unless the group has its own (`group.consumer.session.timeout.ms`).
+    pub session_timeout_ms: u32,
+    /// The heartbeat interval, unless the group has its own
+    /// (`group.consumer.heartbeat.interval.ms`).
+    pub heartbeat_interval_ms: u32,
+    /// The maximum number of members in a group (`group.consumer.max.size`).
+    pub group_size_max: usize,
+    /// The assignors that members may select; the first is the default
+    /// (`group.consumer.assignors`). Never empty.
+    pub assignors: &'static [Assignor],
+    /// Which conversions are allowed while a group has members (`group.consumer.migration.policy`).
+    pub migration_policy: MigrationPolicy,
+}
+
+/// The allowed conversions of a group that has members. An empty group can always be converted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MigrationPolicy {
+    /// Both upgrade and downgrade.
+    Bidirectional,
+    /// Only from a classic group to a consumer group.
+    Upgrade,
+    /// Only from a consumer group to a classic group.
+    Downgrade,
+    /// Neither.
+    Disabled,
+}
+
+impl Default for ConsumerConfig {
+    /// Kafka's defaults.
+    fn default() -> Self {
+        Self {
+            session_timeout_ms: 45_000,
+            heartbeat_interval_ms: 5_000,
+            group_size_max: i32::MAX as usize,
+            assignors: &Assignor::ALL,
+            migration_policy: MigrationPolicy::Bidirectional,
+        }
+    }
 }
 
 /// Defects that the simulator enables to test its checkers (`docs/planted-bugs.md`).
@@ -50,6 +97,12 @@ pub struct PlantedBugs {
     pub heartbeat_keeps_deadline: bool,
     /// The new member id of a restarted static member is not written to the log (KAFKA-10284).
     pub replacement_unwritten: bool,
+    /// A partition is free for its next owner as soon as its owner is asked to revoke it.
+    pub assigns_before_revoked: bool,
+    /// A ConsumerGroupHeartbeat response is sent before the member's record is durable.
+    pub responds_before_durable: bool,
+    /// A member of a consumer group may commit any partition with an old member epoch.
+    pub stale_epoch_commits: bool,
 }
 
 impl Default for Config {
@@ -71,6 +124,7 @@ impl Default for Config {
             offsets_retention_ms: 7 * 24 * 3_600_000,
             retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
+            consumer: ConsumerConfig::default(),
             planted_bugs: PlantedBugs::default(),
         }
     }

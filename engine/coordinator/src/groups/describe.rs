@@ -6,13 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::TopicId;
 
-use crate::groups::{Committed, Coordinator, GroupState};
+use crate::groups::{Committed, ConsumerDescription, Coordinator, GroupError, GroupState, GroupType};
 
 /// One group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// The group's id.
     pub group: Arc<str>,
+    /// The group's type.
+    pub group_type: GroupType,
     /// The protocol type, such as `consumer`; empty if the group never had a member.
     pub protocol_type: Arc<str>,
     /// The group's state.
@@ -106,15 +108,53 @@ impl Coordinator {
         groups.map(|(_, group)| Listed {
             group: Arc::clone(&group.id),
             protocol_type: group.protocol_type.clone().unwrap_or_else(|| Arc::from("")),
-            state: group.state,
-            member_count: group.members.len(),
+            group_type: group.group_type(),
+            state: group.visible_state(),
+            member_count: group.member_count(),
         })
     }
 
-    /// Describes the group `id`; returns `None` if it does not exist.
+    /// Returns the type of the group `id`, or `None` if it does not exist.
+    #[must_use]
+    pub fn group_type(&self, id: &str) -> Option<GroupType> {
+        self.groups.get(id).map(|group| group.group_type())
+    }
+
+    /// Validates the member of an OffsetFetch request (from version 9). Only consumer groups check
+    /// it, and only if the request has a member id or a member epoch.
+    ///
+    /// # Errors
+    /// [`GroupError::UnknownMember`], [`GroupError::StaleMemberEpoch`], or
+    /// [`GroupError::IllegalGeneration`] for a member that uses the classic protocol.
+    pub fn validate_fetch(
+        &self,
+        group: &str,
+        member_id: Option<&str>,
+        member_epoch: i32,
+    ) -> Result<(), GroupError> {
+        match self.groups.get(group).and_then(|it| it.consumer.as_ref()) {
+            Some(consumer) => consumer.validate_fetch(member_id, member_epoch),
+            None => Ok(()),
+        }
+    }
+
+    /// Describes the latest state of the consumer group `id`, which may not be durable. Clients
+    /// get their description from [`crate::groups::Event::ConsumerDescribe`] instead.
+    ///
+    /// # Errors
+    /// [`GroupError::GroupNotFound`] or [`GroupError::NotConsumerGroup`].
+    pub fn describe_consumer(&self, id: &str) -> Result<ConsumerDescription, GroupError> {
+        let group = self.groups.get(id).ok_or(GroupError::GroupNotFound)?;
+        let consumer = group.consumer.as_ref();
+        let consumer = consumer.ok_or(GroupError::NotConsumerGroup)?;
+        Ok(consumer.describe(&self.config.consumer))
+    }
+
+    /// Describes the classic group `id`; returns `None` if it does not exist or is a consumer
+    /// group.
     #[must_use]
     pub fn describe(&self, id: &str) -> Option<Description> {
-        let group = self.groups.get(id)?;
+        let group = self.groups.get(id).filter(|it| it.consumer.is_none())?;
         let is_stable = group.state == GroupState::Stable;
         let protocol_name = group.protocol_name.clone().filter(|_| is_stable);
         let protocol_name = protocol_name.unwrap_or_else(|| Arc::from(""));

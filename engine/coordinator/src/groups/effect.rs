@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::groups::{AppendFailure, GroupError};
+use crate::groups::{AppendFailure, ConsumerDescription, ConsumerHeartbeatResponse, GroupError};
 
 /// An action that the group coordinator asks the broker to perform.
 pub type Effect = crate::machine::Effect<Response>;
@@ -20,6 +20,10 @@ pub enum Response {
     Heartbeat(Result<(), GroupError>),
     /// The response to [`crate::groups::Event::Leave`]: one result per member, in order.
     Leave(Vec<Result<(), GroupError>>),
+    /// The response to [`crate::groups::Event::ConsumerHeartbeat`].
+    ConsumerHeartbeat(Result<ConsumerHeartbeatResponse, GroupError>),
+    /// The response to [`crate::groups::Event::ConsumerDescribe`].
+    ConsumerDescribe(Result<ConsumerDescription, GroupError>),
     /// The response to [`crate::groups::Event::Commit`]: one result per offset, in order.
     Commit(Vec<Result<(), GroupError>>),
     /// The response to [`crate::groups::Event::EndTransaction`].

@@ -34,6 +34,35 @@ pub enum GroupError {
     /// Another process has joined with this `group.instance.id`: the client must stop.
     #[error("another member has taken over the instance id")]
     FencedInstance,
+    /// A ConsumerGroupHeartbeat is malformed. The client must be fixed.
+    #[error("{0}")]
+    InvalidRequest(&'static str),
+    /// The member epoch of a heartbeat is not the current one: give up all partitions and rejoin.
+    #[error("the member epoch is not the current one; give up all partitions and rejoin")]
+    FencedMemberEpoch,
+    /// The member epoch of an offset request is not valid: retry after the next heartbeat.
+    #[error("the member epoch is stale")]
+    StaleMemberEpoch,
+    /// The member that has this `group.instance.id` has not left: the client must stop.
+    #[error("the instance id is in use by another member")]
+    UnreleasedInstance,
+    /// The assignor is unknown or disabled. The client's configuration must be fixed.
+    #[error("the assignor is not one of group.consumer.assignors")]
+    UnsupportedAssignor,
+    /// The subscribed regular expression is malformed or too large. The client must be fixed.
+    #[error("the regular expression is not valid, or is too large")]
+    InvalidRegex,
+    /// A member that uses the consumer protocol must use OffsetCommit version 9 or later.
+    #[error("members that use the consumer protocol need OffsetCommit version 9 or later")]
+    UnsupportedVersion,
+    /// The group is a classic group, and the request needs a consumer group. Kafka:
+    /// GROUP_ID_NOT_FOUND.
+    #[error("the group is not a consumer group")]
+    NotConsumerGroup,
+    /// The classic group cannot be converted while it has its current members. Kafka:
+    /// GROUP_ID_NOT_FOUND.
+    #[error("cannot upgrade the classic group to a consumer group: {0}")]
+    NotUpgradable(&'static str),
     /// The metadata stored with a committed offset is too long.
     #[error("the metadata of the offset is too long")]
     MetadataTooLarge,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::{EndTransaction, ProducerIdAndEpoch, TopicId};
 
-use crate::groups::{Signal, Token};
+use crate::groups::{ConsumerHeartbeat, MetadataHandle, Signal, Token};
 
 /// An input to the group coordinator.
 #[derive(Clone, Debug)]
@@ -19,6 +19,10 @@ pub enum Event {
     Heartbeat(Token, Heartbeat),
     /// LeaveGroup: members leave the group.
     Leave(Token, Leave),
+    /// ConsumerGroupHeartbeat: a member joins, leaves, or reconciles its assignment.
+    ConsumerHeartbeat(Token, Box<ConsumerHeartbeat>),
+    /// ConsumerGroupDescribe of one group. Responds once the described state is durable.
+    ConsumerDescribe(Token, Arc<str>),
     /// OffsetCommit or TxnOffsetCommit: commits offsets.
     Commit(Token, Commit),
     /// DeleteGroups: deletes one group and its offsets.
@@ -68,6 +72,8 @@ pub struct Join {
     pub may_skip_assignment: bool,
     /// Random bits for generating a member id.
     pub draw: u128,
+    /// The current metadata, in case the group is a consumer group.
+    pub metadata: MetadataHandle,
 }
 
 impl Join {
@@ -127,6 +133,8 @@ pub struct Heartbeat {
     pub member: Identity,
     /// The member's generation.
     pub generation: i32,
+    /// The current metadata, in case the group is a consumer group.
+    pub metadata: MetadataHandle,
 }
 
 /// A LeaveGroup request.
@@ -145,8 +153,11 @@ pub struct Commit {
     pub group: Arc<str>,
     /// The committing member; its id is empty if the client does not use group management.
     pub member: Identity,
-    /// The generation; negative if the client does not use group management.
+    /// The generation or member epoch; negative if the client does not use group management.
     pub generation: i32,
+    /// Whether the request can carry a member epoch: OffsetCommit from version 9, and every
+    /// TxnOffsetCommit.
+    pub supports_member_epoch: bool,
     /// The retention time that the client requested for these offsets, if any (versions 2 to 4).
     pub retention_ms: Option<u64>,
     /// For TxnOffsetCommit, the producer whose transaction decides whether the offsets take effect.

@@ -18,6 +18,8 @@ use crate::groups::{Committed, GroupError, GroupValue, Identity, JoinedMember, s
 ///    '--- no members ---'     |   '-- join, leave, timeout --'                       |
 ///                             '------------- join, leave, timeout -------------------'
 /// ```
+/// A consumer group (KIP-848) is Empty, Assigning, Reconciling or Stable.
+///
 /// A group that was deleted, or that is empty and whose offsets have expired, no longer exists:
 /// clients see it as Dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +30,10 @@ pub enum GroupState {
     PreparingRebalance,
     /// The members know the new generation, and the group is waiting for the leader's assignment.
     CompletingRebalance,
+    /// The group epoch has increased, and the next heartbeat computes a new target assignment.
+    Assigning,
+    /// Some members have not reached their target assignment.
+    Reconciling,
     /// The assignment is durable and available to every member.
     Stable,
     /// The group does not exist.
@@ -36,10 +42,12 @@ pub enum GroupState {
 
 impl GroupState {
     /// All states.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 7] = [
         Self::Empty,
         Self::PreparingRebalance,
         Self::CompletingRebalance,
+        Self::Assigning,
+        Self::Reconciling,
         Self::Stable,
         Self::Dead,
     ];
@@ -51,8 +59,30 @@ impl GroupState {
             Self::Empty => "Empty",
             Self::PreparingRebalance => "PreparingRebalance",
             Self::CompletingRebalance => "CompletingRebalance",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
             Self::Stable => "Stable",
             Self::Dead => "Dead",
+        }
+    }
+}
+
+/// The protocol of a group or of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupType {
+    /// JoinGroup and SyncGroup; the group leader assigns partitions.
+    Classic,
+    /// ConsumerGroupHeartbeat; the coordinator assigns partitions (KIP-848).
+    Consumer,
+}
+
+impl GroupType {
+    /// Returns the type's name in ListGroups.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
         }
     }
 }

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Coordinator, GroupState};
+use super::{Coordinator, GroupState, GroupType};
 
 /// Why a rebalance started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RebalanceReason {
     /// A new member joined.
     Join,
-    /// A known member joined again, for example with another subscription.
+    /// A known member joined again, or a subscription or a subscribed topic changed.
     Rejoin,
-    /// A member sent LeaveGroup.
+    /// A member left.
     Leave,
-    /// A member missed its heartbeat or its SyncGroup.
+    /// A member missed its session timeout or its rebalance timeout.
     Timeout,
     /// The assignment could not be written.
     WriteFailure,
@@ -29,6 +29,8 @@ impl RebalanceReason {
 pub struct GroupSample {
     /// The group id.
     pub id: Arc<str>,
+    /// The group's type.
+    pub group_type: GroupType,
     /// The group's state.
     pub state: GroupState,
     /// The number of members.
@@ -42,8 +44,9 @@ impl Coordinator {
     pub fn samples(&self) -> impl Iterator<Item = GroupSample> {
         self.groups.values().map(|group| GroupSample {
             id: Arc::clone(&group.id),
-            state: group.state,
-            member_count: group.members.len(),
+            group_type: group.group_type(),
+            state: group.visible_state(),
+            member_count: group.member_count(),
             rebalances: group.rebalances,
         })
     }

@@ -1,10 +1,11 @@
-//! The group coordinator: consumer groups (classic protocol) and their committed offsets.
+//! The group coordinator: groups of both protocols, and their committed offsets.
 //!
 //! A [`Coordinator`] is a pure state machine for one partition of `__consumer_offsets`. Requests,
 //! completed appends and time go in as [`Event`]s; responses and records come out as [`Effect`]s.
 //! Recovery is a [`Replay`] of the partition's records.
 
 mod config;
+mod consumer;
 mod coordinator;
 mod describe;
 mod effect;
@@ -26,7 +27,11 @@ mod subscription;
 mod tests;
 mod timers;
 
-pub use config::{Config, PlantedBugs};
+pub use config::{Config, ConsumerConfig, MigrationPolicy, PlantedBugs};
+pub use consumer::{
+    Assignment, Assignor, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
+    DescribedConsumer, GroupSettings, Metadata, MetadataHandle, Subscriber,
+};
 pub use coordinator::Coordinator;
 pub use describe::{DescribedMember, Description, Listed};
 pub use effect::{Effect, JoinResponse, JoinedMember, Response, SyncResponse};
@@ -34,7 +39,7 @@ pub use error::GroupError;
 pub use event::{
     Commit, CommitOffset, DeleteOffsets, Event, Heartbeat, Identity, Join, Leave, Protocol, Sync,
 };
-pub use group::GroupState;
+pub use group::{GroupState, GroupType};
 pub use metrics::{GroupSample, RebalanceReason};
 pub use record::{Committed, GroupValue, Key, MemberValue};
 pub use replay::Replay;
