@@ -1,6 +1,10 @@
 //! The server-side assignors: pure functions from subscriptions to a target assignment.
 
+mod balancer;
+mod pool;
 mod range;
+#[cfg(test)]
+mod tests;
 mod uniform;
 
 use std::collections::{BTreeMap, BTreeSet};
