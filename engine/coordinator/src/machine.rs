@@ -121,6 +121,9 @@ pub enum Effect<Response, Call = Infallible> {
 pub enum Append {
     /// Records that take effect once they are durable.
     Records(Vec<Record>),
+    /// Like `Records`, but never split into several batches, so a crash keeps all or none. The
+    /// machine bounds their size.
+    Atomic(Vec<Record>),
     /// Records that take effect when the producer's transaction commits.
     Transactional(ProducerIdAndEpoch, Vec<Record>),
     /// A transaction marker.

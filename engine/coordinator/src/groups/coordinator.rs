@@ -14,18 +14,18 @@ use crate::groups::step::Step;
 use crate::groups::timers::{Timer, Timers};
 use crate::groups::{
     Append, AppendFailure, AppendId, Commit, Committed, Config, DeleteOffsets, Effect, Event,
-    GroupError, GroupState, Join, Leave, Now, Replay, Response, Signal, Token,
+    GroupError, Join, Leave, Now, Replay, Response, Signal, Token,
 };
 use crate::machine::Machine;
 
 /// The group coordinator for one partition of `__consumer_offsets`. Kafka: GroupCoordinator.
 ///
 /// [`Machine::handle`] turns an event into effects and never blocks. [`crate::groups::Replay`] builds a
-/// coordinator from the partition's records. The offsets and assignments that it exposes always
-/// equal those that a replay of the durable records would produce.
+/// coordinator from the partition's records. The offsets and assignments that it gives to clients
+/// are always durable.
 #[derive(Debug)]
 pub struct Coordinator {
-    config: Config,
+    pub(crate) config: Config,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     timers: Timers,
     log: PendingLog,
@@ -38,7 +38,7 @@ pub struct Coordinator {
     /// groups created since.
     unwritten: usize,
     /// An upper bound on the total size of member metadata in bytes: the last exact sum, plus the
-    /// size of every JoinGroup since.
+    /// growth by every request since.
     all_members_bytes: usize,
 }
 
@@ -73,6 +73,10 @@ impl Machine for Coordinator {
                 effects.push(Effect::Respond(token, response));
             }
             Event::Leave(token, leave) => self.leave(now, token, &leave, effects),
+            Event::ConsumerHeartbeat(token, it) => {
+                self.consumer_heartbeat(now, token, &it, effects)
+            }
+            Event::ConsumerDescribe(token, id) => self.consumer_describe(now, token, &id, effects),
             Event::Commit(token, commit) => self.commit(now, token, &commit, effects),
             Event::DeleteGroup(token, id) => self.delete_group(now, token, &id, effects),
             Event::DeleteOffsets(token, delete) => self.delete_offsets(now, token, delete, effects),
@@ -123,18 +127,23 @@ impl Coordinator {
         let mut effects = Vec::new();
         let (groups, mut step) = coordinator.split(now, &mut effects);
         for group in groups.values_mut() {
-            let id = Arc::clone(&group.id);
-            group
-                .members
-                .values_mut()
-                .for_each(|member| arm_session_timer(&mut step, &id, member));
+            group.since_ms = now.wall_ms;
+            if let Some(value) = group.durable.take() {
+                group.restore(&mut step, &value);
+                group.durable = Some(value);
+            }
+            if let Some(consumer) = &mut group.consumer {
+                consumer.restart_timeouts(&mut step);
+            }
             group.check();
         }
+        assert!(effects.is_empty(), "loading only arms timers");
+        coordinator.count_member_bytes();
         coordinator.arm_expiry(now);
         coordinator
     }
 
-    fn split<'a>(
+    pub(crate) fn split<'a>(
         &'a mut self,
         now: Now,
         effects: &'a mut Vec<Effect>,
@@ -180,7 +189,9 @@ impl Coordinator {
         let config = &self.config;
         let session = config.session_timeout_ms_min..=config.session_timeout_ms_max;
         let requested = u64::try_from(join.session_timeout_ms).unwrap_or(0);
-        let exists = self.groups.contains_key(&join.group);
+        let group = self.groups.get(&join.group);
+        let exists = group.is_some();
+        let has_consumers = group.is_some_and(|it| it.consumer.is_some() && !it.is_empty());
         let error = if join.group.is_empty() {
             Some(GroupError::InvalidGroupId)
         } else if !session.contains(&requested) {
@@ -194,6 +205,8 @@ impl Coordinator {
             Some(GroupError::MemberTooLarge)
         } else if !exists && !join.member_id.is_empty() {
             Some(GroupError::UnknownMember)
+        } else if has_consumers {
+            return self.join_consumer_group(now, token, join, effects);
         } else if !self.reserve_member_bytes(join) || (!exists && !self.may_create_group()) {
             Some(GroupError::GroupFull)
         } else {
@@ -206,13 +219,19 @@ impl Coordinator {
         let group = groups
             .entry(Arc::clone(&join.group))
             .or_insert_with(|| Group::new(Arc::clone(&join.group), now.wall_ms));
+        if group.consumer.is_some() {
+            if !join.member_id.is_empty() {
+                return step.reject_join(token, GroupError::UnknownMember, &join.member_id);
+            }
+            group.downgrade_empty(&mut step);
+        }
         group.join(&mut step, token, join);
         group.check();
     }
 
     /// Whether another group may be created. Until its first record a group exists only in memory,
     /// and clients could otherwise create an unlimited number.
-    fn may_create_group(&mut self) -> bool {
+    pub(crate) fn may_create_group(&mut self) -> bool {
         let max = self.config.unwritten_groups_max;
         if self.unwritten >= max {
             self.groups.retain(|_, group| !group.is_unused());
@@ -227,21 +246,28 @@ impl Coordinator {
     /// Whether the metadata in `join` fits within the limit for all members. Each request has its
     /// own limit, but clients can join any number of times. An existing member may always rejoin.
     fn reserve_member_bytes(&mut self, join: &Join) -> bool {
-        let max = self.config.all_members_bytes_max;
-        if self.all_members_bytes + join.bytes() > max {
-            let groups = self.groups.values();
-            let members = groups.flat_map(|group| group.members.values());
-            self.all_members_bytes = members.map(Member::metadata_bytes).sum();
-        }
         let group = self.groups.get(&join.group);
         let stays = group.is_some_and(|group| {
             let instance = join.instance_id.as_ref();
             let is_known = instance.is_some_and(|id| group.instances.contains_key(id));
             is_known || group.members.contains_key(&join.member_id)
         });
-        let may = stays || self.all_members_bytes + join.bytes() <= max;
-        self.all_members_bytes += if may { join.bytes() } else { 0 };
+        self.reserve_bytes(join.bytes(), stays)
+    }
+
+    /// Counts `bytes` of member metadata, if they fit within the limit or are `exempt` from it.
+    pub(crate) fn reserve_bytes(&mut self, bytes: usize, exempt: bool) -> bool {
+        let max = self.config.all_members_bytes_max;
+        if !exempt && self.all_members_bytes + bytes > max {
+            self.count_member_bytes();
+        }
+        let may = exempt || self.all_members_bytes + bytes <= max;
+        self.all_members_bytes += if may { bytes } else { 0 };
         may
+    }
+
+    fn count_member_bytes(&mut self) {
+        self.all_members_bytes = self.groups.values().map(Group::member_bytes).sum();
     }
 
     fn leave(&mut self, now: Now, token: Token, leave: &Leave, effects: &mut Vec<Effect>) {
@@ -274,7 +300,7 @@ impl Coordinator {
         let (groups, mut step) = self.split(now, effects);
         let error = match groups.get_mut(id) {
             None => GroupError::GroupNotFound,
-            Some(group) if group.state != GroupState::Empty => GroupError::GroupNotEmpty,
+            Some(group) if !group.is_empty() => GroupError::GroupNotEmpty,
             Some(group) => return group.delete(&mut step, Some(token)),
         };
         step.respond(token, Response::DeleteGroup(Err(error)));
@@ -402,8 +428,10 @@ impl Coordinator {
             .get_mut(&group_id)
             .expect("a group with appends is kept");
         group.appends -= 1;
-        if let Change::Assign { generation, .. } = change {
-            group.assignment_failed(&mut step, generation);
+        match change {
+            Change::Assign { generation, .. } => group.assignment_failed(&mut step, generation),
+            Change::Consumer { .. } => group.write_failed(&mut step),
+            _ => {}
         }
         group.check();
     }
@@ -411,6 +439,9 @@ impl Coordinator {
     fn reset_sessions(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let (groups, mut step) = self.split(now, effects);
         for group in groups.values_mut() {
+            if let Some(consumer) = &mut group.consumer {
+                consumer.restart_timeouts(&mut step);
+            }
             // A member in its first JoinGroup has a longer deadline than the session timeout.
             let members = group.members.values_mut().filter(|member| !member.is_new);
             for member in members {
@@ -421,14 +452,18 @@ impl Coordinator {
     }
 
     fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let mut changed = BTreeSet::new();
         loop {
             let at_ms = self.timers.next().unwrap_or_default();
             let Some(timer) = self.timers.due(now.mono_ms) else {
-                return;
+                break;
             };
             let (group, run): (Arc<str>, Box<dyn FnOnce(&mut Group, &mut Step<'_>)>) = match timer {
                 Timer::Expire => {
                     self.expire(now, effects);
+                    // Retry failed writes of groups that no request has reached since.
+                    let dirty = self.groups.values().filter(|group| group.is_dirty());
+                    changed.extend(dirty.map(|group| Arc::clone(&group.id)));
                     continue;
                 }
                 Timer::Join(group, number) => (
@@ -454,6 +489,10 @@ impl Coordinator {
             };
             // Timers of deleted groups are ignored.
             let _ = self.in_group(now, &group, effects, run);
+            changed.insert(group);
+        }
+        for id in changed {
+            let _ = self.in_group(now, &id, effects, |group, step| group.flush(step));
         }
     }
 
@@ -495,6 +534,7 @@ impl Coordinator {
                 fail_waiting_requests(&mut step, member, GroupError::NotCoordinator)
             };
             group.members.values_mut().for_each(waiting);
+            group.abandon_writes(&mut step);
         }
     }
 }
@@ -530,7 +570,9 @@ fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
             step.respond(token, Response::Join(answer));
         }
         Change::Empty { value, .. } => group.durable = Some(value),
+        Change::Consumer { .. } => group.write_durable(step),
         Change::DeleteGroup { token, .. } => {
+            group.forget_consumer();
             group.durable = None;
             group.offsets.clear();
             group.staged = StagedOffsets::default();
@@ -583,6 +625,7 @@ fn fail_change(step: &mut Step<'_>, change: &Change, error: GroupError, why: App
         Change::DeleteGroup { token: None, .. }
         | Change::DropOffsets { response: None, .. }
         | Change::Assign { .. }
+        | Change::Consumer { .. }
         | Change::Empty { .. } => {}
     }
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::TopicId;
 
-use crate::groups::{Committed, ConsumerDescription, Coordinator, GroupError, GroupState, GroupType};
+use crate::groups::{
+    Committed, ConsumerDescription, Coordinator, GroupError, GroupState, GroupType,
+};
 
 /// One group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -166,6 +166,13 @@ pub struct Commit {
     pub offsets: Vec<CommitOffset>,
 }
 
+impl Commit {
+    /// Whether the request names no member.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.generation < 0 && self.member.member_id.is_empty() && self.member.instance_id.is_none()
+    }
+}
+
 /// One offset to commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffset {

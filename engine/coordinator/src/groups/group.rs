@@ -1,10 +1,11 @@
-//! The state of one group: its members, generation and committed offsets. Kafka: ClassicGroup.
+//! The state of one group: its committed offsets, and its members under either protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::groups::consumer::{ConsumerGroup, Journal};
 use crate::groups::member::Member;
 use crate::groups::staged_offsets::StagedOffsets;
 use crate::groups::{Committed, GroupError, GroupValue, Identity, JoinedMember, subscription};
@@ -97,7 +98,8 @@ pub(crate) struct JoinWait {
     pub(crate) initial_left_ms: Option<u64>,
 }
 
-/// A consumer group.
+/// A group. Kafka: ClassicGroup, unless `consumer` is set; then the fields of the classic protocol
+/// are those of an empty group.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
@@ -125,10 +127,13 @@ pub(crate) struct Group {
     pub(crate) staged: StagedOffsets,
     /// The number of this group's appends that are not durable yet.
     pub(crate) appends: usize,
-    /// The group's latest durable record, if the log has one.
+    /// The group's latest durable record, if the log has one and it is that of a classic group.
     pub(crate) durable: Option<GroupValue>,
     /// The rebalances that this coordinator has started, indexed by their reason.
     pub(crate) rebalances: [u64; super::RebalanceReason::ALL.len()],
+    /// The members and assignments of a consumer group.
+    pub(crate) consumer: Option<Box<ConsumerGroup>>,
+    pub(crate) journal: Journal,
 }
 
 impl Group {
@@ -154,7 +159,38 @@ impl Group {
             appends: 0,
             durable: None,
             rebalances: Default::default(),
+            consumer: None,
+            journal: Journal::default(),
         }
+    }
+
+    pub(crate) fn group_type(&self) -> GroupType {
+        match self.consumer {
+            Some(_) => GroupType::Consumer,
+            None => GroupType::Classic,
+        }
+    }
+
+    /// Returns the state that clients see.
+    pub(crate) fn visible_state(&self) -> GroupState {
+        self.consumer.as_ref().map_or(self.state, |it| it.state())
+    }
+
+    pub(crate) fn member_count(&self) -> usize {
+        (self.consumer.as_ref()).map_or(self.members.len(), |it| it.member_count())
+    }
+
+    /// Returns the size in bytes of the members' metadata.
+    pub(crate) fn member_bytes(&self) -> usize {
+        match &self.consumer {
+            Some(consumer) => consumer.bytes(),
+            None => self.members.values().map(Member::metadata_bytes).sum(),
+        }
+    }
+
+    /// Whether the group, of either type, is in the state Empty.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state == GroupState::Empty && self.member_count() == 0
     }
 
     /// Transitions to `state`.
@@ -165,7 +201,7 @@ impl Group {
 
     /// Whether the group has no members, pending members or records, and so can be dropped.
     pub(crate) fn is_unused(&self) -> bool {
-        self.state == GroupState::Empty && self.pending_members.is_empty() && self.is_unwritten()
+        self.is_empty() && self.pending_members.is_empty() && self.is_unwritten()
     }
 
     /// Whether the group has neither durable records nor pending appends.
@@ -174,6 +210,7 @@ impl Group {
             && self.staged.is_empty()
             && self.appends == 0
             && self.durable.is_none()
+            && !self.journal.has_records
     }
 
     /// Whether a member with `protocol_type` and the protocols `names` is compatible with the
@@ -297,8 +334,15 @@ impl Group {
     /// Returns the topics that the members subscribe to, or `None` if their metadata cannot be
     /// parsed.
     ///
-    /// Uses the metadata of all protocols, because none is selected before the first generation.
-    pub(crate) fn subscribed_topics(&self) -> Option<BTreeSet<Arc<str>>> {
+    /// Topics outside of `of_interest` may be omitted. A classic group uses the metadata of all
+    /// protocols, because none is selected before the first generation.
+    pub(crate) fn subscribed_topics(
+        &self,
+        of_interest: BTreeSet<&Arc<str>>,
+    ) -> Option<BTreeSet<Arc<str>>> {
+        if let Some(consumer) = &self.consumer {
+            return Some(consumer.subscribed_among(of_interest));
+        }
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
             for protocol in &member.protocols {
@@ -346,8 +390,14 @@ impl Group {
                     .all(|member| member.supports(protocol));
                 assert!(supported, "{id}: not every member supports {protocol:?}");
             }
-            GroupState::Dead => panic!("{id}: a dead group is kept"),
+            GroupState::Assigning | GroupState::Reconciling | GroupState::Dead => {
+                panic!("{id}: a classic group is {:?}", self.state)
+            }
         }
+        assert!(
+            self.consumer.is_none() || self.state == GroupState::Empty,
+            "{id}: a consumer group has classic state"
+        );
         let preparing = self.state == GroupState::PreparingRebalance;
         assert!(
             preparing || self.join_wait.is_none(),

@@ -37,7 +37,6 @@ impl Group {
     fn has_room_for(&self, member_id: &str, size_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
-            GroupState::Empty | GroupState::Dead => true,
             GroupState::PreparingRebalance => {
                 let waiting = |member: &&Member| member.awaiting_join.is_some();
                 member.is_some_and(|member| waiting(&member))
@@ -46,6 +45,7 @@ impl Group {
             GroupState::CompletingRebalance | GroupState::Stable => {
                 member.is_some() || self.members.len() < size_max
             }
+            _ => true,
         }
     }
 
@@ -93,11 +93,11 @@ impl Group {
             .expect("a known member is in the group");
         let unchanged = member.protocols == join.protocols;
         let answer_again = match self.state {
-            GroupState::Empty | GroupState::Dead | GroupState::PreparingRebalance => false,
             // The member retries because the response was lost: send the same response again.
             GroupState::CompletingRebalance => unchanged,
             // The leader rejoins to force a rebalance, for example when topics changed.
             GroupState::Stable => unchanged && !is_leader,
+            _ => false,
         };
         if answer_again {
             member.renew_session(step.now.mono_ms);
@@ -232,7 +232,7 @@ impl Group {
     }
 
     /// Starts a rebalance, in which every member must rejoin.
-    fn prepare_rebalance(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn prepare_rebalance(&mut self, step: &mut Step<'_>) {
         if self.state == GroupState::CompletingRebalance {
             self.abandon_assignment(step, GroupError::RebalanceInProgress);
         }
@@ -387,7 +387,7 @@ fn session_ms(join: &Join) -> u64 {
 const NAME_BYTES_MAX: usize = 1_000;
 
 /// Generates a member id from the instance id or client id and a random 128-bit UUID.
-fn new_member_id(join: &Join) -> Arc<str> {
+pub(crate) fn new_member_id(join: &Join) -> Arc<str> {
     let name = join.instance_id.as_ref().unwrap_or(&join.client_id);
     let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
     let hex = format!("{:032x}", join.draw);

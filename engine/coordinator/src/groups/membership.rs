@@ -16,6 +16,9 @@ use crate::groups::{GroupError, Heartbeat, Identity, Leave, Response, Sync, Sync
 impl Group {
     /// Handles a SyncGroup request.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>, token: Token, sync: Sync) {
+        if self.consumer.is_some() {
+            return self.sync_in_consumer_group(step, token, &sync);
+        }
         let id = match self.may_sync(&sync) {
             Ok(id) => id,
             Err(error) => return step.respond(token, Response::Sync(Err(error))),
@@ -55,9 +58,9 @@ impl Group {
             return Err(GroupError::InconsistentProtocol);
         }
         match self.state {
-            GroupState::Empty | GroupState::Dead => Err(GroupError::UnknownMember),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             GroupState::CompletingRebalance | GroupState::Stable => Ok(id),
+            _ => Err(GroupError::UnknownMember),
         }
     }
 
@@ -148,6 +151,9 @@ impl Group {
         step: &mut Step<'_>,
         heartbeat: &Heartbeat,
     ) -> Result<(), GroupError> {
+        if self.consumer.is_some() {
+            return self.heartbeat_in_consumer_group(step, heartbeat);
+        }
         let id = self.validate_member(&heartbeat.member)?;
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
@@ -156,9 +162,9 @@ impl Group {
             self.renew_session(step, &id);
         }
         match self.state {
-            GroupState::Empty | GroupState::Dead => Err(GroupError::UnknownMember),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             GroupState::CompletingRebalance | GroupState::Stable => Ok(()),
+            _ => Err(GroupError::UnknownMember),
         }
     }
 
@@ -180,6 +186,9 @@ impl Group {
         step: &mut Step<'_>,
         leave: &Leave,
     ) -> Vec<Result<(), GroupError>> {
+        if self.consumer.is_some() {
+            return self.leave_consumer_group(step, leave);
+        }
         let (mut member_left, mut promise_returned) = (false, false);
         let mut results = Vec::with_capacity(leave.members.len());
         for identity in &leave.members {
@@ -232,7 +241,10 @@ impl Group {
     }
 
     /// Handles a member's session timer, which was set for `at_ms`.
-    pub(crate) fn on_session_timeout(&mut self, step: &mut Step<'_>, id: &str, at_ms: u64) {
+    pub(crate) fn on_session_timeout(&mut self, step: &mut Step<'_>, id: &Arc<str>, at_ms: u64) {
+        if self.consumer.is_some() {
+            return self.on_consumer_timeout(step, id, at_ms);
+        }
         let now_ms = step.now.mono_ms;
         let Some(member) = self.members.get_mut(id) else {
             return;

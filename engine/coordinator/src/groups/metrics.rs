@@ -47,7 +47,10 @@ impl Coordinator {
             group_type: group.group_type(),
             state: group.visible_state(),
             member_count: group.member_count(),
-            rebalances: group.rebalances,
+            rebalances: std::array::from_fn(|reason| {
+                let consumer = group.consumer.as_ref();
+                group.rebalances[reason] + consumer.map_or(0, |it| it.rebalances[reason])
+            }),
         })
     }
 }

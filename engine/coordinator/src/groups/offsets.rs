@@ -13,12 +13,10 @@ use crate::groups::pending::{Change, PendingLog};
 use crate::groups::record::Key;
 use crate::groups::staged_offsets::OffsetKey;
 use crate::groups::step::Step;
+use crate::groups::subscription::CONSUMER;
 use crate::groups::{
     Append, Commit, CommitOffset, Committed, DeleteOffsets, GroupError, Record, Response, Token,
 };
-
-/// The protocol type of consumers, whose metadata lists the subscribed topics.
-const CONSUMER: &str = "consumer";
 
 /// Limit on the group ids and topic names in the records of one request. The request has each once,
 /// and the records repeat them for every partition.
@@ -74,13 +72,13 @@ impl Group {
     }
 
     fn may_commit(&mut self, step: &mut Step<'_>, commit: &Commit) -> Result<(), GroupError> {
-        let from_outside = commit.generation < 0
-            && commit.member.member_id.is_empty()
-            && commit.member.instance_id.is_none();
+        if let Some(consumer) = &self.consumer {
+            return consumer.validate_commit(commit, &step.config.planted_bugs);
+        }
         if self.state == GroupState::Empty && commit.generation < 0 {
             return Ok(());
         }
-        if from_outside {
+        if commit.is_anonymous() {
             // Before version 3, TxnOffsetCommit names no member.
             return commit
                 .transaction
@@ -153,14 +151,14 @@ impl Group {
         if let Err(error) = self.check_key_bytes(delete.partitions.iter().map(|it| &it.0)) {
             return step.respond(token, Response::DeleteOffsets(Err(error)));
         }
-        let is_empty = self.state == GroupState::Empty;
+        let is_empty = self.is_empty();
         if !is_empty && self.protocol_type.as_deref() != Some(CONSUMER) {
             return step.respond(
                 token,
                 Response::DeleteOffsets(Err(GroupError::GroupNotEmpty)),
             );
         }
-        let subscribed = self.subscribed_topics();
+        let subscribed = self.subscribed_topics(delete.partitions.iter().map(|it| &it.0).collect());
         let is_read = |topic: &Arc<str>| {
             !is_empty
                 && subscribed
@@ -232,6 +230,7 @@ impl Group {
             .iter()
             .map(|key| self.offset_key(key).tombstone())
             .collect();
+        records.extend(self.member_tombstones());
         records.push(Key::Group(Arc::clone(&self.id)).tombstone());
         self.appends += 1;
         let group = Arc::clone(&self.id);
@@ -261,7 +260,7 @@ impl Group {
             GroupState::PreparingRebalance | GroupState::CompletingRebalance
         );
         // A pending append or an open transaction may recommit an offset that looks expired.
-        if is_rebalancing || self.appends > 0 || !self.staged.is_empty() {
+        if is_rebalancing || self.appends > 0 || self.is_dirty() || !self.staged.is_empty() {
             return false;
         }
         let expired = self.expired(step.config.offsets_retention_ms, step.now.wall_ms);
@@ -270,9 +269,9 @@ impl Group {
             .values()
             .map(|partitions| partitions.len())
             .sum::<usize>();
-        let is_over = self.state == GroupState::Empty && self.pending_members.is_empty();
+        let is_over = self.is_empty() && self.pending_members.is_empty();
         if is_over && expired.len() == all {
-            if all == 0 && self.durable.is_none() {
+            if self.is_unwritten() {
                 return true;
             }
             self.delete(step, None);
@@ -285,7 +284,8 @@ impl Group {
     fn expired(&self, retention_ms: u64, now_ms: i64) -> BTreeSet<(Arc<str>, u32)> {
         let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
         let is_old = |since_ms: i64| now_ms.saturating_sub(since_ms) >= retention_ms;
-        let subscribed = self.subscribed_topics();
+        let subscribed = self.subscribed_topics(self.offsets.keys().collect());
+        let since_ms = (self.consumer.as_ref()).map_or(self.since_ms, |it| it.since_ms());
         // No member subscribes to the topic, so none will resume from its offsets.
         let is_unused = |topic: &Arc<str>| {
             let is_left = |topics: &BTreeSet<Arc<str>>| !topics.contains(topic);
@@ -293,13 +293,13 @@ impl Group {
                 && subscribed.as_ref().is_some_and(is_left)
         };
         self.keys_where(|topic, committed| match committed.expires_ms {
-            _ if self.state != GroupState::Empty && !is_unused(topic) => false,
+            _ if !self.is_empty() && !is_unused(topic) => false,
             Some(at_ms) => now_ms >= at_ms,
             // Offsets of a group that had members expire no earlier than the retention time after
             // the last member left. Offsets committed without group management expire based on
             // their commit time.
-            None if self.state == GroupState::Empty && self.protocol_type.is_some() => {
-                is_old(committed.committed_ms.max(self.since_ms))
+            None if self.is_empty() && self.protocol_type.is_some() => {
+                is_old(committed.committed_ms.max(since_ms))
             }
             None => is_old(committed.committed_ms),
         })

@@ -1,7 +1,8 @@
 //! The queue of appends that are not durable yet, with the state change that each will cause.
 //!
 //! Clients see the state that a replay of the durable log would produce: an append takes effect
-//! only once it is durable. Only group membership changes immediately.
+//! only once it is durable. Only group membership changes immediately, which in a consumer group
+//! includes the assignments; there, the responses wait instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,6 +38,9 @@ pub(crate) enum Change {
     },
     /// A group has become empty.
     Empty { group: Arc<str>, value: GroupValue },
+    /// A batch of a consumer group is written; its [`crate::groups::consumer::Journal`] has the
+    /// details.
+    Consumer { group: Arc<str> },
     /// A group and its offsets are deleted.
     DeleteGroup {
         token: Option<Token>,
@@ -60,6 +64,7 @@ impl Change {
             | Self::Assign { group, .. }
             | Self::Replace { group, .. }
             | Self::Empty { group, .. }
+            | Self::Consumer { group }
             | Self::DeleteGroup { group, .. }
             | Self::DropOffsets { group, .. } => Some(group),
             Self::EndTransaction { .. } => None,

@@ -12,9 +12,12 @@
 //!   member: id str | instance_id opt | client_id str | client_host str | session_timeout_ms u32
 //!           | rebalance_timeout_ms u32 | protocol_count u16 | protocol_count x (name str | bytes)
 //!           | assignment bytes
+//! a member of a consumer group, and its target assignment:
+//!   key:    type u16 = 0x4858 or 0x4859 | group str | member str
 //! ```
-//! A record without a value is a tombstone for its group or offset. Specified in
-//! `docs/format/groups.md`; a change here must update that page and the version.
+//! The values of a consumer group are in `consumer/record.rs`. A record without a value is a
+//! tombstone. Specified in `docs/format/groups.md`; a change here must update that page and the
+//! version.
 
 use std::sync::Arc;
 
@@ -32,6 +35,8 @@ const TAG_TOPIC_ID: u32 = 0;
 /// Not one of Kafka's tags. Kafka stores an expiry time only in version 1, which has no topic id.
 const TAG_EXPIRES: u32 = 0x4857;
 const TYPE_GROUP: u16 = 0x4857;
+const TYPE_MEMBER: u16 = 0x4858;
+const TYPE_TARGET: u16 = 0x4859;
 const GROUP_VERSION: u16 = 1;
 
 /// The key of a `__consumer_offsets` record.
@@ -39,6 +44,20 @@ const GROUP_VERSION: u16 = 1;
 pub enum Key {
     /// A group's metadata.
     Group(Arc<str>),
+    /// A member of a consumer group.
+    Member {
+        /// The group id.
+        group: Arc<str>,
+        /// The member id.
+        member: Arc<str>,
+    },
+    /// A member's share of a consumer group's target assignment.
+    Target {
+        /// The group id.
+        group: Arc<str>,
+        /// The member id.
+        member: Arc<str>,
+    },
     /// A group's committed offset for a partition.
     Offset {
         /// The group id.
@@ -59,9 +78,10 @@ pub struct GroupValue {
     pub generation: i32,
     /// The protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
-    /// The selected protocol (assignor); `None` if the group is empty.
+    /// The selected protocol (assignor); `None` if there is no leader.
     pub protocol_name: Option<Arc<str>>,
-    /// The member id of the group leader; `None` if the group is empty.
+    /// The member id of the group leader; `None` if the group is empty, or was converted from a
+    /// consumer group and must rebalance.
     pub leader: Option<Arc<str>>,
     /// The members and their assignments.
     pub members: Vec<MemberValue>,
@@ -114,6 +134,12 @@ impl Key {
             Self::Group(group) => {
                 out.put_u16(TYPE_GROUP);
                 put_str(&mut out, group);
+            }
+            Self::Member { group, member } | Self::Target { group, member } => {
+                let is_member = matches!(self, Self::Member { .. });
+                out.put_u16(if is_member { TYPE_MEMBER } else { TYPE_TARGET });
+                put_str(&mut out, group);
+                put_str(&mut out, member);
             }
             Self::Offset {
                 group,

@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use highwater_types::ProducerId;
 
+use crate::groups::consumer::ReplayedGroup;
 use crate::groups::group::{Group, GroupState};
+use crate::groups::join::arm_session_timer;
 use crate::groups::member::Member;
 use crate::groups::record::Key;
+use crate::groups::step::Step;
 use crate::groups::{Committed, Config, Coordinator, GroupValue, Now, Record, RecordError};
 use crate::machine::Loader;
 
@@ -16,6 +19,8 @@ use crate::machine::Loader;
 pub struct Replay {
     /// Only the offsets and the durable record of each group are set.
     groups: BTreeMap<Arc<str>, Group>,
+    /// The records of consumer groups.
+    consumers: BTreeMap<Arc<str>, ReplayedGroup>,
     /// The groups in which each producer's open transaction has committed offsets.
     transactions: BTreeMap<ProducerId, BTreeSet<Arc<str>>>,
 }
@@ -28,7 +33,13 @@ impl Loader<Coordinator> for Replay {
     ) -> Result<(), RecordError> {
         let value = record.value.as_ref();
         match Key::decode(&record.key)? {
-            Key::Group(id) => self.group(id).durable = value.map(GroupValue::decode).transpose()?,
+            Key::Group(id) => {
+                let is_consumer = self.consumer(Arc::clone(&id)).group(value)?;
+                let classic = value.filter(|_| !is_consumer);
+                self.group(id).durable = classic.map(GroupValue::decode).transpose()?;
+            }
+            Key::Member { group, member } => self.consumer(group).member(member, value)?,
+            Key::Target { group, member } => self.consumer(group).target(member, value)?,
             Key::Offset {
                 group,
                 topic,
@@ -56,42 +67,49 @@ impl Loader<Coordinator> for Replay {
 
     /// The sessions of recovered members start at `now`.
     fn finish(mut self, config: Config, now: Now) -> Coordinator {
+        for (id, replayed) in std::mem::take(&mut self.consumers) {
+            replayed.restore(self.group(id));
+        }
         self.groups.retain(|_, group| !group.is_unwritten());
-        self.groups
-            .values_mut()
-            .for_each(|group| restore_members(group, now));
         Coordinator::new(config, self.groups, self.transactions, now)
     }
 }
 
 impl Replay {
+    fn consumer(&mut self, id: Arc<str>) -> &mut ReplayedGroup {
+        self.consumers.entry(id).or_default()
+    }
+
     fn group(&mut self, id: Arc<str>) -> &mut Group {
         let group = self.groups.entry(id);
         group.or_insert_with_key(|id| Group::new(Arc::clone(id), 0))
     }
 }
 
-/// Restores the generation and the members of `group` from its durable record.
-fn restore_members(group: &mut Group, now: Now) {
-    group.since_ms = now.wall_ms;
-    let Some(value) = group.durable.take() else {
-        return;
-    };
-    group.since_ms = value.since_ms;
-    group.generation = value.generation;
-    group.protocol_type.clone_from(&value.protocol_type);
-    for member in &value.members {
-        // No valid record lists a member twice; if one does, the later entry wins.
-        group.remove(&member.id);
-        group.add(Member::recovered(member.clone(), now.mono_ms));
-    }
-    if !group.members.is_empty() {
-        group.state = GroupState::Stable;
-        group.protocol_name.clone_from(&value.protocol_name);
-        let leader = value.leader.clone();
-        if let Some(leader) = leader.filter(|id| group.members.contains_key(id)) {
-            group.leader = Some(leader);
+impl Group {
+    /// Restores the generation and the members of a classic group from its record, and starts their
+    /// sessions.
+    pub(crate) fn restore(&mut self, step: &mut Step<'_>, value: &GroupValue) {
+        self.since_ms = value.since_ms;
+        self.generation = value.generation;
+        self.protocol_type.clone_from(&value.protocol_type);
+        for member in &value.members {
+            // No valid record lists a member twice; if one does, the later entry wins.
+            self.remove(&member.id);
+            let mut member = Member::recovered(member.clone(), step.now.mono_ms);
+            arm_session_timer(step, &self.id, &mut member);
+            self.add(member);
+        }
+        if self.members.is_empty() {
+            return;
+        }
+        self.state = GroupState::Stable;
+        self.protocol_name.clone_from(&value.protocol_name);
+        match &value.leader {
+            Some(id) if self.members.contains_key(id) => self.leader = Some(Arc::clone(id)),
+            Some(_) => {}
+            // The group was converted from a consumer group.
+            None => self.prepare_rebalance(step),
         }
     }
-    group.durable = Some(value);
 }

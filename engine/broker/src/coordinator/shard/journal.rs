@@ -14,8 +14,8 @@ use highwater_types::ProducerIdAndEpoch;
 use super::{Phase, Service, Shard, State};
 
 /// An append is one batch, and so atomic, up to about this size. A larger one is split, so that
-/// followers can fetch it. Only offset commits get that large, and each of their records stands
-/// alone.
+/// followers can fetch it, unless it is an [`Append::Atomic`]. Of the others only offset commits get
+/// that large, and each of their records stands alone.
 const BATCH_BYTES: usize = 8 << 20;
 
 impl<R: Runtime, S: Service> Shard<R, S> {
@@ -28,13 +28,17 @@ impl<R: Runtime, S: Service> Shard<R, S> {
         signals: &mut VecDeque<Signal>,
     ) {
         let (partition, now_ms) = (&self.partition, self.runtime.wall_ms());
-        let append_all = |records, producer| {
-            let appended = partition.append_all(&mut batches(records, producer, now_ms), now_ms);
+        let append_all = |records, producer, batch_bytes| {
+            let mut batches = batches(records, producer, batch_bytes, now_ms);
+            let appended = partition.append_all(&mut batches, now_ms);
             appended.map(|(_, ack)| ack)
         };
         let appended = match append {
-            Append::Records(records) => append_all(records, None),
-            Append::Transactional(producer, records) => append_all(records, Some(*producer)),
+            Append::Records(records) => append_all(records, None, BATCH_BYTES),
+            Append::Atomic(records) => append_all(records, None, usize::MAX),
+            Append::Transactional(producer, records) => {
+                append_all(records, Some(*producer), BATCH_BYTES)
+            }
             Append::Marker(end) => partition.append_marker(end, Some(self.epoch), None, now_ms),
         };
         match appended {
@@ -117,6 +121,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
 fn batches(
     records: &[Record],
     producer: Option<ProducerIdAndEpoch>,
+    batch_bytes: usize,
     now_ms: i64,
 ) -> Vec<StagedBatch> {
     // Without a sequence number, the log checks only the epoch (kafka rule 80).
@@ -132,7 +137,7 @@ fn batches(
     let (mut batches, mut records) = (Vec::new(), records.iter().peekable());
     while records.peek().is_some() {
         let mut builder = BatchBuilder::new(flags, attributes, producer, 0);
-        while let Some(record) = records.next_if(|_| builder.len() < BATCH_BYTES) {
+        while let Some(record) = records.next_if(|_| builder.len() < batch_bytes) {
             builder.push(&NewRecord {
                 timestamp: now_ms,
                 key: Some(&record.key),

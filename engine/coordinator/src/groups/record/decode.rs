@@ -5,7 +5,7 @@ use highwater_types::TopicId;
 
 use super::{
     Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, TAG_EXPIRES,
-    TAG_TOPIC_ID, TYPE_GROUP, TYPE_OFFSET,
+    TAG_TOPIC_ID, TYPE_GROUP, TYPE_MEMBER, TYPE_OFFSET, TYPE_TARGET,
 };
 use crate::coding::Input;
 use crate::groups::{Protocol, RecordError};
@@ -19,6 +19,14 @@ impl Key {
         let mut input = Input(key.clone());
         let key = match input.u16()? {
             TYPE_GROUP => Self::Group(input.str()?),
+            TYPE_MEMBER => Self::Member {
+                group: input.str()?,
+                member: input.str()?,
+            },
+            TYPE_TARGET => Self::Target {
+                group: input.str()?,
+                member: input.str()?,
+            },
             TYPE_OFFSET => Self::Offset {
                 group: input.str()?,
                 topic: input.str()?,

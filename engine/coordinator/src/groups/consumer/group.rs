@@ -1,0 +1,263 @@
+//! The members, epochs and partition owners of one consumer group. Kafka: ConsumerGroup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::journal::Dirty;
+use super::member::{Consumer, PartitionKey, Profile};
+use super::topics::Topics;
+use super::{ConsumerDescription, DescribedConsumer};
+use crate::groups::step::Step;
+use crate::groups::{Config, ConsumerConfig, GroupError, GroupState, RebalanceReason};
+
+/// While a failed write has left this many member records unwritten, no member is admitted, because
+/// members that come and go would add a tombstone each.
+const UNWRITTEN_MEMBERS_MAX: usize = 64;
+
+/// The content of a consumer group's own record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Header {
+    /// When the last member left, in wall-clock milliseconds. Meaningful while the group is empty.
+    pub(super) since_ms: i64,
+    pub(super) epoch: i32,
+    /// The group epoch for which the target assignment was computed.
+    pub(super) assignment_epoch: i32,
+    /// The hash of the assignor and the subscribed topics that the group epoch stands for.
+    pub(super) topics_hash: u64,
+}
+
+/// A consumer group, without its offsets.
+///
+/// ```text
+///          join                       all members reach their target
+///  Empty --------> Reconciling -------------------------------------> Stable
+///    ^               ^     ^------- join, subscription, topics ---------|
+///    |               | any heartbeat                                    |
+///    '-- no members -'-- Assigning <------- leave, timeout -------------'
+/// ```
+#[derive(Debug)]
+pub(crate) struct ConsumerGroup {
+    pub(super) id: Arc<str>,
+    pub(super) header: Header,
+    pub(super) members: BTreeMap<Arc<str>, Consumer>,
+    /// Static members: instance id to member id.
+    pub(super) instances: BTreeMap<Arc<str>, Arc<str>>,
+    /// The partitions that a member has assigned or is revoking.
+    pub(super) owned: BTreeSet<PartitionKey>,
+    pub(super) topics: Topics,
+    pub(super) dirty: Dirty,
+    /// The increases of the group epoch by this coordinator, indexed by their reason.
+    pub(crate) rebalances: [u64; RebalanceReason::ALL.len()],
+}
+
+/// A validated request of a member, which has not changed the group yet.
+pub(super) struct Admission {
+    pub(super) id: Arc<str>,
+    /// The member whose state the request continues: `id` itself, or the previous holder of its
+    /// instance id. `None` for a new member.
+    pub(super) existing: Option<Arc<str>>,
+    pub(super) profile: Profile,
+}
+
+impl ConsumerGroup {
+    pub(super) fn new(id: Arc<str>, header: Header) -> Self {
+        Self {
+            id,
+            header,
+            members: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            owned: BTreeSet::new(),
+            topics: Topics::default(),
+            dirty: Dirty::default(),
+            rebalances: Default::default(),
+        }
+    }
+
+    pub(crate) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// When the group became empty, in wall-clock milliseconds.
+    pub(crate) fn since_ms(&self) -> i64 {
+        self.header.since_ms
+    }
+
+    pub(crate) fn state(&self) -> GroupState {
+        let epoch = self.header.assignment_epoch;
+        if self.members.is_empty() {
+            GroupState::Empty
+        } else if self.header.epoch != epoch {
+            GroupState::Assigning
+        } else if self.members.values().all(|it| it.is_reconciled(epoch)) {
+            GroupState::Stable
+        } else {
+            GroupState::Reconciling
+        }
+    }
+
+    /// Returns the size in bytes of all members, without their partitions.
+    pub(crate) fn bytes(&self) -> usize {
+        let members = self.members.iter();
+        members.map(|(id, it)| it.profile.bytes(&self.id, id)).sum()
+    }
+
+    /// Checks `admission` against the limits of a member and of a group, and returns by how many
+    /// bytes it grows the group.
+    pub(super) fn growth(
+        &self,
+        config: &Config,
+        admission: &Admission,
+    ) -> Result<usize, GroupError> {
+        let is_new_id = admission.existing.as_ref() != Some(&admission.id);
+        if is_new_id && self.dirty.members.len() >= UNWRITTEN_MEMBERS_MAX {
+            return Err(GroupError::NotWritten);
+        }
+        let before = match &admission.existing {
+            Some(id) if !is_new_id && self.members[id].profile == admission.profile => {
+                return Ok(0);
+            }
+            Some(id) => self.members[id].profile.bytes(&self.id, id),
+            None if self.members.len() >= config.consumer.group_size_max => {
+                return Err(GroupError::GroupFull);
+            }
+            None => 0,
+        };
+        let bytes = admission.profile.bytes(&self.id, &admission.id);
+        if bytes > config.member_bytes_max {
+            return Err(GroupError::MemberTooLarge);
+        }
+        let growth = bytes.saturating_sub(before);
+        // A conversion writes all members in one batch; the rest of it is left for partitions.
+        if growth > 0 && self.bytes() + growth > config.group_bytes_max / 3 {
+            return Err(GroupError::GroupFull);
+        }
+        Ok(growth)
+    }
+
+    /// Adds `member`. It does not get those of its partitions that already have an owner.
+    pub(super) fn insert(&mut self, id: &Arc<str>, mut member: Consumer) {
+        for partitions in [&mut member.assigned, &mut member.revoking] {
+            partitions.retain(|key, _| self.owned.insert(key.clone()));
+        }
+        if let Some(instance) = &member.profile.instance_id {
+            self.instances.insert(Arc::clone(instance), Arc::clone(id));
+        }
+        self.dirty.members.insert(Arc::clone(id));
+        if !member.target.is_empty() {
+            self.dirty.targets.insert(Arc::clone(id));
+        }
+        member.timer_ms = None;
+        let replaced = self.members.insert(Arc::clone(id), member);
+        assert!(replaced.is_none(), "{}: {id} was added twice", self.id);
+    }
+
+    /// Removes the member `id` and releases its partitions, without starting a rebalance.
+    pub(super) fn take(&mut self, id: &Arc<str>) -> Consumer {
+        let member = self.members.remove(id).expect("the member was validated");
+        for key in member.owned() {
+            self.owned.remove(key);
+        }
+        if let Some(instance) = &member.profile.instance_id {
+            self.instances.remove(instance);
+        }
+        self.dirty.members.insert(Arc::clone(id));
+        self.dirty.targets.insert(Arc::clone(id));
+        member
+    }
+
+    /// Removes the member `id`. The next heartbeat of another member redistributes its partitions.
+    pub(super) fn remove(&mut self, step: &Step<'_>, id: &Arc<str>, reason: RebalanceReason) {
+        self.take(id);
+        self.topics.invalidate();
+        self.header.since_ms = step.now.wall_ms;
+        self.bump_epoch(reason);
+    }
+
+    pub(super) fn bump_epoch(&mut self, reason: RebalanceReason) {
+        self.header.epoch = self.header.epoch.checked_add(1).unwrap_or(1);
+        self.dirty.header = true;
+        self.rebalances[reason as usize] += 1;
+    }
+
+    /// Returns the id of the member that a request names, checking that it holds `instance_id`.
+    pub(super) fn identify(
+        &self,
+        member_id: &str,
+        instance_id: Option<&Arc<str>>,
+    ) -> Result<(&Arc<str>, &Consumer), GroupError> {
+        if let Some(instance) = instance_id {
+            let holder = self.instances.get(instance);
+            if **holder.ok_or(GroupError::UnknownMember)? != *member_id {
+                return Err(GroupError::FencedInstance);
+            }
+        }
+        let member = self.members.get_key_value(member_id);
+        member.ok_or(GroupError::UnknownMember)
+    }
+
+    /// Restarts the timeouts of all members, which could not reach this coordinator until now.
+    pub(crate) fn restart_timeouts(&mut self, step: &mut Step<'_>) {
+        for (id, member) in &mut self.members {
+            if member.rebalance_deadline_ms.is_some() || !member.revoking.is_empty() {
+                member.start_rebalance_timeout(step.now.mono_ms);
+            }
+            member.renew_session(step, &self.id, id);
+        }
+    }
+
+    /// Handles the timer of member `id`, which was set for `at_ms`. Returns whether the member was
+    /// removed.
+    pub(super) fn on_timeout(&mut self, step: &mut Step<'_>, id: &Arc<str>, at_ms: u64) -> bool {
+        let member = self.members.get_mut(id);
+        let Some(member) = member.filter(|member| member.timer_ms == Some(at_ms)) else {
+            return false;
+        };
+        member.timer_ms = None;
+        if member.deadline_ms() > step.now.mono_ms {
+            member.arm_timer(step, &self.id, id);
+            return false;
+        }
+        self.remove(step, id, RebalanceReason::Timeout);
+        true
+    }
+
+    pub(crate) fn describe(&self, config: &ConsumerConfig) -> ConsumerDescription {
+        let members = self.members.iter().map(|(id, member)| {
+            let profile = &member.profile;
+            DescribedConsumer {
+                id: Arc::clone(id),
+                instance_id: profile.instance_id.clone(),
+                rack_id: profile.rack_id.clone(),
+                epoch: member.epoch,
+                client_id: Arc::clone(&profile.client_id),
+                client_host: Arc::clone(&profile.client_host),
+                topics: profile.topics.iter().cloned().collect(),
+                regex: profile.regex.clone(),
+                assignment: member.assignment(),
+                target: member.target.clone(),
+                protocol: profile.protocol(),
+            }
+        });
+        ConsumerDescription {
+            state: self.state(),
+            group_epoch: self.header.epoch,
+            assignment_epoch: self.header.assignment_epoch,
+            assignor: self.elected_assignor(config),
+            members: members.collect(),
+        }
+    }
+
+    /// Asserts, before each write, that no partition has two owners. The cost is linear in the
+    /// number of members: `owned` has each partition once, so the counts differ otherwise.
+    #[track_caller]
+    pub(super) fn check(&self) {
+        let (mut owned, mut instances) = (0, 0);
+        for member in self.members.values() {
+            owned += member.assigned.len() + member.revoking.len();
+            instances += usize::from(member.profile.instance_id.is_some());
+        }
+        let id = &self.id;
+        assert_eq!(owned, self.owned.len(), "{id}: a partition has two owners");
+        assert_eq!(instances, self.instances.len(), "{id}: static members");
+    }
+}

@@ -1,0 +1,223 @@
+//! Routes requests to a consumer group, converts the group where needed, and writes the changes.
+
+use std::sync::Arc;
+
+use super::classic::subscription;
+use super::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
+use crate::groups::group::Group;
+use crate::groups::step::Step;
+use crate::groups::{
+    Coordinator, Effect, GroupError, Heartbeat, Join, JoinResponse, Leave, Now, Response, Sync,
+    Token,
+};
+
+impl Coordinator {
+    /// Handles a ConsumerGroupHeartbeat request.
+    pub(crate) fn consumer_heartbeat(
+        &mut self,
+        now: Now,
+        token: Token,
+        request: &ConsumerHeartbeat,
+        effects: &mut Vec<Effect>,
+    ) {
+        let result = self.apply_heartbeat(now, request, effects);
+        let member = result.as_ref().ok().map(|it| Arc::clone(&it.member_id));
+        let response = Response::ConsumerHeartbeat(result);
+        self.finish(now, &request.group, member, token, response, effects);
+    }
+
+    /// Applies `request` in memory. A rejected request changes nothing.
+    fn apply_heartbeat(
+        &mut self,
+        now: Now,
+        request: &ConsumerHeartbeat,
+        effects: &mut Vec<Effect>,
+    ) -> Result<ConsumerHeartbeatResponse, GroupError> {
+        let config = self.config.consumer;
+        request.validate(&config)?;
+        let joins = request.member_epoch == ConsumerHeartbeat::JOIN;
+        let new_group = || Group::new(Arc::clone(&request.group), now.wall_ms);
+        let group = self.groups.get(&request.group);
+        let exists = group.is_some();
+        let upgraded = match group {
+            Some(group) if group.consumer.is_some() => None,
+            Some(_) if !joins => return Err(GroupError::NotConsumerGroup),
+            None if !joins => return Err(GroupError::GroupNotFound),
+            Some(group) => Some(group.upgraded(&config, &*request.metadata)?),
+            None => Some(new_group().upgraded(&config, &*request.metadata)?),
+        };
+        if request.member_epoch < 0 {
+            let (groups, mut step) = self.split(now, effects);
+            let group = groups.get_mut(&request.group).expect("the group exists");
+            let response = group.as_consumer().leave(&step, request)?;
+            group.maybe_downgrade(&mut step);
+            return Ok(response);
+        }
+        let consumer = (upgraded.as_ref()).or(group.and_then(|it| it.consumer.as_deref()));
+        let consumer = consumer.expect("a classic group was upgraded");
+        let admission = consumer.admission(&config, request)?;
+        let growth = consumer.growth(&self.config, &admission)?;
+        if !self.reserve_bytes(growth, growth == 0) || !(exists || self.may_create_group()) {
+            return Err(GroupError::GroupFull);
+        }
+        let (groups, mut step) = self.split(now, effects);
+        let group = groups.entry(Arc::clone(&request.group));
+        let group = group.or_insert_with(new_group);
+        if let Some(upgraded) = upgraded {
+            group.upgrade(&mut step, upgraded);
+        }
+        Ok(group.as_consumer().heartbeat(&mut step, admission, request))
+    }
+
+    /// Handles a ConsumerGroupDescribe request for the group `id`.
+    pub(crate) fn consumer_describe(
+        &mut self,
+        now: Now,
+        token: Token,
+        id: &str,
+        effects: &mut Vec<Effect>,
+    ) {
+        let description = match id {
+            "" => Err(GroupError::InvalidGroupId),
+            _ => self.describe_consumer(id),
+        };
+        let (groups, mut step) = self.split(now, effects);
+        let group = groups.get_mut(id).filter(|_| description.is_ok());
+        let response = Response::ConsumerDescribe(description);
+        match group {
+            Some(group) => group.respond_when_durable(&mut step, None, token, response),
+            None => step.respond(token, response),
+        }
+    }
+
+    /// Handles a JoinGroup request, which has passed the checks of [`Config`], for a consumer group
+    /// that has members.
+    ///
+    /// [`Config`]: crate::groups::Config
+    pub(crate) fn join_consumer_group(
+        &mut self,
+        now: Now,
+        token: Token,
+        join: &Join,
+        effects: &mut Vec<Effect>,
+    ) {
+        let response = (self.apply_join(now, join, effects))
+            .unwrap_or_else(|error| JoinResponse::rejected(error, Arc::clone(&join.member_id)));
+        let member = (response.error.is_none()).then(|| Arc::clone(&response.member_id));
+        let response = Response::Join(response);
+        self.finish(now, &join.group, member, token, response, effects);
+    }
+
+    fn apply_join(
+        &mut self,
+        now: Now,
+        join: &Join,
+        effects: &mut Vec<Effect>,
+    ) -> Result<JoinResponse, GroupError> {
+        let consumer = self.groups[&join.group].consumer.as_ref();
+        let consumer = consumer.expect("this is a consumer group");
+        let subscription = subscription(join)?;
+        let admission = consumer.classic_admission(join, &subscription)?;
+        let growth = consumer.growth(&self.config, &admission)?;
+        if join.member_id.is_empty() && join.instance_id.is_none() && join.requires_member_id {
+            let error = GroupError::MemberIdRequired;
+            return Ok(JoinResponse::rejected(error, admission.id));
+        }
+        // The metadata lists the owned partitions, so it grows without the member's doing.
+        if !self.reserve_bytes(growth, admission.existing.is_some()) {
+            return Err(GroupError::GroupFull);
+        }
+        let (groups, mut step) = self.split(now, effects);
+        let group = groups.get_mut(&join.group).expect("the group exists");
+        let consumer = group.as_consumer();
+        let response = consumer.classic_join(&mut step, admission, join, &subscription);
+        // A static member may have replaced the last member that used the consumer protocol.
+        group.maybe_downgrade(&mut step);
+        Ok(response)
+    }
+
+    /// Writes the changes of `group`. Sends `response` once the record of `member` is durable, or
+    /// at once if the request was rejected and so has no member.
+    fn finish(
+        &mut self,
+        now: Now,
+        group: &str,
+        member: Option<Arc<str>>,
+        token: Token,
+        response: Response,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (groups, mut step) = self.split(now, effects);
+        match (groups.get_mut(group), member) {
+            (Some(group), Some(id)) => {
+                group.respond_when_durable(&mut step, Some(&id), token, response);
+                group.check();
+            }
+            (group, _) => {
+                if let Some(group) = group {
+                    group.flush(&mut step);
+                }
+                step.respond(token, response);
+            }
+        }
+    }
+}
+
+/// The requests of the classic protocol that only existing members send, and timers. All methods
+/// require a consumer group.
+impl Group {
+    fn as_consumer(&mut self) -> &mut super::ConsumerGroup {
+        self.consumer.as_mut().expect("this is a consumer group")
+    }
+
+    pub(crate) fn sync_in_consumer_group(
+        &mut self,
+        step: &mut Step<'_>,
+        token: Token,
+        sync: &Sync,
+    ) {
+        match self.as_consumer().classic_sync(step, sync) {
+            Ok(synced) => {
+                let member = Some(&*sync.member.member_id);
+                self.respond_when_durable(step, member, token, Response::Sync(Ok(synced)));
+            }
+            Err(error) => step.respond(token, Response::Sync(Err(error))),
+        }
+    }
+
+    pub(crate) fn heartbeat_in_consumer_group(
+        &mut self,
+        step: &mut Step<'_>,
+        heartbeat: &Heartbeat,
+    ) -> Result<(), GroupError> {
+        let result = self.as_consumer().classic_heartbeat(step, heartbeat);
+        self.flush(step);
+        result
+    }
+
+    pub(crate) fn leave_consumer_group(
+        &mut self,
+        step: &mut Step<'_>,
+        leave: &Leave,
+    ) -> Vec<Result<(), GroupError>> {
+        let results = self.as_consumer().classic_leave(step, leave);
+        if results.iter().any(Result::is_ok) {
+            self.maybe_downgrade(step);
+        }
+        self.flush(step);
+        results
+    }
+
+    /// Handles the timer of member `id`. The caller flushes the group after the tick's last timer.
+    pub(crate) fn on_consumer_timeout(&mut self, step: &mut Step<'_>, id: &Arc<str>, at_ms: u64) {
+        if self.as_consumer().on_timeout(step, id, at_ms) {
+            self.maybe_downgrade(step);
+        }
+    }
+
+    /// Converts this group, which has no members, for a JoinGroup request.
+    pub(crate) fn downgrade_empty(&mut self, step: &mut Step<'_>) {
+        assert_eq!(self.member_count(), 0, "{}", self.id);
+        self.downgrade(step);
+    }
+}
