@@ -212,3 +212,19 @@ pub(super) fn decode_target(value: &Bytes) -> Result<Assignment, RecordError> {
     input.end()?;
     Ok(target)
 }
+
+#[cfg(test)]
+impl super::ConsumerGroup {
+    /// Returns the group's whole stored state.
+    pub(crate) fn records(&self) -> Vec<Record> {
+        let mut records = vec![self.header.record(&self.id)];
+        for (id, member) in &self.members {
+            records.push(member.record(&member_key(&self.id, id)));
+            records.push(target_record(&target_key(&self.id, id), &member.target));
+        }
+        records
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,7 +1,13 @@
 //! Tests that drive a coordinator against an in-memory log.
 
+mod cluster;
+mod consumers;
+mod conversion;
+mod durability;
 mod joins;
 mod limits;
+mod mixed;
+mod model;
 mod persistence;
 mod random;
 mod transactions;

@@ -1,6 +1,6 @@
 //! Test harness: a coordinator with an in-memory log whose durability the test controls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use highwater_types::{
     EndTransaction, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TransactionSequence,
 };
 
+use super::cluster::Cluster;
 use crate::groups::*;
 use crate::machine::{Loader, Machine};
 
@@ -20,6 +21,9 @@ pub(crate) struct Harness {
     pub(crate) durable: Option<AppendId>,
     pub(crate) syncs_at_once: bool,
     pub(crate) fails_appends: bool,
+    /// Whether each event is followed by a replay of the whole log.
+    pub(crate) checks_replay: bool,
+    pub(crate) cluster: Cluster,
     pub(crate) now: Now,
     pub(crate) responses: BTreeMap<Token, Response>,
     tokens: u64,
@@ -59,6 +63,7 @@ pub(crate) fn join(member: &str) -> Join {
         requires_member_id: false,
         may_skip_assignment: true,
         draw: 0,
+        metadata: Arc::new(Cluster::default()),
     }
 }
 
@@ -83,6 +88,7 @@ pub(crate) fn commit(member: &str, generation: i32, topic: &str, offset: i64) ->
         group: text("g"),
         member: identity(member),
         generation,
+        supports_member_epoch: true,
         retention_ms: None,
         transaction: None,
         offsets: vec![CommitOffset {
@@ -131,6 +137,8 @@ impl Harness {
             durable: None,
             syncs_at_once: true,
             fails_appends: false,
+            checks_replay: true,
+            cluster: Cluster::default(),
             now,
             responses: BTreeMap::new(),
             tokens: 0,
@@ -148,17 +156,14 @@ impl Harness {
         let mut effects = Vec::new();
         self.coordinator
             .handle(self.now, event.into(), &mut effects);
-        let mut rejected = None;
+        let mut rejected = Vec::new();
         for effect in effects {
             match effect {
                 Effect::Respond(token, response) => {
                     let before = self.responses.insert(token, response);
                     assert!(before.is_none(), "{token:?} got two responses");
                 }
-                Effect::Append(id, _) if self.fails_appends => {
-                    assert!(rejected.is_none(), "one event of a test appends once");
-                    rejected = Some(id);
-                }
+                Effect::Append(id, _) if self.fails_appends => rejected.push(id),
                 Effect::Append(id, append) => {
                     let id = AppendId(self.base + id.0);
                     self.log.push((id, append));
@@ -166,13 +171,20 @@ impl Harness {
                 }
             }
         }
-        if let Some(id) = rejected {
-            return self.handle(Signal::AppendFailed(id, AppendFailure::Unavailable));
+        if !rejected.is_empty() {
+            for id in rejected {
+                let failed = Signal::AppendFailed(id, AppendFailure::Unavailable);
+                let syncs_at_once = std::mem::take(&mut self.syncs_at_once);
+                self.handle(failed);
+                self.syncs_at_once = syncs_at_once;
+            }
         }
         if self.syncs_at_once {
             self.sync_all();
         }
-        self.check_replay();
+        if self.checks_replay {
+            self.check_replay();
+        }
     }
 
     /// Makes all appends so far durable.
@@ -194,6 +206,15 @@ impl Harness {
             records(&replayed),
             "records differ"
         );
+        for (id, group) in &self.coordinator.groups {
+            if let Some(consumer) = &group.consumer
+                && group.appends == 0
+                && !group.is_dirty()
+            {
+                let replayed = replayed.groups[id].consumer.as_ref();
+                assert_eq!(Some(consumer.records()), replayed.map(|it| it.records()));
+            }
+        }
     }
 
     /// Builds a coordinator from the durable records.
@@ -201,7 +222,7 @@ impl Harness {
         let mut replay = Replay::default();
         for (_, append) in self.log.iter().filter(|(id, _)| Some(*id) <= self.durable) {
             let (records, producer) = match append {
-                Append::Records(records) => (records, None),
+                Append::Records(records) | Append::Atomic(records) => (records, None),
                 Append::Transactional(producer, records) => (records, Some(producer.id)),
                 Append::Marker(end) => {
                     replay.marker(end.producer.id, end.commit);
@@ -212,11 +233,37 @@ impl Harness {
                 replay.record(record, producer).unwrap();
             }
         }
-        let config = Config {
-            initial_rebalance_delay_ms: 0,
-            ..Config::default()
-        };
-        replay.finish(config, self.now)
+        replay.finish(self.coordinator.config.clone(), self.now)
+    }
+
+    /// Compacts the durable log, which must have no transactions: removes the superseded records
+    /// that `removes` selects, and likewise tombstones that have nothing left to delete.
+    pub(crate) fn compact(&mut self, removes: &mut dyn FnMut() -> bool) {
+        let mut batches = Vec::new();
+        for (id, append) in &mut self.log {
+            if let Append::Records(records) | Append::Atomic(records) = append
+                && Some(*id) <= self.durable
+            {
+                batches.push(records);
+            }
+        }
+        let mut later: BTreeMap<Bytes, usize> = BTreeMap::new();
+        for record in batches.iter().flat_map(|records| records.iter()) {
+            *later.entry(record.key.clone()).or_default() += 1;
+        }
+        let mut kept = BTreeSet::new();
+        for records in batches {
+            records.retain(|record| {
+                let later = later.get_mut(&record.key).unwrap();
+                *later -= 1;
+                let deletes_nothing = record.value.is_none() && !kept.contains(&record.key);
+                if (*later > 0 || deletes_nothing) && removes() {
+                    return false;
+                }
+                kept.insert(record.key.clone());
+                true
+            });
+        }
     }
 
     /// Simulates a crash, which keeps only the durable records.
@@ -259,6 +306,7 @@ impl Harness {
             token,
             Join {
                 draw: u128::from(token.0),
+                metadata: Arc::new(self.cluster.clone()),
                 ..join
             },
         ));
@@ -304,6 +352,7 @@ impl Harness {
                 group,
                 member,
                 generation,
+                metadata: Arc::new(self.cluster.clone()),
             },
         ));
         match self.responses.remove(&token) {
@@ -364,9 +413,8 @@ impl Harness {
     }
 
     pub(crate) fn state(&self) -> GroupState {
-        self.coordinator
-            .describe("g")
-            .map_or(GroupState::Dead, |group| group.state)
+        let group = self.coordinator.list().find(|it| &*it.group == "g");
+        group.map_or(GroupState::Dead, |group| group.state)
     }
 
     /// Creates a stable group with one dynamic member; returns the member id and the generation.
