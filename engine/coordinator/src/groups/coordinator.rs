@@ -20,9 +20,9 @@ use crate::machine::Machine;
 
 /// The group coordinator for one partition of `__consumer_offsets`. Kafka: GroupCoordinator.
 ///
-/// [`Machine::handle`] turns an event into effects and never blocks. [`crate::groups::Replay`] builds a
-/// coordinator from the partition's records. The offsets and assignments that it gives to clients
-/// are always durable.
+/// [`Machine::handle`] turns an event into effects and never blocks. [`crate::groups::Replay`]
+/// builds a coordinator from the partition's records. The offsets and assignments that it gives to
+/// clients are always durable.
 #[derive(Debug)]
 pub struct Coordinator {
     pub(crate) config: Config,
@@ -219,11 +219,10 @@ impl Coordinator {
         let group = groups
             .entry(Arc::clone(&join.group))
             .or_insert_with(|| Group::new(Arc::clone(&join.group), now.wall_ms));
-        if group.consumer.is_some() {
-            if !join.member_id.is_empty() {
-                return step.reject_join(token, GroupError::UnknownMember, &join.member_id);
-            }
-            group.downgrade_empty(&mut step);
+        if group.consumer.is_some()
+            && let Err(error) = group.downgrade_empty(&mut step, join)
+        {
+            return step.reject_join(token, error, &join.member_id);
         }
         group.join(&mut step, token, join);
         group.check();

@@ -14,8 +14,8 @@ use highwater_types::ProducerIdAndEpoch;
 use super::{Phase, Service, Shard, State};
 
 /// An append is one batch, and so atomic, up to about this size. A larger one is split, so that
-/// followers can fetch it, unless it is an [`Append::Atomic`]. Of the others only offset commits get
-/// that large, and each of their records stands alone.
+/// followers can fetch it, unless it is an [`Append::Atomic`]. Of the others only offset commits
+/// get that large, and each of their records stands alone.
 const BATCH_BYTES: usize = 8 << 20;
 
 impl<R: Runtime, S: Service> Shard<R, S> {

@@ -95,6 +95,7 @@ impl Group {
             && matches!(policy, Bidirectional | Downgrade)
             && (1..=step.config.group_size_max).contains(&consumer.members.len())
             && consumer.members.values().all(|it| it.profile.is_classic())
+            && !consumer.is_backlogged()
         {
             self.downgrade(step);
         }

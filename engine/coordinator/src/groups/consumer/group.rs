@@ -10,9 +10,9 @@ use super::{ConsumerDescription, DescribedConsumer};
 use crate::groups::step::Step;
 use crate::groups::{Config, ConsumerConfig, GroupError, GroupState, RebalanceReason};
 
-/// While a failed write has left this many member records unwritten, no member is admitted, because
-/// members that come and go would add a tombstone each.
-const UNWRITTEN_MEMBERS_MAX: usize = 64;
+/// While the tombstones of this many members are unwritten, a group admits no member and is not
+/// downgraded. Otherwise members that come and go while appends fail would add one each, forever.
+const UNWRITTEN_TOMBSTONES_MAX: usize = 64;
 
 /// The content of a consumer group's own record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +101,13 @@ impl ConsumerGroup {
         members.map(|(id, it)| it.profile.bytes(&self.id, id)).sum()
     }
 
+    /// Whether too many tombstones are unwritten; see [`UNWRITTEN_TOMBSTONES_MAX`].
+    pub(super) fn is_backlogged(&self) -> bool {
+        let dirty = self.dirty.members.iter();
+        let removed = dirty.filter(|id| !self.members.contains_key(*id));
+        removed.count() >= UNWRITTEN_TOMBSTONES_MAX
+    }
+
     /// Checks `admission` against the limits of a member and of a group, and returns by how many
     /// bytes it grows the group.
     pub(super) fn growth(
@@ -109,7 +116,7 @@ impl ConsumerGroup {
         admission: &Admission,
     ) -> Result<usize, GroupError> {
         let is_new_id = admission.existing.as_ref() != Some(&admission.id);
-        if is_new_id && self.dirty.members.len() >= UNWRITTEN_MEMBERS_MAX {
+        if is_new_id && self.is_backlogged() {
             return Err(GroupError::NotWritten);
         }
         let before = match &admission.existing {

@@ -184,6 +184,9 @@ impl ConsumerGroup {
                 owned.is_none_or(|owned| contains(owned, topic, key.1))
             });
         let member = self.members.get_mut(&id).expect("the member was admitted");
+        if member.revoking.is_empty() {
+            member.rebalance_deadline_ms = None;
+        }
         member.renew_session(step, &self.id, &id);
         let settings = request.metadata.group_settings(&self.id);
         let interval_ms = settings.heartbeat_interval_ms;

@@ -48,7 +48,6 @@ impl ConsumerGroup {
         for key in lost.keys() {
             self.owned.remove(key);
         }
-        member.rebalance_deadline_ms = None;
 
         let (kept, mut awaits_release) = (member.assigned.len(), false);
         for (topic_id, partitions) in &member.target {

@@ -60,6 +60,9 @@ impl Coordinator {
         if !self.reserve_bytes(growth, growth == 0) || !(exists || self.may_create_group()) {
             return Err(GroupError::GroupFull);
         }
+        if let Some(upgraded) = &upgraded {
+            self.reserve_bytes(upgraded.bytes(), true);
+        }
         let (groups, mut step) = self.split(now, effects);
         let group = groups.entry(Arc::clone(&request.group));
         let group = group.or_insert_with(new_group);
@@ -215,9 +218,21 @@ impl Group {
         }
     }
 
-    /// Converts this group, which has no members, for a JoinGroup request.
-    pub(crate) fn downgrade_empty(&mut self, step: &mut Step<'_>) {
+    /// Converts this group, which has no members, for `join`.
+    pub(crate) fn downgrade_empty(
+        &mut self,
+        step: &mut Step<'_>,
+        join: &Join,
+    ) -> Result<(), GroupError> {
         assert_eq!(self.member_count(), 0, "{}", self.id);
+        if !join.member_id.is_empty() {
+            return Err(GroupError::UnknownMember);
+        }
+        if self.as_consumer().is_backlogged() {
+            self.flush(step);
+            return Err(GroupError::NotWritten);
+        }
         self.downgrade(step);
+        Ok(())
     }
 }

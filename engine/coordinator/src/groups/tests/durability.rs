@@ -81,6 +81,9 @@ fn memory_is_bounded_while_nothing_can_be_written() {
     }
     let tombstones = world.coordinator.groups["g"].member_tombstones();
     assert_eq!(tombstones.len(), 2 * 64);
+    // Each JoinGroup would convert the empty group, and so set its tombstones aside.
+    let token = world.join(join(""));
+    assert_eq!(world.joined(token).error, Some(GroupError::NotWritten));
     for number in 0..200 {
         let group = text(&format!("g{number}"));
         assert!(
@@ -130,13 +133,23 @@ fn deleting_a_group_deletes_members_whose_removal_was_not_written() {
 fn a_heartbeat_in_a_large_group_writes_only_what_it_changes() {
     let mut world = Harness::with_topic(2_000);
     world.checks_replay = false;
-    // Members without a subscription join cheaply; the topic then appears for all at once.
-    let topic = world.cluster.topics.remove("t").unwrap();
-    for number in 0..1_000 {
-        world.assigned(first(&format!("m{number}")));
-    }
-    world.cluster.topics.insert(text("t"), topic);
-    world.cluster.version += 1;
+    // A classic group is the quickest way to get the members: the assignor then runs only once.
+    let member = |number| {
+        let id = text(&format!("m{number}"));
+        member::Member::joining(id, &classic("", &["t"], &Named::new())).value(Default::default())
+    };
+    let value = GroupValue {
+        since_ms: 0,
+        generation: 1,
+        protocol_type: Some(text("consumer")),
+        protocol_name: Some(text("range")),
+        leader: Some(text("m1")),
+        members: (1..1_000).map(member).collect(),
+    };
+    let records = Append::Records(vec![value.record(&text("g"))]);
+    world.log.push((AppendId(0), records));
+    (world.last, world.durable) = (Some(AppendId(0)), Some(AppendId(0)));
+    world.restart();
     let (epoch, assignment) = world.assigned(first("m0"));
     assert_eq!(named(&assignment).len(), 2);
 
@@ -150,8 +163,8 @@ fn a_heartbeat_in_a_large_group_writes_only_what_it_changes() {
         }
     };
     assert_eq!(written(beat("m0", epoch)), 0);
-    assert_eq!(written(beat("m1", 3)), 1);
-    // The group, the member, and the targets of the member and of the one that gives it a partition.
+    assert_eq!(written(first("m1")), 1);
+    // The group, the member, and the targets of the member and of its partition's last owner.
     assert_eq!(written(first("new")), 4);
     assert_eq!(written(beat("m0", -1)), 3);
     world.check_replay();

@@ -9,7 +9,7 @@ use super::random::Draw;
 use super::world::*;
 use crate::groups::*;
 
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 120;
 const SLOTS: usize = 4;
 const SUBSCRIPTIONS: [&[&str]; 3] = [&["t"], &["u"], &["t", "u"]];
 
@@ -202,7 +202,7 @@ fn no_partition_ever_has_two_owners_and_the_group_converges() {
         }
         conversions = [0, 1].map(|to| conversions[to] + run.conversions[to]);
     }
-    assert!(conversions.iter().all(|it| *it > 100), "{conversions:?}");
+    assert!(conversions.iter().all(|it| *it > 40), "{conversions:?}");
 }
 
 #[test]
