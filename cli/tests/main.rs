@@ -10,6 +10,7 @@ mod end_to_end;
 mod harness;
 mod http;
 mod kafka_settings;
+mod kafka_logs;
 mod limits;
 mod logging;
 mod mqtt;

@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "each test file uses a part")]
 
 pub mod http;
+pub mod kafka_case;
 pub mod member;
 pub mod txn_producer;
 

@@ -24,19 +24,19 @@ pub(super) mod at {
 const MAGIC: i8 = 2;
 
 /// Attribute bits. The lowest three hold the codec id.
-pub(super) mod attribute {
+pub mod attribute {
     /// The codec's bits.
-    pub(in super::super) const CODEC: u16 = 0b111;
+    pub const CODEC: u16 = 0b111;
     /// The timestamp type is LogAppendTime.
-    pub(in super::super) const APPEND_TIME: u16 = 1 << 3;
+    pub const APPEND_TIME: u16 = 1 << 3;
     /// Part of a transaction.
-    pub(in super::super) const TRANSACTIONAL: u16 = 1 << 4;
+    pub const TRANSACTIONAL: u16 = 1 << 4;
     /// A control batch.
-    pub(in super::super) const CONTROL: u16 = 1 << 5;
+    pub const CONTROL: u16 = 1 << 5;
     /// The base timestamp is a delete horizon.
-    pub(in super::super) const DELETE_HORIZON: u16 = 1 << 6;
+    pub const DELETE_HORIZON: u16 = 1 << 6;
     /// All bits that Kafka defines.
-    pub(in super::super) const DEFINED: u16 = (1 << 7) - 1;
+    pub const DEFINED: u16 = (1 << 7) - 1;
 }
 
 /// The header of a v2 record batch, as on the wire.

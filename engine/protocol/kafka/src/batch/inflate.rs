@@ -19,6 +19,8 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub struct Scratch {
     buffer: Vec<u8>,
+    /// The length of the result of [`Scratch::inflate_all`], at the start of `buffer`.
+    inflated_len: usize,
     zstd: Option<DCtx<'static>>,
 }
 
@@ -37,6 +39,30 @@ impl Scratch {
         Self::default()
     }
 
+    /// Decompresses all of `compressed`, to at most `max` bytes: see [`Scratch::inflated`].
+    ///
+    /// # Errors
+    /// [`BatchError::Inflate`], [`BatchError::InflatedTooLarge`].
+    pub fn inflate_all(
+        &mut self,
+        codec: Codec,
+        compressed: &[u8],
+        max: usize,
+    ) -> Result<(), BatchError> {
+        let mut stream = self.inflate(codec, compressed, max);
+        while stream.fill()? {}
+        let len = stream.window().len();
+        drop(stream);
+        self.inflated_len = len;
+        Ok(())
+    }
+
+    /// The result of [`Scratch::inflate_all`], until the next decompression starts.
+    #[must_use]
+    pub fn inflated(&self) -> &[u8] {
+        &self.buffer[..self.inflated_len]
+    }
+
     /// Returns a stream that decompresses `compressed` to at most `max` bytes.
     pub(super) fn inflate<'a>(
         &'a mut self,
@@ -44,6 +70,7 @@ impl Scratch {
         compressed: &'a [u8],
         max: usize,
     ) -> Inflate<'a> {
+        self.inflated_len = 0;
         if self.buffer.len() > KEPT_BYTES_MAX {
             self.buffer = Vec::new();
         }
@@ -143,10 +170,12 @@ impl Inflate<'_> {
     /// # Errors
     /// [`BatchError::Inflate`], [`BatchError::InflatedTooLarge`].
     pub(super) fn fill(&mut self) -> Result<bool, BatchError> {
-        if let Source::Snappy(snappy) = &mut self.source {
+        if self.start > 0 {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
             self.start = 0;
+        }
+        if let Source::Snappy(snappy) = &mut self.source {
             let limit = Limit {
                 used: self.total,
                 max: self.max,
@@ -158,16 +187,11 @@ impl Inflate<'_> {
             self.total += added;
             return Ok(true);
         }
-        if self.start > 0 {
-            self.buffer.copy_within(self.start..self.end, 0);
-            self.end -= self.start;
-            self.start = 0;
-        }
         if self.end == self.buffer.len() {
             // Double the buffer, so that it grows with the decompressed data, not with a declared
-            // length.
-            self.buffer
-                .resize((self.buffer.len() * 2).max(BUFFER_BYTES), 0);
+            // length. One byte beyond the limit is enough to detect that it is exceeded.
+            let len = (self.end * 2).min(self.max.saturating_add(1));
+            self.buffer.resize(len.max(BUFFER_BYTES), 0);
         }
         let room = &mut self.buffer[self.end..];
         let read = match &mut self.source {

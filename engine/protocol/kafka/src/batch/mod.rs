@@ -27,7 +27,7 @@ mod inflate;
 pub mod original;
 mod read;
 mod record;
-mod varint;
+pub mod varint;
 mod write;
 
 pub use codec::Codec;
@@ -35,7 +35,7 @@ pub use compress::Compressor;
 pub use decode::{Decoded, Limits, Timestamps, decode};
 pub use encode::{Encoded, PIECE_BYTES_MAX, encode};
 pub use error::{BatchError, InflateError, RecordError, RecordReason};
-pub use header::{BatchHeader, HEADER_BYTES, producer_sequence, transactional_producer};
+pub use header::{BatchHeader, HEADER_BYTES, attribute, producer_sequence, transactional_producer};
 pub use inflate::Scratch;
 pub use read::{WireBatch, WireHeader, WireRecord, read};
 pub use write::write;

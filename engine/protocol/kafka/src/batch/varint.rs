@@ -5,8 +5,11 @@ use bytes::{BufMut, BytesMut};
 use super::RecordReason;
 
 /// Consumes a 32-bit varint from `input`.
+///
+/// # Errors
+/// [`RecordReason::Truncated`] or [`RecordReason::Varint`]; `input` is unchanged.
 #[inline(always)]
-pub(super) fn take_i32(input: &mut &[u8]) -> Result<i32, RecordReason> {
+pub fn take_i32(input: &mut &[u8]) -> Result<i32, RecordReason> {
     // Fast paths for one and two bytes, which cover nearly every varint in a batch.
     match **input {
         [first, ref rest @ ..] if first < 0x80 => {
@@ -36,8 +39,11 @@ fn take_i32_slow(input: &mut &[u8]) -> Result<i32, RecordReason> {
 }
 
 /// Consumes a 64-bit varint from `input`.
+///
+/// # Errors
+/// As for [`take_i32`].
 #[inline(always)]
-pub(super) fn take_i64(input: &mut &[u8]) -> Result<i64, RecordReason> {
+pub fn take_i64(input: &mut &[u8]) -> Result<i64, RecordReason> {
     match **input {
         [first, ref rest @ ..] if first < 0x80 => {
             *input = rest;

@@ -1,0 +1,223 @@
+//! Decompresses and validates the records of a batch whose checksum matches.
+
+use highwater_protocol_kafka::batch::{
+    BatchError, BatchHeader, Codec, HEADER_BYTES, Scratch, attribute,
+};
+use highwater_types::{Offset, Position};
+
+use crate::Batch;
+use crate::legacy::{self, Message};
+use crate::record::Fields;
+
+/// The most memory that a batch and its decompressed records may take together: 64 MiB. A larger
+/// batch is reported as [`crate::FaultKind::Records`].
+pub const BATCH_BYTES_MAX: usize = 64 << 20;
+
+/// Why the records of a batch do not decode.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error("record {0} of the batch is invalid")]
+    Record(i32),
+    #[error("the header counts {claimed} records, but the batch has {found}")]
+    Count { claimed: i32, found: i32 },
+    #[error("the offsets of the records are out of order or out of range")]
+    Offsets,
+}
+
+/// A valid batch, without its bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct Decoded {
+    pub(crate) header: BatchHeader,
+    pub(crate) magic: u8,
+    codec: Codec,
+    inner_base: i64,
+}
+
+impl Decoded {
+    /// The last offset. It is below `i64::MAX`, but may be negative: no checksum covers offsets.
+    pub(crate) fn last_offset(&self) -> i64 {
+        self.header.base_offset + i64::from(self.header.last_offset_delta)
+    }
+}
+
+/// Decodes batches, and holds the decompressed records of the last one.
+#[derive(Default)]
+pub(crate) struct Decoder {
+    scratch: Scratch,
+}
+
+impl Decoder {
+    /// Decodes `raw`, which is one whole batch of format `magic` and at most [`BATCH_BYTES_MAX`].
+    pub(crate) fn decode(&mut self, raw: &[u8], magic: u8) -> Result<Decoded, DecodeError> {
+        // The limit holds for this batch and what remains of the previous one together.
+        if self.scratch.inflated().len() + raw.len() > BATCH_BYTES_MAX {
+            self.scratch = Scratch::new();
+        }
+        let decoded = match magic {
+            2 => self.decode_v2(raw)?,
+            _ => self.decode_legacy(raw)?,
+        };
+        let (base, delta) = (decoded.header.base_offset, decoded.header.last_offset_delta);
+        if delta < 0 || base.checked_add(i64::from(delta) + 1).is_none() {
+            return Err(DecodeError::Offsets);
+        }
+        Ok(decoded)
+    }
+
+    /// The batch that the last call of [`Decoder::decode`] made of `raw`.
+    pub(crate) fn batch<'a>(&'a self, decoded: &Decoded, raw: &'a [u8]) -> Batch<'a> {
+        Batch {
+            file: "",
+            position: Position(0),
+            raw,
+            magic: decoded.magic,
+            codec: decoded.codec,
+            header: decoded.header,
+            payload: self.payload(raw, decoded.magic, decoded.codec),
+            from: Offset(0),
+            inner_base: decoded.inner_base,
+        }
+    }
+
+    fn payload<'a>(&'a self, raw: &'a [u8], magic: u8, codec: Codec) -> &'a [u8] {
+        match (codec, magic) {
+            (Codec::None, 2) => &raw[HEADER_BYTES..],
+            (Codec::None, _) => raw,
+            _ => self.scratch.inflated(),
+        }
+    }
+
+    fn decode_v2(&mut self, raw: &[u8]) -> Result<Decoded, DecodeError> {
+        let header = BatchHeader::parse(raw)?;
+        let codec = header.codec()?;
+        let compressed = &raw[HEADER_BYTES..];
+        if codec != Codec::None {
+            // Kafka does not decompress a batch without records, whatever its codec.
+            let source = if compressed.is_empty() {
+                Codec::None
+            } else {
+                codec
+            };
+            let max = BATCH_BYTES_MAX - raw.len();
+            self.scratch.inflate_all(source, compressed, max)?;
+        }
+        let mut rest = self.payload(raw, 2, codec);
+        let (mut found, mut previous) = (0, -1);
+        while !rest.is_empty() {
+            let record = Fields::take(&mut rest).filter(Fields::has_valid_headers);
+            let delta = record.ok_or(DecodeError::Record(found))?.offset;
+            if delta <= previous || delta > header.last_offset_delta.into() {
+                return Err(DecodeError::Offsets);
+            }
+            (found, previous) = (found + 1, delta);
+        }
+        let claimed = header.record_count;
+        if found != claimed {
+            return Err(DecodeError::Count { claimed, found });
+        }
+        Ok(Decoded {
+            header,
+            magic: 2,
+            codec,
+            inner_base: 0,
+        })
+    }
+
+    fn decode_legacy(&mut self, raw: &[u8]) -> Result<Decoded, DecodeError> {
+        let outer = Message::take(&mut &*raw).ok_or(DecodeError::Record(0))?;
+        let codec_id = u16::from(outer.attributes) & attribute::CODEC;
+        let codec = Codec::from_wire(codec_id).filter(|codec| *codec != Codec::Zstd);
+        let codec = codec.ok_or(BatchError::UnknownCodec(codec_id))?;
+        let (last, timestamp) = (outer.fields.offset, outer.fields.timestamp);
+        let inner = match codec {
+            Codec::None => Inner {
+                first: last,
+                last,
+                count: 1,
+                max_timestamp: timestamp,
+            },
+            _ => self.decode_wrapper(&outer, codec)?,
+        };
+        let inner_base = match outer.magic {
+            0 => (inner.last <= last).then_some(0),
+            _ => last.checked_sub(inner.last),
+        };
+        let offsets = inner_base.and_then(|inner_base| {
+            let base = inner_base.checked_add(inner.first)?;
+            let delta = last.checked_sub(base)?.try_into().ok()?;
+            Some((inner_base, base, delta))
+        });
+        let (inner_base, base_offset, last_offset_delta) = offsets.ok_or(DecodeError::Offsets)?;
+        let (append_time, max_timestamp) = match u16::from(outer.attributes) {
+            bits if outer.magic == 1 && bits & attribute::APPEND_TIME != 0 => {
+                (attribute::APPEND_TIME, timestamp)
+            }
+            _ => (0, inner.max_timestamp),
+        };
+        let header = BatchHeader {
+            base_offset,
+            batch_len: raw.len() as i32 - 12,
+            leader_epoch: -1,
+            crc: outer.crc,
+            attributes: codec_id | append_time,
+            last_offset_delta,
+            base_timestamp: timestamp,
+            max_timestamp,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
+            record_count: inner.count,
+        };
+        Ok(Decoded {
+            header,
+            magic: outer.magic,
+            codec,
+            inner_base,
+        })
+    }
+
+    fn decode_wrapper(&mut self, outer: &Message<'_>, codec: Codec) -> Result<Inner, DecodeError> {
+        let value = outer.fields.value.unwrap_or_default();
+        let max = BATCH_BYTES_MAX - value.len();
+        if (outer.magic, codec) == (0, Codec::Lz4) {
+            let frame = legacy::with_lz4_header_checksum(value);
+            self.scratch.inflate_all(codec, &frame, max)?;
+        } else {
+            self.scratch.inflate_all(codec, value, max)?;
+        }
+        let mut rest = self.scratch.inflated();
+        let mut inner = Inner {
+            first: 0,
+            last: -1,
+            count: 0,
+            max_timestamp: i64::MIN,
+        };
+        while inner.count == 0 || !rest.is_empty() {
+            let message = Message::take(&mut rest).filter(|message| {
+                let is_compressed = u16::from(message.attributes) & attribute::CODEC != 0;
+                message.magic == outer.magic && !is_compressed && message.crc_matches()
+            });
+            let fields = message.ok_or(DecodeError::Record(inner.count))?.fields;
+            if fields.offset <= inner.last {
+                return Err(DecodeError::Offsets);
+            }
+            if inner.count == 0 {
+                inner.first = fields.offset;
+            }
+            inner.last = fields.offset;
+            inner.count += 1;
+            inner.max_timestamp = inner.max_timestamp.max(fields.timestamp);
+        }
+        Ok(inner)
+    }
+}
+
+/// The messages of a v0 or v1 batch. `first` and `last` are their offset fields.
+struct Inner {
+    first: i64,
+    last: i64,
+    count: i32,
+    max_timestamp: i64,
+}
