@@ -147,6 +147,17 @@ impl BatchKind {
 impl BatchFacts {
     /// The bit of `attributes` that marks a batch as part of a transaction.
     pub const TRANSACTIONAL: u16 = 1 << 4;
+    /// The timestamp type bit of `attributes`; set for `LogAppendTime`.
+    pub const APPEND_TIME: u16 = 1 << 3;
+    /// The bit of `attributes` that marks a control batch.
+    pub const CONTROL: u16 = 1 << 5;
+    /// The bit of `attributes` for records imported from Kafka's message format v0, which has no
+    /// timestamps. It is not one of Kafka's bits, and is never served.
+    pub const NO_TIMESTAMP_TYPE: u16 = 1 << 14;
+    /// The bit of `attributes` for an imported batch that had no leader epoch, as in the message
+    /// formats v0 and v1. `leader_epoch` is then that of the previous batch, or 0. It is not one of
+    /// Kafka's bits, and is never served.
+    pub const NO_LEADER_EPOCH: u16 = 1 << 15;
 
     /// The producer of a batch of application records that is part of a transaction; `None` for
     /// any other batch, including a marker.

@@ -17,6 +17,7 @@ mod mqtt;
 mod new_frame;
 mod partitioner;
 mod segment_header;
+mod sparse;
 mod staged;
 mod stored;
 mod wire_len;
@@ -31,6 +32,7 @@ pub use headers::{Headers, HeadersBuilder};
 pub use mqtt::MqttFields;
 pub use partitioner::partition_for_key;
 pub use segment_header::SegmentHeader;
+pub use sparse::{SparseBuilder, SparseHeader};
 pub use staged::StagedBatch;
 pub use stored::{BatchHead, Frames, StoredBatch, VerifiedFrames};
 

@@ -70,7 +70,7 @@ impl StagedBatch {
         timestamp: i64,
     ) -> Self {
         let facts = BatchFacts {
-            attributes: BatchFacts::TRANSACTIONAL | ATTRIBUTE_CONTROL,
+            attributes: BatchFacts::TRANSACTIONAL | BatchFacts::CONTROL,
             max_timestamp: timestamp,
             producer: Some(Producer {
                 id,
@@ -186,7 +186,7 @@ impl StagedBatch {
     /// append-time bits (`message.timestamp.type=LogAppendTime`). Recomputes the frame CRCs.
     pub fn stamp_append_time(&mut self, now_ms: i64) {
         self.facts.max_timestamp = now_ms;
-        self.facts.attributes |= ATTRIBUTE_APPEND_TIME;
+        self.facts.attributes |= BatchFacts::APPEND_TIME;
         let mut start = 0;
         while start < self.frames.len() {
             let frame = &mut self.frames[start..];
@@ -214,7 +214,7 @@ impl StagedBatch {
         let old_seed = self.seed.replace(seed);
         let old_epoch = std::mem::replace(&mut self.facts.leader_epoch, epoch);
         let first = base.plus(u64::from(self.facts.base_delta));
-        let mut start = self.seal_first_frame(seed, first);
+        let mut start = seal_first_frame(&mut self.frames, &self.facts, seed, first);
         let mut offset = first.0 + 1;
         while start < self.frames.len() {
             let frame = &mut self.frames[start..];
@@ -263,25 +263,25 @@ impl StagedBatch {
         });
         wire_len::of_batch(&self.facts, Offset::ZERO, frames)
     }
-
-    /// Writes `offset` and the batch facts into the first frame, and recomputes that frame's CRC.
-    /// Returns the frame's length.
-    fn seal_first_frame(&mut self, seed: CrcSeed, offset: Offset) -> usize {
-        self.frames[..at::TOTAL_LEN].copy_from_slice(&offset.0.to_be_bytes());
-        let facts = self.facts.encoded();
-        let facts_at = at::METADATA + read_u32(&self.frames, at::METADATA_LEN) as usize + 4;
-        self.frames[facts_at..facts_at + facts.len()].copy_from_slice(&facts);
-        let (frame_len, data_at) = frame_lens(&self.frames);
-        let frame_crc = frame::frame_crc(&self.frames[..data_at]) ^ seed.mask(offset, None);
-        self.frames[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
-        frame_len
-    }
 }
 
-/// The timestamp type bit in Kafka's batch attributes; set for `LogAppendTime`.
-const ATTRIBUTE_APPEND_TIME: u16 = 1 << 3;
-/// The attribute bit of a control batch.
-const ATTRIBUTE_CONTROL: u16 = 1 << 5;
+/// Writes `offset` and `facts` into the first of `frames`, and recomputes that frame's CRC. Returns
+/// the frame's length.
+pub(crate) fn seal_first_frame(
+    frames: &mut [u8],
+    facts: &BatchFacts,
+    seed: CrcSeed,
+    offset: Offset,
+) -> usize {
+    frames[..at::TOTAL_LEN].copy_from_slice(&offset.0.to_be_bytes());
+    let facts = facts.encoded();
+    let facts_at = at::METADATA + read_u32(frames, at::METADATA_LEN) as usize + 4;
+    frames[facts_at..facts_at + facts.len()].copy_from_slice(&facts);
+    let (frame_len, data_at) = frame_lens(frames);
+    let frame_crc = frame::frame_crc(&frames[..data_at]) ^ seed.mask(offset, None);
+    frames[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
+    frame_len
+}
 
 /// Returns the length of the first frame in `frames`, with and without its data. This module wrote
 /// the frame, so its length fields are trusted.

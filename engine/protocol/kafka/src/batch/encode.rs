@@ -279,7 +279,9 @@ impl Piece {
         first: Option<&FrameView<'_>>,
         out: &mut BytesMut,
     ) -> Self {
-        let mut attributes = facts.attributes & !(attribute::CODEC | attribute::DELETE_HORIZON);
+        let imported = BatchFacts::NO_TIMESTAMP_TYPE | BatchFacts::NO_LEADER_EPOCH;
+        let mut attributes =
+            facts.attributes & !(attribute::CODEC | attribute::DELETE_HORIZON | imported);
         if facts.delete_horizon.is_some() {
             attributes |= attribute::DELETE_HORIZON;
         }
