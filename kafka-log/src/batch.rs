@@ -1,6 +1,6 @@
 //! A verified batch of a Kafka log, in any message format.
 
-use highwater_protocol_kafka::batch::{BatchHeader, Codec, attribute};
+use highwater_protocol_kafka::batch::{BatchHeader, Codec, HEADER_BYTES, attribute};
 use highwater_record::TransactionOutcome;
 use highwater_types::{Offset, Position};
 
@@ -28,6 +28,8 @@ pub struct Batch<'a> {
     pub payload: &'a [u8],
     /// The offset at which reading started; [`Batch::records`] skips the records below it.
     pub from: Offset,
+    /// Whether the records have timestamps, which those of v0 do not.
+    pub has_timestamps: bool,
     /// What is added to the offset field of a v0 or v1 message to get its offset.
     pub(crate) inner_base: i64,
 }
@@ -53,6 +55,26 @@ pub struct Marker {
 }
 
 impl<'a> Batch<'a> {
+    /// The uncompressed v2 batch at the start of `wire`, which this process has encoded: nothing
+    /// but its length is verified. `None` if `wire` starts with no such batch.
+    #[must_use]
+    pub fn of_encoded(wire: &'a [u8]) -> Option<Self> {
+        let header = BatchHeader::parse(wire).ok()?;
+        let raw = &wire[..header.wire_len()];
+        Some(Self {
+            file: "",
+            position: Position(0),
+            raw,
+            magic: 2,
+            codec: header.codec().ok().filter(|codec| *codec == Codec::None)?,
+            header,
+            payload: &raw[HEADER_BYTES..],
+            from: Offset(0),
+            has_timestamps: true,
+            inner_base: 0,
+        })
+    }
+
     /// The first offset. After compaction, the first record of a v2 batch may be above it.
     #[must_use]
     pub fn base_offset(&self) -> Offset {
@@ -69,9 +91,9 @@ impl<'a> Batch<'a> {
     /// Who set the timestamps.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
-        match self.magic {
-            0 => TimestampType::None,
-            _ => TimestampType::of(&self.header),
+        match self.has_timestamps {
+            false => TimestampType::None,
+            true => TimestampType::of(&self.header),
         }
     }
 
@@ -120,6 +142,13 @@ impl<'a> Batch<'a> {
     #[must_use]
     pub fn records(&self) -> Records<'a> {
         Records::new(self, self.from)
+    }
+
+    /// The offset of the first of [`Batch::records`] with at least this timestamp.
+    #[must_use]
+    pub fn find_timestamp(&self, timestamp: i64) -> Option<Offset> {
+        let first = self.records().find(|record| record.timestamp >= timestamp);
+        first.map(|record| record.offset)
     }
 
     /// All `header.record_count` records.

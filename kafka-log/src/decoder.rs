@@ -77,6 +77,7 @@ impl Decoder {
             header: decoded.header,
             payload: self.payload(raw, decoded.magic, decoded.codec),
             from: Offset(0),
+            has_timestamps: decoded.magic > 0,
             inner_base: decoded.inner_base,
         }
     }

@@ -92,7 +92,8 @@ pub(crate) fn is_auxiliary(name: &str) -> bool {
 }
 
 /// The topic and partition of a directory named `TOPIC-N`.
-pub(crate) fn topic_partition(name: &str) -> Option<(&str, u32)> {
+#[must_use]
+pub fn topic_partition(name: &str) -> Option<(&str, u32)> {
     let (topic, digits) = name.rsplit_once('-')?;
     let partition = digits.parse::<i32>().ok()?;
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);

@@ -58,8 +58,7 @@ impl JsonLines {
         writeln!(out, "]}}")
     }
 
-    /// Writes a `batch` line. Without `is_kafka_file`, it leaves out the members that describe
-    /// Kafka's storage: `file`, `position`, `size`, `magic`, `compression` and `delete_horizon`.
+    /// Writes a `batch` line. `magic` and `compression` are written only if `is_kafka_file`.
     pub fn batch(
         &self,
         out: &mut dyn Write,
@@ -68,10 +67,8 @@ impl JsonLines {
     ) -> io::Result<()> {
         let header = &batch.header;
         self.begin(out, "batch")?;
-        if is_kafka_file {
-            let (file, position, size) = (Quoted(batch.file), batch.position.0, batch.raw.len());
-            write!(out, r#","file":{file},"position":{position},"size":{size}"#)?;
-        }
+        let (file, position, size) = (Quoted(batch.file), batch.position.0, batch.raw.len());
+        write!(out, r#","file":{file},"position":{position},"size":{size}"#)?;
         let (base, last) = (batch.base_offset().0, batch.last_offset().0);
         write!(out, r#","base_offset":{base},"last_offset":{last}"#)?;
         if is_kafka_file {
@@ -94,9 +91,8 @@ impl JsonLines {
             r#","transactional":{transactional},"control":{control}"#
         )?;
         match batch.delete_horizon() {
-            Some(horizon) if is_kafka_file => write!(out, r#","delete_horizon":{horizon}"#)?,
-            None if is_kafka_file => write!(out, r#","delete_horizon":null"#)?,
-            _ => {}
+            Some(horizon) => write!(out, r#","delete_horizon":{horizon}"#)?,
+            None => write!(out, r#","delete_horizon":null"#)?,
         }
         writeln!(out, r#","count":{}}}"#, header.record_count)
     }

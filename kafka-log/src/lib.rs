@@ -34,6 +34,7 @@ pub use data_dir::{DataDir, PartitionDir};
 pub use decoder::BATCH_BYTES_MAX;
 pub use error::ReadError;
 pub use fault::{Fault, FaultClass, FaultKind, Faults};
+pub use file_name::topic_partition;
 pub use partition::{Partition, Segment};
 pub use reader::{Reader, Start};
 pub use record::{Header, Headers, Record, Records};

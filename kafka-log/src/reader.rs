@@ -26,6 +26,20 @@ pub enum Start {
     Timestamp(i64),
 }
 
+impl Start {
+    /// The lowest offset to return from a log that starts at `log_start`, and the timestamp that
+    /// the first record must reach.
+    #[must_use]
+    pub fn bounds(self, log_start: Offset) -> (Offset, Option<i64>) {
+        match self {
+            Self::FirstBatch => (Offset(0), None),
+            Self::LogStart => (log_start, None),
+            Self::Offset(offset) => (offset.max(log_start), None),
+            Self::Timestamp(timestamp) => (log_start, Some(timestamp)),
+        }
+    }
+}
+
 /// Reads a partition: see [`Partition::read`] and [`Partition::seek`].
 pub struct Reader<'a> {
     partition: &'a Partition,
@@ -61,12 +75,7 @@ struct OpenSegment<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(partition: &'a Partition, start: Start, is_seek: bool) -> Self {
-        let (from, timestamp) = match start {
-            Start::FirstBatch => (Offset(0), None),
-            Start::LogStart => (partition.log_start, None),
-            Start::Offset(offset) => (offset.max(partition.log_start), None),
-            Start::Timestamp(timestamp) => (partition.log_start, Some(timestamp)),
-        };
+        let (from, timestamp) = start.bounds(partition.log_start);
         let mut unread = &partition.segments[..];
         if is_seek {
             let after = unread.partition_point(|segment| segment.base_offset <= from);
@@ -168,8 +177,11 @@ impl<'a> Reader<'a> {
                     let detail = format!("the batch starts at offset {base}, below {end}");
                     self.on_fault(position, FaultKind::Order, &detail)?;
                 }
-                Entry::Batch(batch) if self.on_batch(position, &batch)? => return Ok(Some(batch)),
-                Entry::Batch(_) => {}
+                Entry::Batch(batch) => {
+                    if self.on_batch(position, &batch)? {
+                        return Ok(Some(batch));
+                    }
+                }
                 Entry::Invalid(kind, detail) => self.on_fault(position, kind, &detail)?,
                 Entry::End => {
                     self.closed_len = self.closed_len.saturating_add(current.segment.len);
@@ -236,12 +248,11 @@ impl<'a> Reader<'a> {
             self.summary.add(&batch, &self.partition.path)?;
         }
         if let Some(timestamp) = self.timestamp {
-            let mut records = batch.all_records();
-            let first = records.find(|r| r.offset >= self.from && r.timestamp >= timestamp);
-            let Some(first) = first else {
+            let from = self.from;
+            let Some(first) = (Batch { from, ..batch }).find_timestamp(timestamp) else {
                 return Ok(false);
             };
-            (self.from, self.timestamp) = (first.offset, None);
+            (self.from, self.timestamp) = (first, None);
         }
         Ok(batch.last_offset() >= self.from)
     }

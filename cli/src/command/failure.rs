@@ -83,6 +83,12 @@ impl From<ProcessError> for Failure {
     }
 }
 
+impl From<highwater_kafka_log::ReadError> for Failure {
+    fn from(error: highwater_kafka_log::ReadError) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let code = match &error {
