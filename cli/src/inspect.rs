@@ -6,8 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use highwater_kafka_log::{Fault, FaultClass, FaultKind};
 use highwater_log::stored_crc_seed;
-use highwater_record::{BatchKind, Corrupt, CrcSeed, SegmentHeader, StoredBatch};
+use highwater_record::{BatchKind, Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 use highwater_types::{Offset, Position};
 
@@ -17,7 +18,7 @@ use highwater_real_runtime::disk::{OpenError, RealDisk};
 const SEGMENT_SUFFIX: &str = ".msg";
 
 /// The file that marks a directory as a data directory.
-const META_FILE: &str = "highwater.meta";
+pub const META_FILE: &str = "highwater.meta";
 
 /// One segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,31 @@ pub struct SegmentFile {
     pub is_sealed: bool,
     /// The CRC seed of the partition: see [`stored_crc_seed`].
     pub seed: CrcSeed,
+}
+
+impl SegmentFile {
+    /// A fault of class `corrupt` in this segment.
+    #[must_use]
+    pub fn fault(&self, at: Position, kind: FaultKind, detail: &str) -> Fault {
+        Fault::new(self.name(), at.0, kind, detail)
+    }
+
+    /// The path relative to the data directory, such as `orders-0/0.msg`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let file = self.path.rsplit('/').next().unwrap_or_default();
+        format!("{}/{file}", self.partition)
+    }
+
+    fn corrupt(&self, corrupt: Corrupt) -> Fault {
+        let kind = match corrupt.reason {
+            CorruptReason::Lengths => FaultKind::Length,
+            CorruptReason::Version(_) => FaultKind::Magic,
+            CorruptReason::FrameCrc | CorruptReason::DataCrc => FaultKind::Crc,
+            _ => FaultKind::Records,
+        };
+        self.fault(corrupt.at, kind, &corrupt.to_string())
+    }
 }
 
 /// The logs in an inspected directory.
@@ -248,8 +274,10 @@ pub struct Verdict {
     /// Bytes after the segment's logical end: torn, zeros, or truncated earlier. They are either
     /// removed at the next startup or never read.
     pub torn_bytes: u64,
-    /// One sentence for each corruption found.
-    pub corruption: Vec<String>,
+    /// The corruption found.
+    pub corruption: Vec<Fault>,
+    /// The torn or zero-filled end of the last segment.
+    pub tail: Option<Fault>,
     /// The offset at which the next segment must start.
     pub end: Option<Offset>,
 }
@@ -288,7 +316,7 @@ pub fn verify(
                 let wrong = verdict.end.filter(|end| *end != header.start_offset);
                 if let Some(end) = wrong {
                     let start = header.start_offset;
-                    verdict.corruption.push(match end < start {
+                    let detail = match end < start {
                         true => format!(
                             "the records [{end}, {start}) before this file are missing: an earlier \
                              segment is missing or too short"
@@ -297,43 +325,61 @@ pub fn verify(
                             "the segment starts at offset {start}, but the previous \
                             one ends at {end}"
                         ),
-                    });
+                    };
+                    verdict
+                        .corruption
+                        .push(segment.fault(Position(0), FaultKind::Order, &detail));
                 }
                 if header.segment_no.0 != segment.number {
-                    verdict.corruption.push(format!(
-                        "the header has segment number {}",
-                        header.segment_no
-                    ));
+                    let detail = format!("the header has segment number {}", header.segment_no);
+                    verdict
+                        .corruption
+                        .push(segment.fault(Position(0), FaultKind::Name, &detail));
                 }
                 verdict.end = Some(header.start_offset);
             }
             Part::Batch(batch) => {
                 let base = batch.head.base_offset();
                 if let Some(end) = verdict.end.filter(|end| *end != base) {
-                    verdict.corruption.push(format!(
+                    let detail = format!(
                         "the batch at byte {} starts at offset {base}, but the previous one ends \
                          at {end}",
                         batch.at
-                    ));
+                    );
+                    verdict
+                        .corruption
+                        .push(segment.fault(batch.at, FaultKind::Order, &detail));
                 }
                 if let Err(corrupt) = batch.verify() {
-                    verdict.corruption.push(corrupt.to_string());
+                    verdict.corruption.push(segment.corrupt(corrupt));
                 }
                 verdict.batches += 1;
                 verdict.records += record_count(&batch);
                 verdict.end = Some(batch.head.end_offset());
             }
-            Part::Tail { at, len } if segment.is_sealed => {
-                verdict
-                    .corruption
-                    .push(format!("incomplete batch of {len} bytes at byte {at}"));
+            Part::Tail { at, len } => {
+                let is_zero = bytes[at.0 as usize..].iter().all(|byte| *byte == 0);
+                let kind = if is_zero {
+                    FaultKind::Zeros
+                } else {
+                    FaultKind::Torn
+                };
+                let detail = format!("incomplete batch of {len} bytes at byte {at}");
+                let fault = segment.fault(at, kind, &detail);
+                if segment.is_sealed {
+                    verdict.corruption.push(fault);
+                } else {
+                    let class = FaultClass::Tail;
+                    (verdict.torn_bytes, verdict.tail) = (len, Some(Fault { class, ..fault }));
+                }
             }
-            Part::Tail { len, .. } => verdict.torn_bytes = len,
-            Part::Corruption(corrupt) => verdict.corruption.push(corrupt.to_string()),
+            Part::Corruption(corrupt) => verdict.corruption.push(segment.corrupt(corrupt)),
         }
     }
     if bytes.is_empty() && segment.is_sealed {
-        verdict.corruption.push("the file is empty".to_owned());
+        verdict
+            .corruption
+            .push(segment.fault(Position(0), FaultKind::Torn, "the file is empty"));
     }
     verdict
 }

@@ -203,8 +203,8 @@ fn dump_shows_the_mqtt_fields_of_published_records_only() {
     assert!(table.contains("null  \"plain\"\n"), "{table}");
 
     let parts = stdout_of(&["log", "dump", &dir, "--records", "-o", "jsonl"]);
-    let records = parts.lines().map(|part| parse(part)["content"][0].clone());
-    let records: Vec<Value> = records.filter(Value::is_object).collect();
+    let lines = parts.lines().map(parse);
+    let records: Vec<Value> = lines.filter(|line| line["kind"] == "record").collect();
     let expected = json!({
         "qos": 1, "retain": true, "client_id": "kitchen", "content_type": "text/plain",
         "response_topic": "replies", "correlation_data": "7",

@@ -49,7 +49,7 @@ pub use log::{
     ReplicaSlice, RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob,
     SyncedReplacement, UnverifiedSlice,
 };
-pub use meta::{stored_is_compacted, stored_start};
+pub use meta::{stored_epochs, stored_is_compacted, stored_start};
 pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,
 };

@@ -54,6 +54,16 @@ pub fn stored_start(content: &[u8], topic: TopicId) -> Option<Offset> {
     }
 }
 
+/// Decodes the leader epochs and their start offsets from the content of `partition.meta`. Returns
+/// `None` if the content is corrupt or has another version.
+#[must_use]
+pub fn stored_epochs(content: &[u8]) -> Option<Vec<(LeaderEpoch, Offset)>> {
+    match PartitionMeta::decode(content) {
+        MetaRead::Good(meta) => Some(meta.epochs.entries().to_vec()),
+        _ => None,
+    }
+}
+
 /// Whether the content of a `partition.meta` says that its log holds compacted batches. Its segments
 /// then match no checksum in the cluster metadata.
 #[must_use]
