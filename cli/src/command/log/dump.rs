@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bytes::BytesMut;
 use clap::{Args, ValueEnum};
 use highwater_kafka_log::json::JsonLines;
-use highwater_kafka_log::{Batch, Faults, Start, Summary};
+use highwater_kafka_log::{Batch, Fault, FaultClass, Faults, Start, Summary};
 use highwater_real_runtime::time;
 use highwater_record::StoredBatch;
 use highwater_runtime::DiskErrorKind;
@@ -159,8 +159,11 @@ impl Dump<'_> {
             }
             known = Some(summary.faults);
         }
-        // An index may lead past corruption at which a scan stops, or to a duplicated batch.
-        let may_seek = !known.as_ref().is_some_and(Faults::is_corrupt);
+        // Indexes that are known to be wrong are not used. Neither are those of a corrupt log, which
+        // may lead past the position at which a scan stops.
+        let is_wrong =
+            |fault: &Fault| matches!(fault.class, FaultClass::Corrupt | FaultClass::Index);
+        let may_seek = !known.iter().flat_map(Faults::listed).any(is_wrong);
         let met = log.visit(start, may_seek, &mut |batch, stored| {
             if self.remaining > 0 {
                 self.batch(&lines, batch, stored)?;
