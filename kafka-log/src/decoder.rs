@@ -17,13 +17,25 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeError {
     #[error(transparent)]
-    Batch(#[from] BatchError),
+    Batch(BatchError),
+    #[error("the batch decompresses to more than {0} bytes, which is not supported")]
+    TooLarge(usize),
     #[error("record {0} of the batch is invalid")]
     Record(i32),
     #[error("the header counts {claimed} records, but the batch has {found}")]
     Count { claimed: i32, found: i32 },
     #[error("the offsets of the records are out of order or out of range")]
     Offsets,
+}
+
+impl From<BatchError> for DecodeError {
+    fn from(error: BatchError) -> Self {
+        match error {
+            // Its own message is advice for a producer.
+            BatchError::InflatedTooLarge { max } => Self::TooLarge(max),
+            other => Self::Batch(other),
+        }
+    }
 }
 
 /// A valid batch, without its bytes.
@@ -49,12 +61,15 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// Decodes `raw`, which is one whole batch of format `magic` and at most [`BATCH_BYTES_MAX`].
-    pub(crate) fn decode(&mut self, raw: &[u8], magic: u8) -> Result<Decoded, DecodeError> {
-        // The limit holds for this batch and what remains of the previous one together.
-        if self.scratch.inflated().len() + raw.len() > BATCH_BYTES_MAX {
+    /// Before a large batch is loaded, frees what decompressing an earlier one has allocated.
+    pub(crate) fn make_room(&mut self, batch_len: usize) {
+        if batch_len > BATCH_BYTES_MAX / 16 {
             self.scratch = Scratch::new();
         }
+    }
+
+    /// Decodes `raw`, which is one whole batch of format `magic` and at most [`BATCH_BYTES_MAX`].
+    pub(crate) fn decode(&mut self, raw: &[u8], magic: u8) -> Result<Decoded, DecodeError> {
         let decoded = match magic {
             2 => self.decode_v2(raw)?,
             _ => self.decode_legacy(raw)?,

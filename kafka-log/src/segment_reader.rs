@@ -77,6 +77,7 @@ impl SegmentReader {
         }
         let size = frame.size() as usize;
         if size <= BATCH_BYTES_MAX {
+            self.decoder.make_room(size);
             // One read serves both the checksum and the decoder.
             self.window.read(start, size)?;
         }
