@@ -48,8 +48,7 @@ impl IndexCheck {
 
     /// Compares the entries that point at or before the valid batch at `position`.
     pub(crate) fn on_batch(&mut self, position: u64, batch: &Decoded) -> Result<(), ReadError> {
-        let before = self.max_timestamp;
-        self.max_timestamp = before.max(batch.header.max_timestamp);
+        self.max_timestamp = self.max_timestamp.max(batch.header.max_timestamp);
         while let Some(IndexEntry { key, value }) = self.pending {
             let wrong = match self.kind {
                 IndexKind::Offset if u64::from(value) > position => break,
@@ -57,7 +56,7 @@ impl IndexCheck {
                 IndexKind::Offset => (batch.header.base_offset - self.base_offset > key)
                     .then_some("the batch at the entry's position starts above its offset"),
                 IndexKind::Time if batch.last_offset() - self.base_offset < value.into() => break,
-                IndexKind::Time => (key < before || key > self.max_timestamp)
+                IndexKind::Time => (key != self.max_timestamp)
                     .then_some("the entry's timestamp is not the largest up to its offset"),
             };
             match wrong {

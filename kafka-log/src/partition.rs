@@ -5,7 +5,7 @@
 //!
 //! - `.deleted` and `.cleaned` files are ignored;
 //! - so is a `.swap` file at or above the lowest `.cleaned` one, whose renaming did not finish;
-//! - any other `.log.swap` replaces the segments with a base offset from its own to its last offset.
+//! - any other `.log.swap` replaces the segments based between its own base and last offset.
 
 use std::collections::BTreeSet;
 use std::fs;

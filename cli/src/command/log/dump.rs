@@ -159,8 +159,8 @@ impl Dump<'_> {
             }
             known = Some(summary.faults);
         }
-        // Indexes that are known to be wrong are not used. Neither are those of a corrupt log, which
-        // may lead past the position at which a scan stops.
+        // Indexes that are known to be wrong are not used. Neither are those of a corrupt log,
+        // which may lead past the position at which a scan stops.
         let is_wrong =
             |fault: &Fault| matches!(fault.class, FaultClass::Corrupt | FaultClass::Index);
         let may_seek = !known.iter().flat_map(Faults::listed).any(is_wrong);
