@@ -474,3 +474,47 @@ fn a_member_with_a_full_or_closed_pipe_commits_only_what_it_has_flushed() {
     assert_eq!(committed(), before);
     assert_eq!(group_of(&broker)["state"], "Empty");
 }
+
+#[test]
+fn a_member_neither_reads_nor_commits_in_a_recreated_topic() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &NO_JOIN_DELAY);
+    let b = broker.addr.as_str();
+    let committed = || group_of(&broker)["partitions"][0]["committed_offset"].as_u64();
+    // The new topic is longer or shorter than the position, which is committed or only flushed.
+    for (new_len, is_committed) in [(30, true), (5, true), (30, false)] {
+        produce(&broker, "t", &[], &"old\n".repeat(10));
+        let member = Member::start(b);
+        eventually("the commit", || committed() == Some(10));
+        if !is_committed {
+            produce(&broker, "t", &[], "old\n");
+        }
+        member.send(libc::SIGSTOP);
+        stdout_of(&["topic", "delete", "t", "-y", "-b", b]);
+        let new = "new\n".repeat(new_len);
+        produce(&broker, "t", &[], &new);
+        member.send(libc::SIGCONT);
+        assert!(!member.wait(1).contains("new"));
+        assert_eq!(consume(&broker, "t", &["-g", "g"]), new);
+        stdout_of(&["topic", "delete", "t", "-y", "-b", b]);
+    }
+}
+
+#[test]
+fn a_member_without_a_writable_output_fails_and_commits_nothing() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &NO_JOIN_DELAY);
+    produce(&broker, "t", &[], "a\n");
+    let consume_into = |redirection: &str| {
+        let line = format!("\"$0\" consume t -g g --offset start -e -b \"$1\" {redirection}");
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &line, env!("CARGO_BIN_EXE_highwater"), &broker.addr]);
+        let code = shell.status().expect("it starts").code();
+        let committed = group_of(&broker)["partitions"][0]["committed_offset"].as_u64();
+        (code, committed.unwrap_or(0))
+    };
+    for redirection in [">&-", "1</dev/null", ">/dev/full"] {
+        assert_eq!(consume_into(redirection), (Some(1), 0), "{redirection}");
+    }
+    assert_eq!(consume_into("1<>/dev/null"), (Some(0), 1));
+}

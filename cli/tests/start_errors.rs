@@ -234,7 +234,7 @@ fn an_unreachable_broker_has_its_own_exit_code() {
     let (code, message) = failure_of(&["topic", "list", "--bootstrap", &addr]);
     assert_eq!(code, Some(3));
     insta::assert_snapshot!(message.replace(&addr, "ADDR"), @r#"
-highwater: cannot connect to ADDR: connection refused. Is a broker running there? Start one with `highwater start`, or specify another with --bootstrap HOST:PORT.
+highwater: cannot connect to ADDR: connection refused. Is a broker running there? Start one with `highwater start`, or specify another with --bootstrap HOST:PORT. `highwater doctor` finds the broken hop.
 "#);
 }
 

@@ -72,14 +72,17 @@ impl Client {
     /// # Errors
     /// [`ClientError::Rejected`] if the topic does not exist. Others: see [`ClientError`].
     pub fn topic(&mut self, name: &str, create: bool) -> Result<(Cluster, Topic), ClientError> {
-        let wanted = TopicName(StrBytes::from_string(name.to_owned()));
-        let request = MetadataRequest::default()
-            .with_topics(Some(vec![
-                MetadataRequestTopic::default().with_name(Some(wanted)),
-            ]))
-            .with_allow_auto_topic_creation(create);
-        let response = self.call(&request, METADATA_MAX)?;
-        let cluster = read(&response, Some(name))
+        let response = self.call(&topic_request(name, create), METADATA_MAX)?;
+        self.read_topic(&response, name)
+    }
+
+    /// Reads the response to [`topic_request`].
+    pub(super) fn read_topic(
+        &mut self,
+        response: &MetadataResponse,
+        name: &str,
+    ) -> Result<(Cluster, Topic), ClientError> {
+        let cluster = read(response, Some(name))
             .map_err(|error| self.needs(Right::Topic("describe", name), error))?;
         self.discovered = cluster.brokers.values().cloned().collect();
         let topic = cluster.topics.get(name).cloned();
@@ -107,6 +110,17 @@ impl Client {
 }
 
 impl Topic {
+    /// Checks that this is still the topic that had `id`.
+    ///
+    /// # Errors
+    /// [`ClientError::TopicRecreated`].
+    pub fn check_id(&self, id: Uuid) -> Result<(), ClientError> {
+        match self.id == id {
+            true => Ok(()),
+            false => Err(ClientError::TopicRecreated(self.name.clone())),
+        }
+    }
+
     /// Returns the partition `index`.
     ///
     /// # Errors
@@ -178,6 +192,15 @@ impl Cluster {
             (error, _) => error,
         }
     }
+}
+
+/// See [`Client::topic`].
+pub(super) fn topic_request(name: &str, create: bool) -> MetadataRequest {
+    let name = TopicName(StrBytes::from_string(name.to_owned()));
+    let topic = MetadataRequestTopic::default().with_name(Some(name));
+    MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(create)
 }
 
 /// Describes a topic's partition range, for the error about an unknown partition.

@@ -36,7 +36,7 @@ pub enum ClientError {
     #[error(
         "the leader of {partition}, broker {broker} at {addr}, is unreachable: {why}. A new leader \
          is elected once a majority of the nodes is up and one of them has an in-sync replica. \
-         Check `highwater cluster status`."
+         Check `highwater cluster status`, and `highwater doctor` if the broker is up."
     )]
     LeaderUnreachable {
         /// The partition, such as `orders-0`.
@@ -51,7 +51,8 @@ pub enum ClientError {
     /// A group or transaction coordinator is unreachable, although other brokers respond.
     #[error(
         "the coordinator of {subject}, broker {broker} at {addr}, is unreachable: {why}. Another \
-         broker takes over once a majority of the nodes is up. Check `highwater cluster status`."
+         broker takes over once a majority of the nodes is up. Check `highwater cluster status`, \
+         and `highwater doctor` if the broker is up."
     )]
     CoordinatorUnreachable {
         /// What the broker coordinates, such as `group "billing"`.
@@ -103,6 +104,12 @@ pub enum ClientError {
         /// The broker's reason.
         why: String,
     },
+    /// The topic of this name has another id than when the command started.
+    #[error(
+        "topic {0:?} was deleted and created again, so the offsets of this command no longer \
+         apply. Run the command again to read the new topic."
+    )]
+    TopicRecreated(String),
     /// Fetched records do not decode, or fail their checksum.
     #[error(
         "{addr} returned corrupt records for {why}. Try again, or run `highwater log verify` on \
@@ -177,6 +184,7 @@ impl ClientError {
             | Self::LeaderUnreachable { .. }
             | Self::CoordinatorUnreachable { .. }
             | Self::Login(_)
+            | Self::TopicRecreated(_)
             | Self::Corrupt { .. }
             | Self::Malformed { .. }
             | Self::UnsupportedVersion { .. } => false,
@@ -250,10 +258,10 @@ fn connect_advice(why: &str) -> &'static str {
     // The standard library has no error kind for a failed name lookup.
     if why.starts_with("failed to lookup address") {
         return "Check the host name. If it is not from --bootstrap, a broker advertises it: check \
-                that broker's --advertised.";
+                that broker's --advertised. `highwater doctor` finds the broken hop.";
     }
     "Is a broker running there? Start one with `highwater start`, or specify another with \
-     --bootstrap HOST:PORT."
+     --bootstrap HOST:PORT. `highwater doctor` finds the broken hop."
 }
 
 /// The broker's error message if there is one, otherwise advice for the error code.
@@ -267,6 +275,7 @@ fn explained(code: i16, message: Option<&str>) -> String {
         (None, Some(ResponseError::UnknownTopicOrPartition)) => {
             "`highwater topic list` shows the topics, `highwater topic create NAME` creates one"
         }
+        (None, Some(ResponseError::UnknownTopicId)) => "the topic was deleted",
         (None, Some(ResponseError::NonEmptyGroup | ResponseError::UnknownMemberId)) => {
             "the group has members; stop its consumers first"
         }

@@ -15,8 +15,8 @@ use super::fetched::{Aborted, Fetched};
 use super::{Client, ClientError, Cluster, RETRY_PAUSE, Right, Topic};
 
 pub(super) const LIST_OFFSETS_MAX: i16 = 7;
-/// Later versions identify topics by id.
-const FETCH_MAX: i16 = 12;
+/// This version identifies topics by id, so a fetch never continues in a re-created topic.
+const FETCH_MAX: i16 = 13;
 
 /// How long to retry transient errors, such as those during a leader election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -239,6 +239,7 @@ impl Client {
             };
             let requested = FetchTopic::default()
                 .with_topic(TopicName(StrBytes::from_string(topic.name.clone())))
+                .with_topic_id(topic.id)
                 .with_partitions(partitions.iter().map(wanted).collect());
             let request = FetchRequest::default()
                 .with_replica_id(BrokerId(-1))

@@ -17,11 +17,13 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
+use uuid::Uuid;
 
 use super::assignor::Assignor;
+use super::cluster::{METADATA_MAX, topic_request};
 use super::coordinator::CoordinatorKey;
 use super::groups::{OFFSET_COMMIT_MAX, OFFSET_FETCH_MAX, commit_request};
-use super::{Client, ClientError, Right, consumer_protocol};
+use super::{Client, ClientError, Right, Topic, consumer_protocol};
 
 const JOIN_GROUP_MAX: i16 = 7;
 const SYNC_GROUP_MAX: i16 = 4;
@@ -43,6 +45,7 @@ pub struct Member {
     client: Client,
     group: String,
     topic: String,
+    topic_id: Uuid,
     /// The coordinator's address; `None` after a failure.
     coordinator: Option<String>,
     /// Empty until the coordinator assigns one, and after it has expired.
@@ -56,11 +59,12 @@ impl Member {
     /// Creates a member that has not joined. It uses connections of its own, to the cluster of
     /// `client`.
     #[must_use]
-    pub fn new(client: &Client, group: &str, topic: &str) -> Self {
+    pub fn new(client: &Client, group: &str, topic: &Topic) -> Self {
         Self {
             client: client.sibling(),
             group: group.to_owned(),
-            topic: topic.to_owned(),
+            topic: topic.name.clone(),
+            topic_id: topic.id,
             coordinator: None,
             id: StrBytes::default(),
             generation: -1,
@@ -169,8 +173,27 @@ impl Member {
     /// Commits `offsets`, by partition.
     ///
     /// # Errors
-    /// See the module.
+    /// [`ClientError::TopicRecreated`]: the group skips no record of the new topic. Others: see the
+    /// module.
     pub fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<(), ClientError> {
+        // OffsetCommit has only the topic's name, so the id is checked before and after it.
+        self.check_topic_id()?;
+        self.send_commit(offsets)?;
+        let checked = self.check_topic_id();
+        if matches!(checked, Err(ClientError::TopicRecreated(_))) {
+            self.send_commit(&offsets.keys().map(|index| (*index, 0)).collect())?;
+        }
+        checked
+    }
+
+    /// Asks the coordinator, because its metadata decides to which topic a commit applies.
+    fn check_topic_id(&mut self) -> Result<(), ClientError> {
+        let response = self.call(&topic_request(&self.topic, false), METADATA_MAX)?;
+        let (_, topic) = self.client.read_topic(&response, &self.topic)?;
+        topic.check_id(self.topic_id)
+    }
+
+    fn send_commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<(), ClientError> {
         let request = commit_request(&self.group, &self.topic, offsets)
             .with_member_id(self.id.clone())
             .with_generation_id_or_member_epoch(self.generation);

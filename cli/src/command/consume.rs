@@ -87,6 +87,7 @@ pub struct ConsumeArgs {
 /// # Errors
 /// See [`Failure`].
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
+    sink::check_writable()?;
     let default = if args.from_beginning {
         OffsetSpec::Start
     } else {

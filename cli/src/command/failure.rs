@@ -103,6 +103,7 @@ impl From<ClientError> for Failure {
             ClientError::Rejected { code, .. } => exit_code_for(*code),
             ClientError::Corrupt { .. } => exit::CORRUPT,
             ClientError::Broken { .. }
+            | ClientError::TopicRecreated(_)
             | ClientError::Malformed { .. }
             | ClientError::UnsupportedVersion { .. } => exit::FAILED,
         };

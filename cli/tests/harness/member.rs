@@ -17,14 +17,23 @@ impl Member {
     }
 
     /// Sends `signal`, asserts a clean exit, and returns the standard output.
-    pub fn stop(mut self, signal: libc::c_int) -> String {
+    pub fn stop(self, signal: libc::c_int) -> String {
+        self.send(signal);
+        self.wait(0)
+    }
+
+    pub fn send(&self, signal: libc::c_int) {
         let pid = libc::pid_t::try_from(self.0.id()).expect("a valid pid");
         // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
+    }
+
+    /// Asserts an exit with `code`, and returns the standard output.
+    pub fn wait(mut self, code: i32) -> String {
         eventually("the member's exit", || {
             self.0.try_wait().expect("it is our child").is_some()
         });
-        assert_eq!(self.0.wait().expect("it has exited").code(), Some(0));
+        assert_eq!(self.0.wait().expect("it has exited").code(), Some(code));
         io::read_to_string(self.0.stdout.take().expect("it is a pipe")).expect("it writes text")
     }
 }

@@ -174,6 +174,7 @@ impl Membership {
                 Err(error) if is_transient(&error) && began.elapsed() < EXIT_LIMIT => {
                     thread::sleep(RETRY_PAUSE);
                 }
+                Err(error @ ClientError::TopicRecreated(_)) => return Err(error.into()),
                 Err(error) => {
                     let mut failure = Failure::from(error);
                     failure.message += "\nThe group will read the last records again.";

@@ -60,7 +60,7 @@ impl Reader {
 
     /// Creates a member of `group` that subscribes to the topic.
     pub(super) fn member_of(&self, group: &str) -> Member {
-        Member::new(&self.client, group, &self.topic.name)
+        Member::new(&self.client, group, &self.topic)
     }
 
     /// The indexes of the topic's partitions.
@@ -95,7 +95,7 @@ impl Reader {
     }
 
     /// Repeats `attempt` with new metadata for a while, if a broker is restarting or a leader has
-    /// changed.
+    /// changed. Fails if the topic was re-created.
     pub(super) fn retry<T>(
         &mut self,
         attempt: &mut dyn FnMut(&mut Self) -> Result<T, ClientError>,
@@ -109,6 +109,7 @@ impl Reader {
                     }
                     thread::sleep(RETRY_PAUSE);
                     if let Ok((cluster, topic)) = self.client.topic(&self.topic.name, false) {
+                        topic.check_id(self.topic.id)?;
                         (self.cluster, self.topic) = (cluster, topic);
                     }
                 }

@@ -1,13 +1,41 @@
 //! Writes consumed records to standard output in the requested format.
 
 use std::io::{self, BufWriter, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_protocol_kafka::batch::WireRecord;
 
+use super::super::failure::Failure;
 use super::super::format::{self, Format};
 use super::super::jsonl;
 use super::Style;
 use highwater_real_runtime::time;
+
+static IS_UNWRITABLE: AtomicBool = AtomicBool::new(false);
+
+/// Runs before `main`, by which time Rust has replaced a closed standard output with `/dev/null`.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static INSPECT_AT_START: extern "C" fn() = inspect_stdout;
+
+extern "C" fn inspect_stdout() {
+    // SAFETY: F_GETFL takes no pointer, and fails if the descriptor is closed.
+    let flags = unsafe { libc::fcntl(libc::STDOUT_FILENO, libc::F_GETFL) };
+    let is_unwritable = flags < 0 || flags & libc::O_ACCMODE == libc::O_RDONLY;
+    IS_UNWRITABLE.store(is_unwritable, Ordering::Relaxed);
+}
+
+/// Fails if standard output is closed or read-only. [`io::Stdout`] reports writes to either as
+/// successful, and their records would be committed.
+pub(super) fn check_writable() -> Result<(), Failure> {
+    match IS_UNWRITABLE.load(Ordering::Relaxed) {
+        true => Err(Failure::failed(
+            "standard output is closed or not writable. To discard the records, redirect it to \
+             /dev/null.",
+        )),
+        false => Ok(()),
+    }
+}
 
 /// A buffered, formatting writer of records.
 pub(super) struct Sink {
