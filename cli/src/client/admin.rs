@@ -71,6 +71,9 @@ impl fmt::Display for ConfigResource<'_> {
     }
 }
 
+/// Kafka's STATIC_BROKER_CONFIG and DEFAULT_CONFIG.
+const STATIC_SOURCES: [i8; 2] = [4, 5];
+
 /// The operation codes of IncrementalAlterConfigs.
 const OP_SET: i8 = 0;
 const OP_DELETE: i8 = 1;
@@ -99,6 +102,8 @@ pub struct Config {
     pub value: Option<String>,
     /// The source of the value, as displayed.
     pub source: &'static str,
+    /// The value without dynamic settings: that of the broker's settings file, or the default.
+    pub static_value: Option<String>,
 }
 
 fn text(text: &str) -> StrBytes {
@@ -173,7 +178,9 @@ impl Client {
             .with_resource_type(kind)
             .with_resource_name(text(&name))
             .with_configuration_keys(None);
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let request = DescribeConfigsRequest::default()
+            .with_resources(vec![resource])
+            .with_include_synonyms(true);
         let response = match owner {
             // Only the broker itself knows its static settings.
             ConfigResource::Broker(id) => {
@@ -201,11 +208,16 @@ impl Client {
                 result.error_code,
                 own(result.error_message),
             )?;
-            configs.extend(result.configs.into_iter().map(|config| Config {
-                name: config.name.to_string(),
-                value: own(config.value),
-                source: source_name(config.config_source),
-            }));
+            for config in result.configs {
+                let mut synonyms = config.synonyms.into_iter();
+                let unchanged = synonyms.find(|it| STATIC_SOURCES.contains(&it.source));
+                configs.push(Config {
+                    name: config.name.to_string(),
+                    value: own(config.value),
+                    source: source_name(config.config_source),
+                    static_value: unchanged.and_then(|it| own(it.value)),
+                });
+            }
         }
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(configs)

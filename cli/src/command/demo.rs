@@ -73,7 +73,7 @@ pub fn run(args: &DemoArgs) -> Result<(), Failure> {
             message: format!(
                 "the demo needs a broker, and cannot connect to {addr}: {why}.\nRun `highwater \
                  start` in another terminal, or name a broker with --bootstrap HOST:PORT and \
-                 --mqtt HOST:PORT."
+                 --mqtt HOST:PORT. `highwater doctor` finds the broken hop."
             ),
         },
         error => error.into(),
@@ -103,8 +103,8 @@ pub fn run(args: &DemoArgs) -> Result<(), Failure> {
             (shown, cleared) => shown.and(cleared),
         })?;
     }
-    let (name, host) = (&demo.name, host(&bootstrap[0]));
-    Ok(demo.screen.next_steps(name, kept.as_deref(), host)?)
+    let console = (host(&bootstrap[0]), login.tls.is_some());
+    Ok((demo.screen).next_steps(&demo.name, kept.as_deref(), console)?)
 }
 
 /// One run of the command.

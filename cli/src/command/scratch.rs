@@ -24,7 +24,8 @@ pub struct Scratch {
     login: Login,
     has_topic: bool,
     rule: Option<Rule>,
-    /// The rules of the brokers' settings files, if adding the rule has overridden them.
+    /// The rules of the brokers' settings files, if this run or a concurrent one has overridden
+    /// them. The last run to end removes the override.
     overridden: Option<String>,
 }
 
@@ -103,22 +104,32 @@ impl Scratch {
         let is_static = status.configured.is_none();
         let before = status.configured.unwrap_or(status.active);
         let rules: Rules = before.parse()?;
+        let overridden = match is_static {
+            true => Some(before),
+            false if rules.as_slice().iter().any(is_temporary) => Some(static_rules(client)?),
+            false => None,
+        };
         let is_hidden = names.iter().any(|name| rules.find(name).is_some());
         let mut after = rules.as_slice().to_vec();
         after.insert(if is_hidden { 0 } else { after.len() }, rule.clone());
         let (after, text) = (Rules::new(after)?.to_string(), rule.to_string());
 
         let owner = ConfigResource::AllBrokers;
-        let added = match (is_hidden, is_static) {
+        let added = match (is_hidden, overridden.is_some()) {
             // Only APPEND is atomic, but an earlier rule would take the messages.
             (true, _) => client.alter_configs(owner, &[(RULES_SETTING.to_owned(), Some(after))]),
             // The cluster-wide value replaces that of the settings files, so it must repeat it.
-            (false, true) => client.append_config(owner, RULES_SETTING, &after),
+            // That also holds if a concurrent run has just removed the override.
+            (false, true) => {
+                let lasting = rules.as_slice().iter().filter(|it| !is_temporary(it));
+                let items: Vec<_> = lasting.chain([&rule]).map(Rule::to_string).collect();
+                client.append_config(owner, RULES_SETTING, &items.join(","))
+            }
             (false, false) => client.append_config(owner, RULES_SETTING, &text),
         };
         if added.as_ref().err().is_none_or(ClientError::is_retriable) {
             self.rule = Some(rule);
-            self.overridden = is_static.then_some(before);
+            self.overridden = overridden;
         }
         added?;
         await_rules(client, &|active| active.split(',').any(|it| it == text))
@@ -180,6 +191,27 @@ impl Scratch {
         }
         Ok(())
     }
+}
+
+/// Whether `rule` is that of a [`Scratch`].
+fn is_temporary(rule: &Rule) -> bool {
+    let name = rule.filter().strip_suffix("/#").unwrap_or_default();
+    let is_id = |id: &str| id.len() == 6 && id.bytes().all(|it| it.is_ascii_hexdigit());
+    matches!(name.rsplit_once('-'), Some(("demo" | "highwater-bench", id)) if is_id(id))
+}
+
+/// The rules in the settings file of the first broker that responds.
+fn static_rules(client: &mut Client) -> Result<String, Failure> {
+    let mut configs = Ok(Vec::new());
+    for id in client.cluster()?.brokers.into_keys() {
+        configs = client.configs(ConfigResource::Broker(id));
+        if configs.is_ok() {
+            break;
+        }
+    }
+    let setting = configs?.into_iter().find(|it| it.name == RULES_SETTING);
+    let text = setting.and_then(|it| it.static_value).unwrap_or_default();
+    Ok(text.parse::<Rules>()?.to_string())
 }
 
 /// The failure for a message that the MQTT listener at `addr` acknowledged, but `topic` lacks.

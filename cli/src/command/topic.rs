@@ -11,7 +11,7 @@ use super::Bootstrap;
 use super::each::describe_each;
 use super::failure::Failure;
 use super::output::{self, Output};
-use crate::client::{Client, Config, ConfigResource, OffsetSpec};
+use crate::client::{Client, ClientError, Config, ConfigResource, OffsetSpec};
 use crate::units::setting::{to_plain, to_readable};
 use highwater_types::TopicId;
 
@@ -176,7 +176,15 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         &["name", "partitions", "replicas", "size", "id"],
         &rows,
     )?;
+    explain_unknown(sizes.problem.as_ref());
     Ok(())
+}
+
+/// Says why the output has `?` or `null`.
+fn explain_unknown(problem: Option<&ClientError>) {
+    if let Some(problem) = problem {
+        output::note(&format!("Some values are unknown: {problem}"));
+    }
 }
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
@@ -206,6 +214,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
     }
     let configs = client.configs(ConfigResource::Topic(name))?;
     let sizes = client.sizes(&cluster);
+    explain_unknown(sizes.problem.as_ref());
     let (mut rows, mut partitions) = (Vec::new(), Vec::new());
     for partition in &topic.partitions {
         let (start, end) = (starts.get(&partition.index), ends.get(&partition.index));

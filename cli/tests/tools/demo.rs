@@ -1,6 +1,6 @@
 //! `demo` shows both directions, and removes only what it has created.
 
-use super::{ADMIN, Site, directory, interrupt};
+use super::{ADMIN, Site, directory, interrupt, wait_until};
 use crate::harness::{failure_of, succeeded};
 
 impl Site {
@@ -21,6 +21,7 @@ fn both_directions_are_shown_in_80_columns() {
         " offset 0",
         "mqtt.retain=1",
         "property source=thermostat",
+        "https://127.0.0.1:9640",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -62,6 +63,38 @@ fn the_rules_of_the_settings_file_apply_again_and_get_no_message() {
         );
         let source = site.column("config get mqtt.mapping.rules", "source");
         assert_eq!(source, ["broker, static"]);
+    }
+}
+
+#[test]
+fn overlapping_runs_leave_the_setting_as_it_was_whichever_ends_first() {
+    for (filter, is_static, first_to_end) in [
+        ("", true, 0),
+        ("other/#", true, 1),
+        ("+/+/temp", true, 0),
+        ("other/#", false, 0),
+    ] {
+        let (dir, has_rule) = (directory(), !filter.is_empty());
+        let settings = match has_rule && is_static {
+            true => format!("\"mqtt.mapping.rules\" = \"{filter} -> mine\""),
+            false => String::new(),
+        };
+        std::fs::write(dir.path().join("broker.toml"), settings).expect("it is writable");
+        let more = "--config broker.toml --mqtt 127.0.0.1:0";
+        let site = Site::start_in(dir, "127.0.0.1:0", more);
+        if !is_static {
+            site.ok(&format!("map set {filter} mine"));
+        }
+        let setting = || site.json("config get mqtt.mapping.rules");
+        let (before, count) = (setting(), usize::from(has_rule));
+        let mut demos = Vec::from([1, 2].map(|running| {
+            let demo = site.spawn("demo --duration 0");
+            wait_until(|| site.rules().len() == count + running);
+            demo
+        }));
+        succeeded(&["demo"], interrupt(demos.remove(first_to_end)));
+        succeeded(&["demo"], interrupt(demos.remove(0)));
+        assert_eq!(setting(), before, "{filter}");
     }
 }
 

@@ -256,3 +256,16 @@ fn a_certificate_must_name_the_advertised_host_and_not_have_expired() {
     start(4000, advertised).finds(ca, 3, "broker TLS tls-rejected", "not valid for localhost");
     start(2001, "").finds(ca, 3, "bootstrap TLS tls-rejected", "expired at 2001-01-01");
 }
+
+#[test]
+fn commands_that_cannot_reach_an_advertised_address_say_why_and_name_doctor() {
+    let site = Site::start("--advertised 127.0.0.1:1");
+    site.ok("topic create t");
+    for (line, code) in [
+        ("topic list", 0),
+        ("topic describe t", 0),
+        ("consume t -e", 3),
+    ] {
+        site.fails(line, code, "`highwater doctor`");
+    }
+}

@@ -82,7 +82,13 @@ impl Screen {
     }
 
     /// Says what remains and what to try. `kept` has the commands that remove what was kept.
-    pub fn next_steps(&self, name: &str, kept: Option<&[String]>, host: &str) -> io::Result<()> {
+    /// The console is assumed to be on the `host` of the Kafka listener, and to use TLS if that does.
+    pub fn next_steps(
+        &self,
+        name: &str,
+        kept: Option<&[String]>,
+        (host, has_tls): (&str, bool),
+    ) -> io::Result<()> {
         let mut text = String::new();
         let steps = match kept {
             Some(commands) => {
@@ -125,9 +131,10 @@ impl Screen {
         } else {
             host.to_owned()
         };
+        let scheme = if has_tls { "https" } else { "http" };
         let url = self
             .colours
-            .apply(Style::Bold, &format!("http://{host}:9640"));
+            .apply(Style::Bold, &format!("{scheme}://{host}:9640"));
         writeln!(
             io::stdout(),
             "{text}\nThe console shows every record in both forms. Its default address is\n{url}; \
