@@ -72,9 +72,9 @@ class Prometheus:
 
     def start(self, scrape_config, rules):
         """Uses the generated files, with only their intervals and `for` durations shortened."""
+        self.write("highwater.rules.yml", re.sub(r"for: \w+", "for: 0s", rules))
         promtool("check", "config", self.write("scrape.yml", scrape_config))
-        self.write("rules.yml", re.sub(r"for: \w+", "for: 0s", rules))
-        config = self.write("prometheus.yml", "global: {evaluation_interval: 500ms}\nrule_files: [rules.yml]\n"
+        config = self.write("prometheus.yml", "global: {evaluation_interval: 500ms}\n"
                             + re.sub(r"scrape_interval: \w+", "scrape_interval: 1s", scrape_config))
         with open(self.directory / "prometheus.log", "wb") as log:
             self.process = subprocess.Popen(

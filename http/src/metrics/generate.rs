@@ -90,12 +90,15 @@ pub fn alerts(job: &str) -> String {
     text
 }
 
-/// The `scrape_configs` of `prometheus.yml` for the HTTP listeners `targets` (`HOST:PORT`).
+/// A `prometheus.yml` that loads the [`alerts`] and scrapes the HTTP listeners `targets` (`HOST:PORT`).
 #[must_use]
 pub fn scrape_config(job: &str, targets: &[String]) -> String {
     let targets: Vec<_> = targets.iter().map(|it| quoted(it)).collect();
     format!(
-        "scrape_configs:
+        "rule_files:
+  # The output of `highwater generate alerts`, next to this file.
+  - highwater.rules.yml
+scrape_configs:
   - job_name: {}
     scrape_interval: 15s
     static_configs:
@@ -170,6 +173,12 @@ mod tests {
         let query = expand(r#"@a / rate(@b_total{x="y"}[5m])"#, "@", "j=1");
         let expected = r#"highwater_a{j=1} / rate(highwater_b_total{j=1,x="y"}[5m])"#;
         assert_eq!(query, expected);
+    }
+
+    /// A lost broker is replaced under its id: see "Replacing a node" in `docs/operations.md`.
+    #[test]
+    fn no_alert_advises_removing_a_broker() {
+        assert!(!alerts("job").contains("cluster remove"));
     }
 
     #[test]

@@ -143,7 +143,7 @@ impl ClusterView {
     }
 
     /// The groups that this broker coordinates, ordered by id, with their lag per topic. No ACL is
-    /// applied. Omits the groups of a coordinator that is loading.
+    /// applied. Omits the groups of a coordinator that is loading, but none for lack of time.
     pub fn local_group_lags(&self) -> BoxFuture<'_, Vec<GroupLag>> {
         Box::pin(async move {
             let request = Request::new(&*self.local);

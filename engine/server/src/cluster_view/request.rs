@@ -28,7 +28,7 @@ const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 const CALL_TIMEOUT_MAX: Duration = Duration::from_millis(600);
 const WAIT_TIME_MAX: Duration = Duration::from_millis(900);
 
-/// No further page of groups is requested after this time.
+/// A request for the groups of the whole cluster asks for no further page after this time.
 const PAGING_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// For each replica to ask about, the committed offsets whose timestamps are needed.
@@ -112,7 +112,8 @@ impl<'a> Request<'a> {
         Replicas(reports.into_iter().collect())
     }
 
-    /// The groups of all coordinators, or `only` those of one broker.
+    /// The groups of all coordinators, or `only` those of one broker. The latter are read to their
+    /// end however long that takes.
     pub async fn groups(&self, offsets: OffsetSelection, only: Option<BrokerId>) -> Groups {
         let mut by_leader: BTreeMap<_, Vec<u32>> = BTreeMap::new();
         let topic = self.state.topic(OFFSETS_TOPIC);
@@ -121,13 +122,14 @@ impl<'a> Request<'a> {
                 by_leader.entry(partition.leader).or_default().push(index);
             }
         }
+        let limit = only.map_or(PAGING_TIME_MAX, |_| Duration::MAX);
         let tasks = by_leader.into_iter().map(|(leader, partitions)| {
             let query = GroupsQuery {
                 partitions,
                 after: None,
                 offsets,
             };
-            Box::pin(self.groups_of(leader, query)) as BoxFuture<'_, Groups>
+            Box::pin(self.groups_of(leader, query, limit)) as BoxFuture<'_, Groups>
         });
         let (mut groups, mut is_complete) = (Vec::new(), topic.is_some() || !self.is_stale);
         for part in join_all(tasks.collect()).await {
@@ -153,10 +155,16 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Requests the pages of `query` from `leader`, one after the other.
-    async fn groups_of(&self, leader: Option<BrokerId>, mut query: GroupsQuery) -> Groups {
+    /// Requests the pages of `query` from `leader`, one after the other, until the request is
+    /// `limit` old.
+    async fn groups_of(
+        &self,
+        leader: Option<BrokerId>,
+        mut query: GroupsQuery,
+        limit: Duration,
+    ) -> Groups {
         let (mut groups, mut has_gaps, mut is_at_end) = (Vec::new(), false, false);
-        while let Some(leader) = leader.filter(|_| !is_at_end && self.elapsed() < PAGING_TIME_MAX) {
+        while let Some(leader) = leader.filter(|_| !is_at_end && self.elapsed() < limit) {
             let call = ViewCall::Groups(Box::new(query.clone()));
             let Some(ViewReply::Groups(page)) = self.call(leader, call).await else {
                 break;

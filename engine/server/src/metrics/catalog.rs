@@ -50,7 +50,7 @@ metrics! {
     HealthReason: Gauge "health_reason" [code]
         "1 for each reason that `/health` of this broker gives.";
     DroppedSeries: Gauge "metrics_dropped_series" [kind]
-        "Series of a `group`, `topic` or `partition` that this scrape left out because of `metrics.max.series`.";
+        "Series of a `group`, `topic` or `partition` that this scrape left out because of `metrics.max.series`, and of `lag` because the value is unknown.";
     ProcessCpu: Counter "process_cpu_seconds_total" []
         "User and system CPU time of the process.";
     ProcessMemory: Gauge "process_resident_memory_bytes" []

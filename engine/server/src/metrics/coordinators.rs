@@ -24,44 +24,51 @@ pub(super) fn add_groups(
             scrape.count(M::Groups, &[&state.name()], count as u64);
         }
     }
-    let mut limit = SeriesLimit::new(settings.series_max);
+    let (mut limit, mut unknown) = (SeriesLimit::new(settings.series_max), 0);
     if settings.detail >= MetricsDetail::Topic {
         // At the limit, abandoned groups must not displace those that have members.
         groups.sort_by_cached_key(|it| (it.member_count == 0, it.id.clone()));
         for group in &groups {
             let lag = lags.binary_search_by(|it| it.group.as_str().cmp(&group.id));
-            add_group(scrape, group, lag.ok().map(|at| &lags[at]), &mut limit);
+            unknown += add_group(scrape, group, lag.ok().map(|at| &lags[at]), &mut limit);
         }
     }
     limit.report("group", scrape);
+    scrape.count(M::DroppedSeries, &[&"lag"], unknown);
 }
 
+/// Returns the number of lag series that are omitted because their value is unknown.
 fn add_group(
     scrape: &mut Scrape,
     group: &GroupSample,
     lag: Option<&GroupLag>,
     limit: &mut SeriesLimit,
-) {
+) -> u64 {
     let (id, topics) = (&group.id, lag.map_or(&[][..], |it| &it.topics));
     let count = 1 + group.rebalances.len() + 2 * topics.len();
     if id.len() > GROUP_ID_BYTES_MAX {
-        return limit.reject(count);
+        limit.reject(count);
+        return 0;
     }
     if !limit.admit(count) {
-        return;
+        return 0;
     }
     scrape.count(M::GroupMembers, &[id], group.member_count as u64);
     for (reason, count) in RebalanceReason::ALL.iter().zip(group.rebalances) {
         scrape.count(M::GroupRebalances, &[id, reason], count);
     }
+    let mut unknown = 0;
     for topic in topics {
-        if let Some(lag) = topic.lag {
-            scrape.count(M::GroupLag, &[id, &topic.topic], lag);
+        match topic.lag {
+            Some(lag) => scrape.count(M::GroupLag, &[id, &topic.topic], lag),
+            None => unknown += 1,
         }
-        if let Some(seconds) = topic.lag_seconds {
-            scrape.add(M::GroupLagSeconds, &[id, &topic.topic], seconds);
+        match topic.lag_seconds {
+            Some(seconds) => scrape.add(M::GroupLagSeconds, &[id, &topic.topic], seconds),
+            None => unknown += 1,
         }
     }
+    unknown
 }
 
 pub(super) fn add_transactions(scrape: &mut Scrape, totals: &TransactionTotals, now_ms: i64) {

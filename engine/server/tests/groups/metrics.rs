@@ -22,6 +22,7 @@ fn a_group_has_lag_members_and_rebalances_until_it_is_deleted() {
         let it = scrape(&broker.0).await;
         assert_eq!(it.get(Metric::GroupLag, &[&id, "t"]), 6);
         assert!(it.has(Metric::GroupLagSeconds, &[&id, "t"]));
+        assert_eq!(it.get(Metric::DroppedSeries, &["lag"]), 0);
         assert_eq!(it.get(Metric::GroupMembers, &[&id]), 1);
         assert_eq!(it.get(Metric::Groups, &["Stable"]), 1);
 
