@@ -131,6 +131,8 @@ fn invalid_requests_for_records_get_their_status_and_reason() {
         ("topic=t&limit=501", 400, "1 to 500"),
         ("topic=t&wait_ms=10001", 400, "10000"),
         ("topic=t&cursor=x", 400, "cursor"),
+        ("topic=t&before=x", 400, "cursor"),
+        ("topic=t&before=x&cursor=x", 400, "exclude each other"),
         ("topic=t&offset=5", 400, "unknown field"),
     ] {
         let response = client.get(&format!("/api/records?{query}"), &[]);

@@ -1,8 +1,9 @@
 // Converts the API's BYTES, `{len, text}` or `{len, base64}`, to JSON, text and hex.
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
-// Bounds the size of the output for deeply nested input.
-const INDENT_LEVELS_MAX = 24;
+// Indentation may add this much to a value, and more per character. Deep nesting needs far more.
+const INDENT_LEN_FREE = 32 * 1024;
+const INDENT_LEN_PER_CHARACTER = 6;
 const HEX_ROW_LEN = 16;
 
 /** The bytes as a Uint8Array. */
@@ -54,14 +55,19 @@ export function isJson(bytes) {
  * Indents valid JSON, as a list of `[kind, text]` with the kinds key, string, literal and syntax.
  *
  * Only white space changes. Parsing and serializing would round numbers above 2^53, drop duplicate
- * keys and reorder numeric keys.
+ * keys and reorder numeric keys. Returns null if the value is nested too deeply for its size.
  */
 export function indentJson(text) {
   const tokens = text.match(JSON_TOKEN);
   const parts = [];
   let depth = 0;
-  const newLine = () => `\n${"  ".repeat(Math.min(depth, INDENT_LEVELS_MAX))}`;
+  let room = INDENT_LEN_FREE + INDENT_LEN_PER_CHARACTER * text.length;
+  const newLine = () => {
+    room -= 2 * depth;
+    return `\n${"  ".repeat(depth)}`;
+  };
   for (let index = 0; index < tokens.length; index++) {
+    if (room < 0) return null;
     const [token, next] = [tokens[index], tokens[index + 1]];
     if (token === "{" || token === "[") {
       const isEmpty = next === "}" || next === "]";

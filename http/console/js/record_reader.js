@@ -12,6 +12,7 @@ const TAIL_INTERVAL_MS = 500;
 const RETRY_INTERVAL_MS = 2000;
 
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const toRow = (record) => ({ key: `${record.partition}:${record.offset}`, record });
 
 export class RecordReader {
   /** Oldest first: `{key, record}`, or `{key, skipped}` where the tail left records out. */
@@ -20,6 +21,8 @@ export class RecordReader {
   skipped = 0;
   /** The number of rows that were removed to bound the list. */
   dropped = 0;
+  /** Whether the newest rows were removed to make room for older ones. */
+  lacksNewest = false;
   unavailablePartitions = [];
   hasResponse = false;
   readAt = null;
@@ -29,6 +32,7 @@ export class RecordReader {
   error = null;
   #search;
   #cursor = null;
+  #olderCursor = null;
   #gapCount = 0;
   #task = new AbortController();
 
@@ -37,18 +41,26 @@ export class RecordReader {
     this.#search = search;
   }
 
+  /** Whether `readOlder` may find records. */
+  get hasOlder() {
+    return this.#olderCursor !== null;
+  }
+
   /** Appends up to one page of records. */
-  async readPage() {
-    const signal = this.#startTask({ isLoading: true });
-    let missing = this.#search.limit;
-    for (let request = 0; request < REQUESTS_PER_PAGE_MAX && missing > 0; request++) {
-      const response = await this.#read({ limit: missing }, ROWS_MAX, signal);
-      if (signal.aborted) return;
-      if (!response || response.is_at_end || (!response.scanned && !response.records.length)) break;
-      missing -= response.records.length;
-    }
-    this.isLoading = false;
-    redraw();
+  readPage() {
+    return this.#fillPage(async (limit, signal) => {
+      const response = await this.#read({ limit }, ROWS_MAX, signal);
+      return response?.is_at_end ? null : response;
+    });
+  }
+
+  /** Prepends up to one page of records. */
+  readOlder() {
+    return this.#fillPage(async (limit, signal) => {
+      const response = await this.#request({ from: null, before: this.#olderCursor, limit }, signal);
+      if (response) this.#prepend(response);
+      return this.hasOlder ? response : null;
+    });
   }
 
   /** Appends new records until `stop`. Makes no requests while the tab is hidden. */
@@ -75,33 +87,67 @@ export class RecordReader {
     return this.#task.signal;
   }
 
+  /** Repeats `read`, which returns null if there is no more to read, until a page is full. */
+  async #fillPage(read) {
+    const signal = this.#startTask({ isLoading: true });
+    let missing = this.#search.limit;
+    for (let request = 0; request < REQUESTS_PER_PAGE_MAX && missing > 0; request++) {
+      const response = await read(missing, signal);
+      if (signal.aborted) return;
+      if (!response || (!response.scanned && !response.records.length)) break;
+      missing -= response.records.length;
+    }
+    this.isLoading = false;
+    redraw();
+  }
+
   async #read(params, rowsMax, signal) {
     const position = this.#cursor === null ? {} : { from: null, cursor: this.#cursor };
+    const response = await this.#request({ ...position, ...params }, signal);
+    if (response) this.#append(response, rowsMax);
+    return response;
+  }
+
+  /** The response, or null after an error or a cancellation. */
+  async #request(params, signal) {
     let response = null;
     try {
-      response = await get("records", { ...this.#search, ...position, ...params }, signal);
+      response = await get("records", { ...this.#search, ...params }, signal);
     } catch (error) {
       if (!signal.aborted) this.error = error;
     }
-    if (response && !signal.aborted) this.#append(response, rowsMax);
     redraw();
+    if (!response || signal.aborted) return null;
+    this.scanned += response.scanned;
+    this.unavailablePartitions = response.unavailable_partitions;
+    this.error = null;
     return response;
   }
 
   #append(response, rowsMax) {
-    const { records, skipped } = response;
+    const isFirst = this.#cursor === null;
+    // What the first request did not search is older, and is left to `readOlder`.
+    const skipped = isFirst ? 0 : response.skipped;
+    if (isFirst) [this.rows, this.#olderCursor, this.lacksNewest] = [[], response.older, false];
     if (skipped > 0) this.rows.push({ key: `gap ${this.#gapCount++}`, skipped });
-    this.rows.push(
-      ...records.map((record) => ({ key: `${record.partition}:${record.offset}`, record })),
-    );
-    this.dropped += this.rows.splice(0, this.rows.length - rowsMax).length;
-    this.scanned += response.scanned;
+    this.rows.push(...response.records.map(toRow));
+    const dropped = this.rows.splice(0, this.rows.length - rowsMax).length;
+    if (dropped > 0) this.#olderCursor = null;
+    this.dropped += dropped;
     this.skipped += skipped;
-    this.unavailablePartitions = response.unavailable_partitions;
     this.isAtEnd = response.is_at_end;
     this.hasResponse = true;
     this.readAt = Date.now();
-    this.error = null;
     this.#cursor = response.cursor;
+  }
+
+  #prepend(response) {
+    this.rows.unshift(...response.records.map(toRow));
+    this.#olderCursor = response.older;
+    if (this.rows.splice(ROWS_MAX).length > 0) {
+      // Continuing at the cursor would leave a gap, so reading forward starts the search again.
+      this.#cursor = null;
+      this.lacksNewest = true;
+    }
   }
 }

@@ -30,6 +30,7 @@ struct ReadParameters {
     partition: Option<u32>,
     from: Option<String>,
     cursor: Option<String>,
+    before: Option<String>,
     filter: Option<String>,
     limit: Option<u32>,
     wait_ms: Option<u32>,
@@ -73,9 +74,14 @@ async fn read(
     let query = RecordQuery {
         topic: it.topic,
         partition: it.partition,
-        seek: match it.cursor {
-            Some(cursor) => Seek::Cursor(cursor),
-            None => parse_from(it.from.as_deref().unwrap_or("latest"))?,
+        seek: match (it.cursor, it.before) {
+            (Some(_), Some(_)) => {
+                let why = "`cursor` and `before` exclude each other.";
+                return Err(ApiError::new(StatusCode::BAD_REQUEST, why));
+            }
+            (Some(cursor), None) => Seek::Cursor(cursor),
+            (None, Some(cursor)) => Seek::Before(cursor),
+            (None, None) => parse_from(it.from.as_deref().unwrap_or("latest"))?,
         },
         filter: it.filter.unwrap_or_default(),
         limit: it.limit.unwrap_or(DEFAULT_LIMIT),

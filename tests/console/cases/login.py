@@ -71,6 +71,9 @@ def test_a_user_sees_and_does_only_what_the_acls_allow(tab, brokers):
     tab.activate(".publish [type=submit]")
     tab.wait("!!document.querySelector('.publish [role=alert]')")
     assert len(brokers.consume("readable")) == 1
+    assert tab.count_of("#publish") == 0
+    brokers.run("acl", "allow", "alice", "publish", "mqtt:lamps/#")
+    tab.wait("!!document.querySelector('#publish')")
 
 
 def test_a_rejected_token_leads_back_to_the_login(tab, brokers):

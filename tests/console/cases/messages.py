@@ -55,6 +55,38 @@ def test_the_browser_seeks_by_offset_and_time_and_pages(tab, brokers):
     tab.wait("!document.querySelector('.panel')")
 
 
+def test_the_browser_pages_backwards_from_the_newest_record_and_from_an_offset(tab, brokers):
+    tab.go("/topic", name="events", tab="messages")
+    for count in (50, 100, 150, 200):
+        shows_events(tab, range(239, 239 - count, -1))
+        tab.sees("Load older records", within="#older")
+        tab.activate("#older")
+    shows_events(tab, range(239, -1, -1))
+    tab.wait("!document.querySelector('#older')")
+    tab.go("/topic", name="events", tab="messages", partition=0, **{"from": 117})
+    shows_events(tab, [234, 236, 238])
+    tab.activate("#older")
+    shows_events(tab, range(134, 240, 2))
+
+
+def test_a_long_list_drops_its_newest_rows_and_an_offset_is_accepted_as_it_is_shown(tab, brokers):
+    brokers.run("topic", "create", "long", "-p", 1)
+    brokers.produce("long", [{"key": f"key-{n}", "value": ""} for n in range(1100)])
+    tab.go("/topic", name="long", tab="messages", limit=500)
+    for newest, oldest in ((1099, 600), (1099, 100)):
+        shows_events(tab, range(newest, oldest - 1, -1))
+        tab.sees("Load older records", within="#older")
+        tab.activate("#older")
+    shows_events(tab, range(999, -1, -1))
+    tab.sees("Back to the first page", within="#more")
+    tab.activate("#more")
+    shows_events(tab, range(1099, 599, -1))
+    tab.choose("position", "offset")
+    tab.fill("offset", "1,097")
+    tab.press("Enter")
+    shows_events(tab, [1097, 1098, 1099])
+
+
 def test_the_filter_finds_records_beyond_the_first_page(tab, brokers):
     tab.go("/topic", name="events", tab="messages")
     tab.fill("filter", "event 7.")
@@ -62,7 +94,7 @@ def test_the_filter_finds_records_beyond_the_first_page(tab, brokers):
     shows_events(tab, [7])
     tab.fill("filter", "no such text")
     tab.press("Enter")
-    tab.sees("No records match", "240")
+    tab.sees("No records match", "240", "case-sensitive")
 
 
 def test_a_value_is_shown_as_json_text_or_hex_and_in_full_on_demand(tab, brokers):

@@ -64,6 +64,19 @@ def test_indenting_json_changes_only_white_space(tab, brokers):
     ], indented
 
 
+def test_json_is_not_indented_if_that_would_multiply_its_size(tab, brokers):
+    deep, wide = "[" * 8000 + "]" * 8000, "[" * 24 + "0," * 8000 + "0" + "]" * 24
+    ordinary = json.dumps({"a": {"b": [[1, 2]] * 2000}}, separators=(",", ":"))
+    function = "({ indentJson }, texts) => texts.map(text => indentJson(text) !== null)"
+    assert call(tab, "bytes", function, [deep, wide, "[" * 50 + "]" * 50, ordinary]) == [False, False, True, True]
+
+
+def test_a_broker_that_is_starting_is_shown_as_unavailable_with_its_reason(tab, brokers):
+    error = {"status": 503, "message": "This broker is waiting for the other nodes."}
+    shown = call(tab, "ui/widgets", "({ failure }, error) => JSON.stringify(failure(error))", error)
+    assert "Temporarily unavailable" in shown and error["message"] in shown, shown
+
+
 def test_an_unknown_number_is_not_formatted_as_zero(tab, brokers):
     cases = [
         ("count", None, "–"),

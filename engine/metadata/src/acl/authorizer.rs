@@ -188,6 +188,17 @@ impl Authorizer {
         self.decide_message(who, client_id, Operation::Write, name, None)
     }
 
+    /// False if no ACL could let `who` publish to any MQTT topic.
+    #[must_use]
+    pub fn could_publish(&self, who: &Identity) -> bool {
+        let own = self.state.acls().of(who.principal());
+        let mut own = own.flat_map(|it| it.of_type(ResourceType::MqttTopic));
+        let allows = |acl: &Acl| {
+            acl.permission == Permission::Allow && acl.applies(Operation::Write, who.host)
+        };
+        who.is_exempt || self.allows_unprotected || own.any(allows)
+    }
+
     /// Decides on a subscription to `filter`, without the prefix of a shared subscription. One ACL
     /// must cover all of it. Each delivery must still pass [`Authorizer::deliver`].
     #[must_use]

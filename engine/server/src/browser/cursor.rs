@@ -19,7 +19,7 @@ const TIME: u64 = 1;
 const FIRST_OFFSET: u64 = 2;
 
 /// Where each selected partition of a topic continues.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cursor {
     pub(super) topic: TopicId,
     /// `None` selects all partitions, including those that are added later.
@@ -48,7 +48,7 @@ impl Cursor {
             }
             // The end at this time is not known when the partition returns.
             Seek::End | Seek::Latest => SeekTarget::Time(now_ms.max(0)),
-            Seek::Cursor(text) => {
+            Seek::Cursor(text) | Seek::Before(text) => {
                 return match Self::decode(text, count) {
                     Some(it) if it.topic != topic.id => invalid(
                         "The cursor belongs to another topic, or to a deleted one of this name. \

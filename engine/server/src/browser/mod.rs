@@ -103,6 +103,8 @@ pub enum Seek {
     Time(i64),
     /// Where the response with this [`RecordPage::cursor`] ended.
     Cursor(String),
+    /// So that the last `limit` records before this [`RecordPage::older`] are returned.
+    Before(String),
 }
 
 /// A request for records.
@@ -133,13 +135,15 @@ pub struct RecordPage {
     pub records: Vec<RecordView>,
     /// For [`Seek::Cursor`].
     pub cursor: String,
+    /// For [`Seek::Before`]. `None` after [`Seek::Cursor`], and if there is no older record.
+    pub older: Option<String>,
     /// Whether the cursor is at the end of every available partition.
     pub is_at_end: bool,
     /// How many records were examined.
     pub scanned: u64,
     /// How many offsets after the starting point were deleted, or were passed over because of
-    /// [`RecordQuery::is_tail`]. If [`Seek::Latest`] returns fewer records than the limit, how
-    /// many older offsets it did not search.
+    /// [`RecordQuery::is_tail`]. If [`Seek::Latest`] or [`Seek::Before`] returns fewer records than
+    /// the limit, how many older offsets it did not search.
     pub skipped: u64,
     /// The partitions that could not be read. The cursor keeps their positions.
     pub unavailable_partitions: Vec<u32>,
@@ -148,8 +152,8 @@ pub struct RecordPage {
 /// Where a record was stored.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Written {
-    /// The Kafka topic.
-    pub topic: String,
+    /// The Kafka topic; `None` if the user lacks DESCRIBE on it.
+    pub topic: Option<String>,
     /// The partition.
     pub partition: u32,
     /// The offset.

@@ -75,8 +75,10 @@ impl<R: Runtime> MqttBrowser for Browser<R> {
             let ((topic, partition), offset) = published.await?;
             let state = self.server.broker.metadata().state();
             let name = state.topic_by_id(topic).map(|it| it.name.to_string());
+            let is_visible =
+                |name: &String| self.allows(who, Operation::Describe, (ResourceType::Topic, name));
             Ok(Written {
-                topic: name.unwrap_or_default(),
+                topic: name.filter(is_visible),
                 partition,
                 offset: offset.0,
             })

@@ -48,7 +48,7 @@ impl<R: Runtime> RecordBrowser for Browser<R> {
             let deadline = runtime.mono() + query.wait;
             let first = match query.seek {
                 Seek::End => Some(SeekTarget::End),
-                Seek::Latest => Some(SeekTarget::Offset(Offset::ZERO)),
+                Seek::Latest | Seek::Before(_) => Some(SeekTarget::Offset(Offset::ZERO)),
                 _ => None,
             };
             let mut is_done = self.scan_round(&mut scan, first).await;
@@ -89,7 +89,7 @@ impl<R: Runtime> RecordBrowser for Browser<R> {
             let (kafka, key) = (&self.server.kafka, (found.id, partition));
             let offset = kafka.produce_single(&self.router, who, key, record).await?;
             Ok(Written {
-                topic: topic.to_owned(),
+                topic: Some(topic.to_owned()),
                 partition,
                 offset: offset.0,
             })

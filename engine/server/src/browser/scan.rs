@@ -33,8 +33,12 @@ pub(super) struct Scan {
     limit: usize,
     renderer: RecordRenderer,
     is_tail: bool,
-    /// Whether this is the first round of [`Seek::Latest`].
+    /// Whether this is the first round of [`Seek::Latest`] or [`Seek::Before`].
     is_latest: bool,
+    /// Whether the cursor's positions are where a backward scan starts: [`Seek::Before`].
+    is_before: bool,
+    /// Becomes [`RecordPage::older`] at the end of the first round.
+    older: Option<Cursor>,
     /// The partitions of this round, by their slot in the cursor.
     partitions: BTreeMap<usize, PartitionScan>,
     /// The partitions that may have more records, in the order of the merge.
@@ -50,13 +54,17 @@ pub(super) struct Scan {
 
 impl Scan {
     pub(super) fn new(query: &RecordQuery, cursor: Cursor) -> Self {
+        let is_before = matches!(query.seek, Seek::Before(_));
+        let has_older = !matches!(query.seek, Seek::Cursor(_) | Seek::Offset(0));
         Self {
+            older: has_older.then(|| cursor.clone()),
+            is_before,
             cursor,
             filter: Filter::new(&query.filter),
             limit: query.limit as usize,
             renderer: RecordRenderer::new(query.is_full),
             is_tail: query.is_tail,
-            is_latest: query.seek == Seek::Latest,
+            is_latest: is_before || query.seek == Seek::Latest,
             partitions: BTreeMap::new(),
             order: BTreeSet::new(),
             unavailable: BTreeSet::new(),
@@ -83,14 +91,24 @@ impl Scan {
     /// Starts a round with the range of each slot of the cursor; `None` if it is unavailable.
     pub(super) fn start(&mut self, ranges: Vec<Option<SeekResult>>) {
         self.unavailable.clear();
+        self.page.is_at_end = true;
         for (slot, range) in ranges.into_iter().enumerate() {
-            let Some(range) = range else {
+            let position = self.cursor.positions[slot];
+            // Without a position, it is unknown which records the caller already has.
+            let Some(mut range) = range.filter(|_| !self.is_before || position.is_some()) else {
                 self.unavailable.insert(slot);
                 continue;
             };
+            if let Some(end) = position.filter(|it| self.is_before && *it < range.end) {
+                // The timestamp remains that of the log's end, so it is at worst read too early.
+                range.end = end;
+                self.page.is_at_end = false;
+            }
+            if let Some(older) = &mut self.older {
+                older.positions[slot] = Some(range.offset);
+            }
             let key = (self.cursor.topic, self.cursor.partition_at(slot));
             let mut scan = PartitionScan::new(key, range, self.is_backward());
-            let position = self.cursor.positions[slot];
             scan.deleted = position.map_or(0, |it| range.offset.0.saturating_sub(it.0));
             self.partitions.insert(slot, scan);
             // A backward scan leaves the cursor at the end, however far it gets.
@@ -159,8 +177,10 @@ impl Scan {
 
     /// Moves the cursor. Returns whether the request has a result, or must end without one.
     pub(super) fn end_round(&mut self) -> bool {
-        self.page.is_at_end = true;
         self.order.clear();
+        if let Some(older) = self.older.take() {
+            self.page.older = self.encode_older(older);
+        }
         for (slot, scan) in std::mem::take(&mut self.partitions) {
             let (remaining, is_available) = (scan.remaining(), self.is_available(slot));
             self.page.scanned += scan.scanned;
@@ -184,7 +204,23 @@ impl Scan {
         }
         self.is_latest = false;
         let has_result = !self.taken.is_empty() || self.page.skipped > 0;
-        has_result || !self.page.is_at_end || self.read_bytes >= SCAN_BYTES_MAX
+        has_result || self.is_before || !self.page.is_at_end || self.read_bytes >= SCAN_BYTES_MAX
+    }
+
+    /// Moves `older` from the starts of this round's ranges to where a backward scan has got.
+    /// Returns `None` if no record is before it.
+    fn encode_older(&self, mut older: Cursor) -> Option<String> {
+        let mut has_older = false;
+        for (slot, position) in older.positions.iter_mut().enumerate() {
+            match self.partitions.get(&slot).filter(|_| self.is_backward()) {
+                Some(scan) => {
+                    *position = Some(Offset(scan.remaining().end));
+                    has_older |= !scan.remaining().is_empty();
+                }
+                None => has_older |= position.is_some_and(|it| it > Offset::ZERO),
+            }
+        }
+        has_older.then(|| older.encode())
     }
 
     /// Returns the response, with the mapping rules of `state` at the wall-clock time `now_ms`.

@@ -16,9 +16,29 @@ pub struct AssignedTopic {
     pub partitions: Vec<u32>,
 }
 
-/// Returns the topics ordered by name, or `None` if `bytes` are not a valid assignment.
-pub(super) fn parse(mut bytes: &[u8]) -> Option<Vec<AssignedTopic>> {
-    let bytes = &mut bytes;
+/// How many bytes of a group's assignments are parsed, without their user data. A group's leader
+/// chooses them, and their JSON is several times as large. About 130,000 partitions fit.
+const GROUP_BYTES_MAX: usize = 512 << 10;
+
+/// Parses the assignments of one group, up to [`GROUP_BYTES_MAX`].
+#[derive(Default)]
+pub(super) struct Parser {
+    parsed_len: usize,
+}
+
+impl Parser {
+    /// Returns the topics ordered by name, which are none if `bytes` are not a valid assignment.
+    /// Returns `None` if the limit is reached.
+    pub(super) fn parse(&mut self, bytes: &[u8]) -> Option<Vec<AssignedTopic>> {
+        let len = bytes.len().min(GROUP_BYTES_MAX - self.parsed_len);
+        let mut rest = &bytes[..len];
+        let topics = parse(&mut rest);
+        self.parsed_len += len - rest.len();
+        topics.or((len == bytes.len()).then(Vec::new))
+    }
+}
+
+fn parse(bytes: &mut &[u8]) -> Option<Vec<AssignedTopic>> {
     let mut topics = Vec::new();
     let _version = number(bytes, 2)?;
     for _ in 0..number(bytes, 4)? {

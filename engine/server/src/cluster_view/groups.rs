@@ -89,6 +89,8 @@ pub struct Member {
     pub host: String,
     /// Empty unless the protocol type is `consumer`.
     pub assignment: Vec<AssignedTopic>,
+    /// Whether `assignment` is empty because the group's assignments are too large to show.
+    pub is_assignment_omitted: bool,
 }
 
 /// The position of a [`Group`] in one partition.
@@ -179,9 +181,11 @@ pub(super) fn lags(request: &Request<'_>, found: Groups, replicas: &Replicas) ->
 
 /// The members of a group, with the part of their assignments that the user may see.
 pub(super) fn members(rights: &Rights<'_>, details: &GroupDetails) -> Vec<Member> {
+    let mut parser = assignment::Parser::default();
     let members = details.members.iter().map(|member| {
         let bytes = Some(&member.assignment).filter(|_| details.group.protocol_type == CONSUMER);
-        let assignment = bytes.and_then(|bytes| assignment::parse(bytes));
+        let assignment = parser.parse(bytes.map_or(&[], |bytes| bytes));
+        let is_assignment_omitted = assignment.is_none();
         let mut assignment = assignment.unwrap_or_default();
         assignment.retain(|it| rights.on_topic(Operation::Describe, &it.topic));
         Member {
@@ -190,6 +194,7 @@ pub(super) fn members(rights: &Rights<'_>, details: &GroupDetails) -> Vec<Member
             client_id: member.client_id.clone(),
             host: member.host.clone(),
             assignment,
+            is_assignment_omitted,
         }
     });
     members.collect()

@@ -66,6 +66,8 @@ pub struct TopicInfo {
     pub can_read: bool,
     /// Whether the user may write records.
     pub can_write: bool,
+    /// False if the user may publish to no MQTT topic.
+    pub can_publish: bool,
     /// All settings, ordered by name; needs DESCRIBE_CONFIGS.
     pub settings: Option<Vec<Setting>>,
     /// The partitions, in order.
@@ -234,6 +236,7 @@ pub(super) fn describe(
         mqtt_filters: (rights.describes_cluster()).then(|| mqtt_filters(request, topic)),
         can_read: may(Operation::Read),
         can_write: may(Operation::Write) && !topic.internal,
+        can_publish: rights.authorizer.could_publish(rights.who),
         settings: shows_settings.then(|| settings(request, topic)),
         partitions,
     }

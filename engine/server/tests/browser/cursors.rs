@@ -49,6 +49,21 @@ async fn read_all(world: &World, first: RecordQuery) -> Vec<Row> {
     panic!("the cursor does not advance");
 }
 
+/// Follows [`RecordPage::older`] from `first` to the start, and returns the rows oldest first.
+async fn read_backward(world: &World, first: RecordQuery) -> Vec<Row> {
+    let (mut all, mut next) = (Vec::new(), first);
+    for _ in 0..5_000 {
+        let page = world.read(next.clone()).await;
+        assert!(page.records.len() <= next.limit as usize);
+        all.splice(..0, rows(&page));
+        let Some(older) = page.older else {
+            return all;
+        };
+        next.seek = Seek::Before(older);
+    }
+    panic!("the cursor does not advance");
+}
+
 async fn delete_records(world: &World, (topic, partition): (&str, u32), offset: u64) {
     let target = DeleteRecordsPartition::default()
         .with_partition_index(partition as i32)
@@ -110,15 +125,18 @@ fn cursors_return_each_record_of_a_random_log_once_and_latest_returns_the_newest
                 expected.retain(|it| it.3.contains(&query.filter));
                 let context = format!("seed {seed}, {query:?}");
                 let mut got = read_all(world, query.clone()).await;
+                query.seek = Seek::Latest;
+                let mut backward = read_backward(world, query.clone()).await;
                 if !is_ordered {
                     // Only the order within each partition is defined.
-                    [&mut got, &mut expected]
+                    [&mut got, &mut backward, &mut expected]
                         .into_iter()
                         .for_each(|it| it.sort_by_key(|it| it.1));
-                    assert!(got == expected, "{context}");
+                }
+                assert!(got == expected && backward == expected, "{context}");
+                if !is_ordered {
                     continue;
                 }
-                assert!(got == expected, "{context}");
                 let time = 1_000 + random.below(600) as i64;
                 query.seek = Seek::Time(time);
                 let later = expected.iter().filter(|it| it.0 >= time);
@@ -126,6 +144,9 @@ fn cursors_return_each_record_of_a_random_log_once_and_latest_returns_the_newest
                     read_all(world, query.clone()).await.iter().eq(later),
                     "{context}"
                 );
+                let earlier = read_backward(world, query.clone()).await;
+                let len = expected.partition_point(|it| it.0 < time) + query.limit as usize;
+                assert!(earlier.iter().eq(expected.iter().take(len)), "{context}");
                 query.seek = Seek::Latest;
                 let newest = &expected[expected.len().saturating_sub(query.limit as usize)..];
                 let page = world.read(query).await;
@@ -318,6 +339,22 @@ fn an_unavailable_partition_is_reported_and_continues_when_it_returns() {
             (values(&page), page.unavailable_partitions.len()),
             (vec!["3"], 0)
         );
+
+        let mut newest = query("t", Seek::Latest);
+        newest.limit = 1;
+        let older = world.read(newest).await.older.expect("two are left");
+        let mut before = query("t", Seek::Before(older));
+        world.set_isolated(3, true);
+        let page = world.read(before.clone()).await;
+        assert_eq!(page.unavailable_partitions, Vec::from_iter(lost));
+        world.set_isolated(3, false);
+        world.pass(20_000).await;
+        let mut count = page.records.len();
+        if let Some(older) = page.older {
+            before.seek = Seek::Before(older);
+            count += read_backward(world, before).await.len();
+        }
+        assert_eq!(count, 2);
     });
 }
 
@@ -397,9 +434,10 @@ fn invalid_and_forged_cursors_are_rejected_or_served_without_a_panic() {
             (0..random.below(24))
                 .for_each(|_| cursor.push(b"AAAEIQg__f8"[random.below(11) as usize].into()));
             let is_tail = random.below(2) == 0;
+            let seek = [Seek::Cursor, Seek::Before][random.below(2) as usize](cursor);
             let result = read(RecordQuery {
                 is_tail,
-                ..query("t", Seek::Cursor(cursor))
+                ..query("t", seek)
             })
             .await;
             served += usize::from(result.is_ok());

@@ -140,7 +140,10 @@ fn a_publish_follows_the_mapping_rules_and_is_retained_for_later_subscribers() {
                 .publish(&world.admin, message)
                 .await
                 .expect("it is valid");
-            assert_eq!((&*written.topic, written.offset), ("site", offset));
+            assert_eq!(
+                (written.topic.as_deref(), written.offset),
+                (Some("site"), offset)
+            );
         }
         let mut subscriber = world.connect((3, 1), clean("", "late")).await;
         subscriber.subscribe(&["#"], 1).await;
@@ -206,6 +209,21 @@ fn the_acls_of_both_protocols_apply_and_a_denial_is_logged() {
         world.acl(Deny, Write, "topic:mqtt.messages").await;
         assert_fails(publish("other").await, "Denied", "ACLs");
         assert!(publish("site/a").await.is_ok());
+    });
+}
+
+#[test]
+fn a_publish_reveals_no_kafka_topic_that_the_user_may_not_describe() {
+    on(1, async |world| {
+        world.publish("site/a", false).await;
+        let publish = |topic| world.mqtt.publish(&world.alice, message(topic));
+        let ordinary = failure(publish("site/a").await);
+        assert_eq!(failure(publish("out/exposed/k").await), ordinary);
+        world.acl(Allow, Write, "site/a").await;
+        let topic = async || publish("site/a").await.expect("it is allowed").topic;
+        assert_eq!(topic().await, None);
+        world.acl(Allow, Operation::Describe, "topic:site").await;
+        assert_eq!(topic().await.as_deref(), Some("site"));
     });
 }
 

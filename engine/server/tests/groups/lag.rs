@@ -1,5 +1,8 @@
 //! The groups and their lag in the cluster view of a single-node broker.
 
+use std::future::poll_fn;
+use std::task::Poll;
+
 use highwater_metadata::ConfigsChange;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::state::ConfigOp;
@@ -188,6 +191,27 @@ fn a_group_shows_its_members_and_their_partitions_without_commits() {
 }
 
 #[test]
+fn huge_assignments_are_omitted_but_user_data_does_not_count() {
+    let world = TestRuntime::new(7);
+    world.block_on(async {
+        let mut it = Lagging::start(&world).await;
+        let long_name = "n".repeat(30_000);
+        let user_data = [&assignment(&["t"], &[0])[..], &[0; 600_000]].concat();
+        for (id, assigned, is_omitted) in [
+            ("partitions", assignment(&["t"], &[0; 140_000]), true),
+            ("topics", assignment(&vec![""; 100_000], &[]), true),
+            ("names", assignment(&[&*long_name; 20], &[0]), true),
+            ("user data", user_data.into(), false),
+        ] {
+            it.client.join_alone(id, assigned).await;
+            let member = it.view.group(&it.who, id).await.unwrap().members.remove(0);
+            let shown = (member.is_assignment_omitted, member.assignment.is_empty());
+            assert_eq!(shown, (is_omitted, is_omitted), "{id}");
+        }
+    });
+}
+
+#[test]
 fn groups_that_need_several_pages_are_listed_once_each() {
     let world = TestRuntime::new(6);
     world.block_on(async {
@@ -203,5 +227,16 @@ fn groups_that_need_several_pages_are_listed_once_each() {
         assert_eq!(it.view.cluster(&it.who).await.groups, Some(130));
         let topic = it.view.topic(&it.who, "t").await.unwrap();
         assert_eq!(topic.partitions[0].groups.len(), 130);
+
+        // A scrape gets all of them, also if its thread is very slow.
+        let mut lags = it.view.local_group_lags();
+        let lags = loop {
+            match poll_fn(|context| Poll::Ready(lags.as_mut().poll(context))).await {
+                Poll::Ready(lags) => break lags,
+                Poll::Pending => world.sleep(Duration::from_secs(2)).await,
+            }
+        };
+        assert!(lags.iter().map(|it| &it.group).eq(&ids));
+        assert!(lags.iter().all(|it| it.topics[0].lag == Some(0)));
     });
 }

@@ -226,7 +226,7 @@ function members(group) {
   }
   const assignment = (member) =>
     member.assignment.length === 0
-      ? h("span.absent", "none")
+      ? h("span.absent", member.is_assignment_omitted ? "too many to show" : "none")
       : member.assignment.map(({ topic, partitions }) =>
           h("div.assignment", topicLink(topic), " ", h("span.muted", ranges(partitions))),
         );

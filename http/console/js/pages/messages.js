@@ -99,27 +99,20 @@ function results(topic, search) {
   if (!reader.hasResponse) return reader.error ? failure(reader.error, reloadMessages) : skeleton();
   const isNewestFirst = search.from === "latest";
   const rows = isNewestFirst ? reader.rows.toReversed() : reader.rows;
-  const moreLabel =
-    isNewestFirst && reader.isAtEnd
+  const moreLabel = reader.lacksNewest
+    ? "Back to the first page"
+    : isNewestFirst && reader.isAtEnd
       ? "Load newer records"
       : reader.isAtEnd
         ? "Check for more"
         : "Load more";
-  const more =
-    !reader.isTailing &&
-    (reader.isLoading
-      ? h(
-          "button.button.small",
-          { id: "more", type: "button", onclick: () => reader.stop() },
-          "Stop searching",
-        )
-      : h(
-          "button.button.small",
-          { id: "more", type: "button", onclick: () => reader.readPage() },
-          moreLabel,
-        ));
+  const more = pageButton("more", moreLabel, () => reader.readPage());
+  const older =
+    reader.hasOlder && pageButton("older", "Load older records", () => reader.readOlder());
+  const [top, bottom] = isNewestFirst ? [more, older] : [older, more];
+  const isAtEnd = !isNewestFirst && reader.isAtEnd && !reader.lacksNewest;
   return [
-    h("div.progress", progress(search, isNewestFirst), isNewestFirst && more),
+    h("div.progress", progress(search, isNewestFirst), top),
     rows.length === 0
       ? noRecords(topic, search)
       : h(
@@ -145,8 +138,14 @@ function results(topic, search) {
             ),
           ),
         ),
-    !isNewestFirst && h("footer.pager", h("span.muted", reader.isAtEnd && "End of the log"), more),
+    bottom && h("footer.pager", h("span.muted", isAtEnd && "End of the log"), bottom),
   ];
+}
+
+function pageButton(id, label, read) {
+  if (reader.isTailing) return null;
+  const [text, onclick] = reader.isLoading ? ["Stop searching", () => reader.stop()] : [label, read];
+  return h("button.button.small", { id, type: "button", onclick }, text);
 }
 
 function progress(search, isNewestFirst) {
@@ -157,6 +156,7 @@ function progress(search, isNewestFirst) {
     search.filter && `${count(reader.scanned)} scanned`,
     reader.skipped > 0 && `skipped ${count(reader.skipped)}`,
     reader.dropped > 0 && !reader.isTailing && "earlier rows were removed from the list",
+    reader.lacksNewest && "later rows were removed from the list",
   ];
   return h(
     "span.muted",
@@ -206,7 +206,7 @@ function gapRow({ key, skipped }) {
 function noRecords(topic, search) {
   if (reader.isLoading) return skeleton();
   if (search.filter && !reader.isTailing) {
-    const text = `None of the ${plural(reader.scanned, "scanned record")} contains “${search.filter}”.`;
+    const text = `None of the ${plural(reader.scanned, "scanned record")} contains “${search.filter}”. The filter is case-sensitive.`;
     const action =
       search.from === "latest" &&
       h("a.button", { href: linkHere({ from: "start" }) }, "Search from the oldest record");

@@ -42,7 +42,7 @@ export function publishForm(topic, onPublished) {
       written: null,
     };
   }
-  const hasMqtt = mayHoldMqtt(topic);
+  const hasMqtt = mayPublishMqtt(topic);
   const isMqtt = hasMqtt && choice("publish", ["kafka", "mqtt"]) === "mqtt";
   if (isMqtt && draft.encoding === "null") draft.encoding = "text";
   const onsubmit = (event) => {
@@ -91,9 +91,9 @@ export function publishForm(topic, onPublished) {
   );
 }
 
-/** Whether MQTT messages are stored in `topic`, or the user may not see whether they are. */
-export function mayHoldMqtt(topic) {
-  return topic.mqtt_filters?.length !== 0;
+/** Whether the user may publish MQTT messages, and `topic` stores some as far as the user knows. */
+export function mayPublishMqtt(topic) {
+  return topic.can_publish && topic.mqtt_filters?.length !== 0;
 }
 
 /** Discards what the user has typed. */
@@ -229,7 +229,9 @@ async function publish(form, topic, isMqtt, onPublished) {
     const written = await send(form, isMqtt);
     const record = `${written.partition}:${written.offset}`;
     const isFormShown = param("publish") && param("name") === topic.name;
-    if (!isFormShown || !topic.can_read) {
+    if (written.topic === null) {
+      form.written = "Published.";
+    } else if (!isFormShown || !topic.can_read) {
       form.written = `Written to ${written.topic}, partition ${written.partition}, offset ${written.offset}.`;
     } else if (written.topic === topic.name) {
       onPublished();

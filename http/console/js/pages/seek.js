@@ -31,7 +31,9 @@ export function seekForm(topic, search, repeat) {
   const onsubmit = (event) => {
     event.preventDefault();
     const { filter, offset, time } = event.target.elements;
-    const from = time ? `@${new Date(time.value).getTime()}` : (offset?.value ?? param("from"));
+    // The list shows offsets with thousands separators.
+    const digits = offset?.value.replace(/\D/g, "");
+    const from = time ? `@${new Date(time.value).getTime()}` : (digits ?? param("from"));
     if (from === param("from") && filter.value === (search.filter ?? "")) repeat();
     else navigate({ from, filter: filter.value || null });
   };
@@ -88,7 +90,7 @@ function positionFields(topic, { from, partition }) {
         name: "offset",
         "aria-label": "Offset",
         inputmode: "numeric",
-        pattern: "\\d+",
+        pattern: " *\\d[\\d, ]*",
         required: true,
         value: from,
       }),

@@ -26,7 +26,7 @@ import {
 } from "../ui/widgets.js";
 import { messagesTab } from "./messages.js";
 import { isOffline, isUnderReplicated, partitionsTab } from "./partitions.js";
-import { mayHoldMqtt } from "./publish.js";
+import { mayPublishMqtt } from "./publish.js";
 import { healthChip, topicChips } from "./topics.js";
 
 const SOURCES = { topic: ["Topic", "kafka"], broker: ["Broker", "neutral"] };
@@ -100,10 +100,10 @@ function publishButton(topic, tab) {
   if (
     sessionQuery().data.mode !== "write" ||
     topic.is_internal ||
-    !(topic.can_write || mayHoldMqtt(topic))
+    !(topic.can_write || mayPublishMqtt(topic))
   )
     return null;
-  const publish = topic.mqtt_filters?.length > 0 || !topic.can_write ? "mqtt" : "kafka";
+  const publish = (topic.can_publish && topic.mqtt_filters?.length > 0) || !topic.can_write ? "mqtt" : "kafka";
   const target =
     tab === "messages"
       ? panelLink({ publish, record: null })

@@ -128,6 +128,7 @@ function payload(value, name, isValidJson) {
       !value.is_truncated && "The value is not valid JSON, and is shown as text.",
     );
   const parts = indentJson(text);
+  if (!parts) return pre(block(text), "The value is nested too deeply to be indented.");
   if (parts.length > HIGHLIGHTED_TOKENS_MAX)
     return pre(block(parts.map(([, part]) => part).join("")));
   return pre(parts.map(([kind, part]) => h("span", { class: `json-${kind}` }, block(part))));

@@ -143,7 +143,7 @@ export function failure(error, retry = reloadShown) {
   return emptyState({
     icon: name ?? "warning",
     tone: title ? "denied" : "failed",
-    title: title ?? "The request failed",
+    title: title ?? (error.status === 503 ? "Temporarily unavailable" : "The request failed"),
     text: sentence(error.message),
     action: !title && h("button.button", { type: "button", onclick: () => retry() }, "Try again"),
   });

@@ -113,7 +113,12 @@ impl<R: Runtime> MqttFrontend<R> {
 
     /// Checks that `who` may publish to `name`, and returns the partition for that.
     async fn admit_single(&self, who: &Identity, name: &str) -> Result<PartitionKey, BrowseError> {
-        let is_exposed = || Routes::new(&self.broker).is_exposed(name);
+        // A user who may not publish to `name` must not learn that a Kafka topic is exposed there.
+        let is_exposed = || {
+            let authorizer = self.security.authorizer();
+            let decision = authorizer.publish(who, BROWSER_CLIENT_ID, name);
+            decision.is_allowed() && Routes::new(&self.broker).is_exposed(name)
+        };
         check_name(name, &self.settings, is_exposed).map_err(|(reason, why)| match reason {
             ReasonCode::NOT_AUTHORIZED => BrowseError::Denied(rejected(why)),
             _ => BrowseError::Invalid(rejected(why)),
@@ -131,12 +136,11 @@ impl<R: Runtime> MqttFrontend<R> {
             let why = "this broker is stopping, or has no contact with the controller";
             return Err(BrowseError::not_stored(why));
         }
-        let missing = |topic: &str| {
-            BrowseError::not_stored(&format!("the topic {topic} cannot be created or written"))
-        };
+        // The user may lack DESCRIBE on the Kafka topic, so its name is left out.
+        let missing = || BrowseError::not_stored("its Kafka topic cannot be created or written");
         let turn = Semaphore::new(1);
         if !topics::ensure(&self.broker, &turn).await {
-            return Err(missing(topics::MESSAGES_TOPIC));
+            return Err(missing());
         }
         if let Err(topic) = Routes::new(&self.broker).route(name) {
             topics::ensure_target(&self.broker, &turn, &topic).await;
@@ -144,7 +148,7 @@ impl<R: Runtime> MqttFrontend<R> {
         // The rules, and with them the Kafka topic whose ACLs apply, may have changed meanwhile.
         check_acls()?;
         let routed = Routes::new(&self.broker).route(name);
-        routed.map_err(|topic| missing(&topic))
+        routed.map_err(|_| missing())
     }
 }
 
