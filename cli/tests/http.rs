@@ -1,6 +1,7 @@
 //! The HTTP listener, against the binary: browser security, logins, limits and probes.
 
 mod cluster_view;
+mod overload;
 mod records;
 
 use std::fs;
@@ -347,6 +348,14 @@ fn a_listener_beyond_loopback_needs_a_login_or_insecure() {
 }
 
 #[test]
+fn the_banner_shows_a_wildcard_bind() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let site = Site::start(dir, "--http 0.0.0.0:0 --insecure -c console.mode=off");
+    let (_, banner) = site.broker.stop();
+    assert!(banner.contains("listening on 0.0.0.0:"), "{banner}");
+}
+
+#[test]
 fn slow_clients_exhaust_the_api_and_are_displaced_but_do_not_starve_the_probes() {
     let (_site, client) = Site::open("");
     let stall = |prefix: &str| -> TcpStream {
@@ -358,7 +367,7 @@ fn slow_clients_exhaust_the_api_and_are_displaced_but_do_not_starve_the_probes()
     let mut slow = Vec::new();
     eventually("the limit on API requests", || {
         slow.extend([(); 8].map(|()| stall(&in_body)));
-        client.get("/api/session", &[]).status == 429
+        client.get("/api/topics", &[]).status == 429
     });
     let mut oldest = stall("GET /live HTTP/1.1\r\nHo");
     slow.extend((0..300).map(|_| stall("GET /live HTTP/1.1\r\nHo")));
@@ -369,7 +378,7 @@ fn slow_clients_exhaust_the_api_and_are_displaced_but_do_not_starve_the_probes()
     let _ = oldest.write_all(b"st: localhost\r\n\r\n");
     assert_eq!(oldest.read(&mut [0]).unwrap_or(0), 0, "it is still open");
     drop(slow);
-    eventually("the API", || client.get("/api/session", &[]).status == 200);
+    eventually("the API", || client.get("/api/topics", &[]).status == 200);
 }
 
 #[test]
@@ -393,7 +402,11 @@ fn the_probes_follow_a_node_from_its_wait_for_the_quorum_to_its_shutdown() {
         });
         assert!(fails_with(&first, "/health", "waiting_for_quorum"));
         assert_eq!(first.get("/live", &[]).status, 200);
-        first.get("/api/session", &[]).assert_error(503, "starting");
+        for path in ["/api/session", "/metrics"] {
+            first
+                .get(path, &[])
+                .assert_error(503, "waiting for the other nodes");
+        }
         let other = start("2", &second);
         (voter.join().expect("it starts"), other)
     });

@@ -22,7 +22,7 @@ fn log_of(dir: &Path) -> String {
 }
 
 /// Sets the soft and hard limit of `resource` for the process that `command` starts.
-fn limit(command: &mut Command, resource: libc::__rlimit_resource_t, to: u64) {
+pub fn limit(command: &mut Command, resource: libc::__rlimit_resource_t, to: u64) {
     let limit = libc::rlimit {
         rlim_cur: to,
         rlim_max: to,

@@ -1,12 +1,15 @@
-//! The bound on open connections, and their timeouts.
+//! The bounds on open connections and on their unsent responses, and their timeouts.
 //!
-//! At the bound, a new connection displaces the one that has been waiting for its client the
-//! longest. Rejecting the new one would let slow clients lock out the probes.
+//! At a bound, the connection that has been waiting for its client the longest is closed. Rejecting
+//! the new connection or response would let slow clients lock out the others.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -16,6 +19,9 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request may take, and then how long the client may take to read the response and to
 /// send the headers of its next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The maximum size of all response bodies that are not completely sent. One body may be larger.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
 
 /// The open connections of all HTTP listeners of a broker.
 pub(crate) struct Connections {
@@ -29,6 +35,8 @@ pub(crate) struct Connection {
     /// Never moves backwards.
     deadline: Cell<Instant>,
     is_busy: Cell<bool>,
+    /// The size of the response bodies that hyper still holds.
+    unsent_bytes: Arc<AtomicUsize>,
     displaced: Notify,
 }
 
@@ -43,21 +51,66 @@ impl Connections {
         let mut open = self.open.borrow_mut();
         open.retain(|connection| connection.strong_count() > 0);
         if open.len() >= self.max {
-            let all = open.iter().filter_map(Weak::upgrade).enumerate();
-            let idle = all.filter(|(_, connection)| !connection.is_busy.get());
-            let (index, oldest) = idle.min_by_key(|(_, it)| it.last_active.get())?;
-            oldest.displaced.notify_one();
-            open.remove(index);
+            displace_oldest(&mut open, &|connection| !connection.is_busy.get())?;
         }
         let now = Instant::now();
         let connection = Rc::new(Connection {
             last_active: Cell::new(now),
             deadline: Cell::new(now + HEADER_TIMEOUT),
             is_busy: Cell::new(false),
+            unsent_bytes: Arc::default(),
             displaced: Notify::new(),
         });
         open.push(Rc::downgrade(&connection));
         Some(connection)
+    }
+
+    /// Counts `body` as an unsent response of `connection` until the result is dropped, and closes
+    /// other connections to make room for it.
+    pub(crate) fn track_unsent(&self, connection: &Connection, body: Bytes) -> Bytes {
+        let count = Arc::clone(&connection.unsent_bytes);
+        count.fetch_add(body.len(), Ordering::Relaxed);
+        let mut open = self.open.borrow_mut();
+        let all = open.iter().filter_map(Weak::upgrade);
+        let mut total: usize = all.map(|it| it.unsent_bytes()).sum();
+        let has_unsent = |it: &Connection| it.unsent_bytes() > 0 && !std::ptr::eq(it, connection);
+        while total > UNSENT_BYTES_MAX
+            && let Some(closed) = displace_oldest(&mut open, &has_unsent)
+        {
+            total -= closed.unsent_bytes();
+        }
+        Bytes::from_owner(UnsentBody { body, count })
+    }
+}
+
+/// Closes the least recently active connection that `is_candidate`, and removes it from `open`.
+fn displace_oldest(
+    open: &mut Vec<Weak<Connection>>,
+    is_candidate: &dyn Fn(&Connection) -> bool,
+) -> Option<Rc<Connection>> {
+    let all = open.iter().enumerate();
+    let all = all.filter_map(|(index, it)| Some((index, it.upgrade()?)));
+    let candidates = all.filter(|(_, it)| is_candidate(it));
+    let (index, oldest) = candidates.min_by_key(|(_, it)| it.last_active.get())?;
+    oldest.displaced.notify_one();
+    open.remove(index);
+    Some(oldest)
+}
+
+struct UnsentBody {
+    body: Bytes,
+    count: Arc<AtomicUsize>,
+}
+
+impl AsRef<[u8]> for UnsentBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+impl Drop for UnsentBody {
+    fn drop(&mut self) {
+        self.count.fetch_sub(self.body.len(), Ordering::Relaxed);
     }
 }
 
@@ -74,6 +127,10 @@ impl Connection {
     /// request that holds a permit may do so, and there are fewer permits than connections.
     pub(crate) fn set_busy(&self) {
         self.is_busy.set(true);
+    }
+
+    fn unsent_bytes(&self) -> usize {
+        self.unsent_bytes.load(Ordering::Relaxed)
     }
 
     /// Completes when the connection must be closed: it was displaced, or has timed out.

@@ -1,15 +1,20 @@
 //! The checks that every request passes, and where it is then handled.
 //!
 //! Probes and static files are served here, on the listener thread. Any other request is
-//! authenticated, takes a permit and runs on the API thread, so no handler can omit a check or
-//! delay a probe.
+//! authenticated, takes a permit and runs on the API thread or the scrape thread, so no handler can
+//! omit a check or delay a probe.
+//!
+//! Work that needs no login never takes a permit of `calls`. It waits for its permit in the order
+//! of arrival, because rejecting the excess would reject valid credentials along with a flood of
+//! invalid ones.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, Request, StatusCode, header};
+use axum::http::{HeaderValue, Method, Request, StatusCode, header, response};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use highwater_metadata::settings::ConsoleMode;
@@ -18,13 +23,13 @@ use highwater_server::logins::Accepted;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
 use crate::api::session::{LOGIN_PATH, LOGOUT_PATH, SESSION_PATH};
-use crate::connections::Connection;
+use crate::connections::{Connection, Connections};
 use crate::router::router;
 use crate::user::Credentials;
-use crate::{ApiError, AppState, EngineHandle, HttpConfig, Lifecycle, User};
+use crate::{ApiError, AppState, EngineHandle, Engines, HttpConfig, Lifecycle, User};
 use crate::{console, headers, origin};
 
 const METRICS_PATH: &str = "/metrics";
@@ -38,30 +43,42 @@ const PUBLIC_BODY_BYTES_MAX: usize = 16 << 10;
 /// How long a client may take to send a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Each call of the engine holds a clone, because it continues if its client disconnects.
+type Permit = Arc<OwnedSemaphorePermit>;
+
 /// Responds to the requests of all connections.
 pub(crate) struct Dispatcher {
+    pub(crate) connections: Connections,
     state: AppState,
     lifecycle: Lifecycle,
     router: TowerToHyperService<Router>,
-    /// Checks of passwords and OAuth tokens, which anyone can request.
+    /// The API's checks of passwords and OAuth tokens, which are slow.
     logins: Arc<Semaphore>,
-    /// Requests for `/metrics`, which must succeed however busy the API is.
+    /// The API's other work that needs no login, such as checks of session tokens.
+    checks: Arc<Semaphore>,
+    /// Requests for `/metrics` and their logins, which must succeed however busy the API is.
     scrapes: Arc<Semaphore>,
-    /// All other requests of the API.
+    /// API requests of authenticated users.
     calls: Arc<Semaphore>,
 }
 
 impl Dispatcher {
-    pub(crate) fn new(config: HttpConfig, lifecycle: Lifecycle, engine: EngineHandle) -> Self {
+    pub(crate) fn new(config: HttpConfig, lifecycle: Lifecycle, engines: Engines) -> Self {
         let permits = |divisor| Arc::new(Semaphore::new(config.connections_max / divisor));
-        let (logins, scrapes, calls) = (permits(4), permits(8), permits(4));
-        let config = Arc::new(config);
-        let state = AppState { engine, config };
+        let [logins, checks, scrapes, calls] = [4, 8, 8, 4].map(permits);
+        let connections = Connections::new(config.connections_max);
+        let state = AppState {
+            engine: engines.api,
+            scraper: engines.scrapes,
+            config: Arc::new(config),
+        };
         Self {
+            connections,
             router: TowerToHyperService::new(router(state.clone())),
             state,
             lifecycle,
             logins,
+            checks,
             scrapes,
             calls,
         }
@@ -152,6 +169,24 @@ impl Dispatcher {
         path == METRICS_PATH && self.state.config.settings.has_anonymous_metrics
     }
 
+    /// The engine that serves `path`.
+    ///
+    /// # Errors
+    /// 503 with the reason, while the broker is starting.
+    fn engine_for(&self, path: &str) -> Result<&EngineHandle, ApiError> {
+        let engine = match path {
+            METRICS_PATH => &self.state.scraper,
+            _ => &self.state.engine,
+        };
+        if engine.is_attached() {
+            return Ok(engine);
+        }
+        let reason = self.lifecycle.readiness().reasons.pop();
+        let reason = reason.map(|it| it.message).unwrap_or_default();
+        let message = format!("The broker is starting. {reason}");
+        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+    }
+
     async fn call_handler(
         &self,
         mut request: Parts,
@@ -160,28 +195,40 @@ impl Dispatcher {
         connection: &Connection,
     ) -> Result<Response, ApiError> {
         let path = request.uri.path();
-        let permits = match path {
-            METRICS_PATH => &self.scrapes,
-            LOGIN_PATH => &self.logins,
-            _ => &self.calls,
+        let engine = self.engine_for(path)?;
+        let is_scrape = path == METRICS_PATH;
+        let credentials = Credentials::of(&request.headers, client);
+        let credentials = match path {
+            LOGIN_PATH | LOGOUT_PATH => None,
+            SESSION_PATH => credentials.ok(),
+            _ if self.is_anonymous_scrape(path) => None,
+            _ => Some(credentials?),
         };
-        let is_public = [SESSION_PATH, LOGIN_PATH, LOGOUT_PATH].contains(&path)
-            || self.is_anonymous_scrape(path);
+        let is_expensive = credentials.as_ref().is_some_and(Credentials::is_expensive);
+        let permits = match (is_scrape, is_expensive || path == LOGIN_PATH) {
+            (true, _) => &self.scrapes,
+            (false, true) => &self.logins,
+            (false, false) => &self.checks,
+        };
+        let check = async |permit| match credentials {
+            Some(it) => (authenticate(engine, it, client.peer, is_scrape, permit).await).map(Some),
+            None => Ok(None),
+        };
         // Only a client that has logged in may hold a permit while it sends a body.
-        let (user, permit, body) = if is_public {
-            let body = read_body(body, PUBLIC_BODY_BYTES_MAX).await?;
-            let user = match path {
-                SESSION_PATH => match self.authenticate(&request, client, connection).await {
-                    Err(error) if error.status() == StatusCode::UNAUTHORIZED => None,
-                    user => Some(user?),
-                },
-                _ => None,
-            };
-            (user, acquire(permits, connection)?, body)
+        let is_call = ![METRICS_PATH, SESSION_PATH, LOGIN_PATH, LOGOUT_PATH].contains(&path);
+        let (user, permit, body) = if is_call {
+            let user = check(wait_for(permits, connection).await).await?;
+            let permit = Arc::clone(&self.calls).try_acquire_owned().map_err(busy)?;
+            let body = read_body(body, BODY_BYTES_MAX).await?;
+            (user, Arc::new(permit), body)
         } else {
-            let user = self.authenticate(&request, client, connection).await?;
-            let permit = acquire(permits, connection)?;
-            (Some(user), permit, read_body(body, BODY_BYTES_MAX).await?)
+            let body = read_body(body, PUBLIC_BODY_BYTES_MAX).await?;
+            let permit = wait_for(permits, connection).await;
+            let user = match check(Arc::clone(&permit)).await {
+                Err(error) if !is_scrape && error.status() == StatusCode::UNAUTHORIZED => None,
+                user => user?,
+            };
+            (user, permit, body)
         };
         request.extensions.insert(client.clone());
         if let Some(user) = user {
@@ -190,44 +237,39 @@ impl Dispatcher {
         let handled = self
             .router
             .call(Request::from_parts(request, Body::from(body)));
-        let call = self.state.engine.call(|_| async move {
+        let call = engine.call(|_| async move {
             let Ok(response) = handled.await;
-            complete(response, permit).await
+            (into_parts(with_json_errors(response).await).await, permit)
         });
-        call.await
+        let ((head, body), _permit) = call.await?;
+        let body = self.connections.track_unsent(connection, body);
+        Ok(Response::from_parts(head, body.into()))
     }
+}
 
-    /// # Errors
-    /// 401 without a valid login, and 403 for a scrape without DESCRIBE on the cluster.
-    async fn authenticate(
-        &self,
-        request: &Parts,
-        client: &Accepted,
-        connection: &Connection,
-    ) -> Result<User, ApiError> {
-        let credentials = Credentials::of(&request.headers, client)?;
-        let (peer, is_scrape) = (client.peer, request.uri.path() == METRICS_PATH);
-        let permits = match (credentials.is_expensive(), is_scrape) {
-            (true, _) => &self.logins,
-            (false, true) => &self.scrapes,
-            (false, false) => &self.calls,
-        };
-        let permit = acquire(permits, connection)?;
-        let call = self.state.engine.call(move |engine| async move {
-            let _permit = permit;
-            let who = credentials.check(&*engine.logins, peer).await?;
-            if is_scrape && !engine.logins.may_describe_cluster(&who) {
-                let message = format!(
-                    "{} needs DESCRIBE on the cluster to read the metrics. Add an ACL, or set \
-                     http.metrics.anonymous=true.",
-                    who.principal()
-                );
-                return Err(ApiError::new(StatusCode::FORBIDDEN, message));
-            }
-            Ok(User(who))
-        });
-        call.await?
-    }
+/// # Errors
+/// 401 without a valid login, and 403 for a scrape without DESCRIBE on the cluster.
+async fn authenticate(
+    engine: &EngineHandle,
+    credentials: Credentials,
+    peer: SocketAddr,
+    is_scrape: bool,
+    permit: Permit,
+) -> Result<User, ApiError> {
+    let call = engine.call(move |engine| async move {
+        let _permit = permit;
+        let who = credentials.check(&*engine.logins, peer).await?;
+        if is_scrape && !engine.logins.may_describe_cluster(&who) {
+            let message = format!(
+                "{} needs DESCRIBE on the cluster to read the metrics. Add an ACL, or set \
+                 http.metrics.anonymous=true.",
+                who.principal()
+            );
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+        }
+        Ok(User(who))
+    });
+    call.await?
 }
 
 fn probe(report: Report) -> Response {
@@ -243,16 +285,16 @@ fn not_found() -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, message)
 }
 
-/// Does not wait for a permit: waiting requests would occupy the connections that probes need.
-fn acquire(
-    permits: &Arc<Semaphore>,
-    connection: &Connection,
-) -> Result<OwnedSemaphorePermit, ApiError> {
+fn busy(_: TryAcquireError) -> ApiError {
     let message = "The broker is handling too many HTTP requests. Retry in a moment.";
-    let busy = |_| ApiError::new(StatusCode::TOO_MANY_REQUESTS, message);
-    let permit = Arc::clone(permits).try_acquire_owned().map_err(busy)?;
+    ApiError::new(StatusCode::TOO_MANY_REQUESTS, message)
+}
+
+/// The connection can be displaced while it waits, so waiting requests do not lock out the probes.
+async fn wait_for(permits: &Arc<Semaphore>, connection: &Connection) -> Permit {
+    let permit = Arc::clone(permits).acquire_owned().await;
     connection.set_busy();
-    Ok(permit)
+    Arc::new(permit.expect("the semaphore is never closed"))
 }
 
 async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
@@ -271,17 +313,21 @@ async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     Err(ApiError::new(status, message))
 }
 
-/// Gives axum's own errors the format of [`ApiError`], and ties `permit` to the body: responses that
-/// their clients do not read must not accumulate.
-async fn complete(response: Response, permit: OwnedSemaphorePermit) -> Response {
-    let (mut head, body) = response.into_parts();
+async fn into_parts(response: Response) -> (response::Parts, Bytes) {
+    let (head, body) = response.into_parts();
     let body = to_bytes(body, usize::MAX).await;
-    let bytes = body.expect("handlers return bodies that are in memory");
-    if head.status.as_u16() < 400 || headers::is_json(&head.headers) {
-        let _permit = permit;
-        let body = Bytes::from_owner(UnsentBody { bytes, _permit });
-        return Response::from_parts(head, body.into());
+    (
+        head,
+        body.expect("handlers return bodies that are in memory"),
+    )
+}
+
+/// Gives axum's own errors the format of [`ApiError`].
+async fn with_json_errors(response: Response) -> Response {
+    if response.status().as_u16() < 400 || headers::is_json(response.headers()) {
+        return response;
     }
+    let (mut head, bytes) = into_parts(response).await;
     let error = match (head.status, String::from_utf8_lossy(&bytes)) {
         (StatusCode::NOT_FOUND, _) => not_found(),
         (status, text) if text.is_empty() => ApiError::new(status, format!("{status}.")),
@@ -290,15 +336,4 @@ async fn complete(response: Response, permit: OwnedSemaphorePermit) -> Response 
     head.headers.remove(header::CONTENT_TYPE);
     head.headers.remove(header::CONTENT_LENGTH);
     (head.headers, error).into_response()
-}
-
-struct UnsentBody {
-    bytes: Bytes,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for UnsentBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
 }

@@ -13,14 +13,14 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::ApiError;
 
-/// The parts of a running broker that HTTP serves. It belongs to the API thread.
+/// The parts of a running broker that HTTP serves. It belongs to the thread that created it.
 pub struct Engine {
     /// Brokers, topics and groups.
     pub cluster: ClusterView,
     /// The values of `/metrics`.
     pub metrics: Box<dyn Metrics>,
-    /// Passwords, tokens and sessions.
-    pub logins: Box<dyn Logins>,
+    /// Passwords, tokens and sessions, which all engines of a broker share.
+    pub logins: Arc<dyn Logins>,
     /// The records of Kafka topics.
     pub records: Box<dyn RecordBrowser>,
     /// MQTT publishes, sessions and the topic tree.
@@ -32,6 +32,15 @@ type Job = Box<dyn FnOnce(Rc<Engine>) + Send>;
 /// Runs calls on the [`Engine`]. The engine's futures are not `Send`, and axum's must be.
 #[derive(Clone, Default)]
 pub struct EngineHandle(Arc<OnceLock<mpsc::UnboundedSender<Job>>>);
+
+/// The engines of two threads, so that no load on the API delays a scrape.
+#[derive(Clone, Default)]
+pub struct Engines {
+    /// Serves `/api/`.
+    pub api: EngineHandle,
+    /// Serves `/metrics`.
+    pub scrapes: EngineHandle,
+}
 
 impl EngineHandle {
     /// Executes calls on `engine` from now on, in tasks of the current `LocalSet`. The limits on
@@ -50,11 +59,15 @@ impl EngineHandle {
         }));
     }
 
-    /// Runs `call` to its end, also if the client disconnects.
+    pub(crate) fn is_attached(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    /// Runs `call` to its end, also if the client disconnects. An engine must be attached.
     ///
     /// # Errors
-    /// 503 if the broker is still starting or has stopped.
-    pub async fn call<T: Send + 'static, F: Future<Output = T> + 'static>(
+    /// 503 if the broker has stopped.
+    pub(crate) async fn call<T: Send + 'static, F: Future<Output = T> + 'static>(
         &self,
         call: impl FnOnce(Rc<Engine>) -> F + Send + 'static,
     ) -> Result<T, ApiError> {
@@ -68,9 +81,7 @@ impl EngineHandle {
     }
 
     fn send(&self, job: Job) -> Result<(), ApiError> {
-        let starting = "The broker is starting; /ready says what it is waiting for.";
-        let starting = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, starting);
-        let jobs = self.0.get().ok_or_else(starting)?;
+        let jobs = self.0.get().expect("the dispatcher has checked it");
         jobs.send(job).map_err(|_| stopped())
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!  listener thread: connections -> origin checks -> probes, static files
 //!                                                -> login, limits -> API thread: handlers, Engine
+//!                                                                 -> scrape thread: /metrics
 //! ```
 //! This crate reaches the engine through trait objects only ([`Engine`]), so the generic engine is
 //! not compiled again here. The paths are specified in `docs/http.md`, and the design is in ADR 26.
@@ -21,7 +22,7 @@ mod router;
 mod server;
 mod user;
 
-pub use engine::{Engine, EngineHandle};
+pub use engine::{Engine, EngineHandle, Engines};
 pub use error::ApiError;
 pub use lifecycle::{Lifecycle, Phase};
 pub use metrics::generate;

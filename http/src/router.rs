@@ -1,4 +1,4 @@
-//! The routes that are handled on the API thread, and the state that their handlers share.
+//! The routes that are handled off the listener thread, and the state that their handlers share.
 
 use std::sync::Arc;
 
@@ -10,6 +10,8 @@ use crate::{EngineHandle, HttpConfig, api, metrics};
 #[derive(Clone)]
 pub(crate) struct AppState {
     pub engine: EngineHandle,
+    /// The engine of the scrape thread.
+    pub scraper: EngineHandle,
     pub config: Arc<HttpConfig>,
 }
 

@@ -12,10 +12,10 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::connections::{Connection, Connections};
+use crate::connections::Connection;
 use crate::dispatch::Dispatcher;
 use crate::engine::spawn;
-use crate::{EngineHandle, Lifecycle};
+use crate::{Engines, Lifecycle};
 
 /// The maximum size of a request's line and headers.
 const HEADER_BYTES_MAX: usize = 32 << 10;
@@ -39,23 +39,21 @@ pub type Handshake = Pin<Box<dyn Future<Output = Option<(Box<dyn Stream>, Accept
 
 /// Serves the connections of a broker's HTTP listeners, in tasks of the current `LocalSet`.
 pub struct HttpServer {
-    connections: Connections,
     dispatcher: Rc<Dispatcher>,
 }
 
 impl HttpServer {
-    /// Probes and static files are served at once, and the rest when `engine` is attached.
+    /// Probes and static files are served at once, and the rest when `engines` are attached.
     #[must_use]
-    pub fn new(config: HttpConfig, lifecycle: Lifecycle, engine: EngineHandle) -> Self {
+    pub fn new(config: HttpConfig, lifecycle: Lifecycle, engines: Engines) -> Self {
         Self {
-            connections: Connections::new(config.connections_max),
-            dispatcher: Rc::new(Dispatcher::new(config, lifecycle, engine)),
+            dispatcher: Rc::new(Dispatcher::new(config, lifecycle, engines)),
         }
     }
 
     /// Spawns the task that serves a new connection.
     pub fn serve(&self, handshake: Handshake) {
-        let Some(connection) = self.connections.admit() else {
+        let Some(connection) = self.dispatcher.connections.admit() else {
             return;
         };
         let dispatcher = Rc::clone(&self.dispatcher);

@@ -19,7 +19,7 @@ pub(crate) fn routes() -> Router<AppState> {
 
 /// [`crate::dispatch`] has checked the client's rights.
 async fn metrics(State(state): State<AppState>) -> Result<Response, ApiError> {
-    let scrape = (state.engine).call(|engine| async move { engine.metrics.scrape().await });
+    let scrape = (state.scraper).call(|engine| async move { engine.metrics.scrape().await });
     let body = text::encode(scrape.await?);
     Ok(([(CONTENT_TYPE, TEXT_FORMAT)], body).into_response())
 }

@@ -200,9 +200,13 @@ fn http(text: &mut String, label: &str, bound: &Bound, settings: &StaticSettings
             true => "https",
             false => "http",
         };
+        let bind = match address == one.address {
+            true => String::new(),
+            false => format!("listening on {}   ", one.address),
+        };
         let _ = writeln!(
             text,
-            "  {label}  {scheme}://{address}   {console}metrics /metrics   health /health   {security}"
+            "  {label}  {scheme}://{address}   {bind}{console}metrics /metrics   health /health   {security}"
         );
     }
     if bound.of(Protocol::Http).next().is_none() {

@@ -1,6 +1,7 @@
-//! The two threads that serve HTTP: one for the listeners and the probes, and one for the API.
+//! The threads that serve HTTP: one for the listeners and the probes, one for the API, and one for
+//! scrapes.
 //!
-//! The first runs from before log recovery until the end of shutdown. Neither serves Kafka or MQTT
+//! The first runs from before log recovery until the end of shutdown. None serves Kafka or MQTT
 //! clients, so a busy console delays no producer, and a stuck core does not silence the probes.
 
 use std::rc::Rc;
@@ -9,11 +10,12 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use highwater_broker::Accepted;
-use highwater_http::{Engine, EngineHandle, HttpConfig, HttpServer, Lifecycle, Phase, Stream};
+use highwater_http::{Engine, Engines, HttpConfig, HttpServer, Lifecycle, Phase, Stream};
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::Layers;
 use highwater_runtime::{Listener as _, LogLimiter, Runtime};
 use highwater_server::Server;
+use highwater_server::logins::Logins;
 use highwater_types::BrokerId;
 use tokio::sync::oneshot;
 
@@ -32,12 +34,16 @@ const CONNECTIONS_MAX: u64 = 256;
 /// The pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Builds the parts of `server` that handlers call. Runs in the event loop of the API thread.
-fn engine(server: &Server<RealRuntime>, certificates: Certificates) -> Engine {
+/// Builds the parts of `server` that handlers call. Runs in the event loop that calls them.
+fn engine(
+    server: &Server<RealRuntime>,
+    certificates: Certificates,
+    logins: Arc<dyn Logins>,
+) -> Engine {
     Engine {
         cluster: server.cluster_view(),
         metrics: Box::new(ProcessMetrics::new(server, certificates)),
-        logins: server.logins(),
+        logins,
         records: server.record_browser(),
         mqtt: server.mqtt_browser(),
     }
@@ -49,7 +55,7 @@ impl Stream for ByteStream {}
 #[derive(Default)]
 pub(super) struct Http {
     pub lifecycle: Lifecycle,
-    engine: EngineHandle,
+    engines: Engines,
     certificates: Certificates,
     /// Empty if the broker has no HTTP listener.
     threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
@@ -73,12 +79,12 @@ impl Http {
         http.certificates = plan.certificates.clone();
         let (config, handshake_limit) = config(plan, settings, runtime);
         let (plan, runtime) = (plan.clone(), runtime.clone());
-        let (lifecycle, engine) = (http.lifecycle.clone(), http.engine.clone());
+        let (lifecycle, engines) = (http.lifecycle.clone(), http.engines.clone());
         let (sender, result) = oneshot::channel();
         // A socket belongs to the event loop that binds it.
         let listen = async move || {
             let bound = plan.bind(true).await.map(|(sockets, bound)| {
-                let server = Rc::new(HttpServer::new(config, lifecycle, engine));
+                let server = Rc::new(HttpServer::new(config, lifecycle, engines));
                 for socket in sockets {
                     let task = accept(socket, Rc::clone(&server), runtime.clone(), handshake_limit);
                     runtime.spawn("accept-http", task);
@@ -95,19 +101,23 @@ impl Http {
     /// Serves the API and the metrics of `server`, and answers the probes from its state.
     ///
     /// # Errors
-    /// If the thread cannot be started.
+    /// If a thread cannot be started.
     pub(super) async fn serve(&mut self, server: &Server<RealRuntime>) -> Result<(), ProcessError> {
         if self.threads.is_empty() {
             return Ok(());
         }
-        let (own, handle) = (server.clone(), self.engine.clone());
-        let certificates = self.certificates.clone();
-        let (sender, attached) = oneshot::channel();
-        self.spawn("highwater-api", async move || {
-            handle.attach(engine(&own, certificates));
-            let _ = sender.send(());
-        })?;
-        attached.await.expect("the thread runs until it is stopped");
+        let Engines { api, scrapes } = self.engines.clone();
+        let logins = server.logins();
+        for (name, handle) in [("highwater-api", api), ("highwater-scrape", scrapes)] {
+            let (own, certificates) = (server.clone(), self.certificates.clone());
+            let logins = Arc::clone(&logins);
+            let (sender, attached) = oneshot::channel();
+            self.spawn(name, async move || {
+                handle.attach(engine(&own, certificates, logins));
+                let _ = sender.send(());
+            })?;
+            attached.await.expect("the thread runs until it is stopped");
+        }
         self.lifecycle
             .enter(Phase::Serving(Arc::new(server.clone())));
         Ok(())

@@ -32,7 +32,7 @@ pub struct NewSession {
 }
 
 /// Establishes who sent a request.
-pub trait Logins {
+pub trait Logins: Send + Sync {
     /// The identity of a user who has authenticated by certificate, or of
     /// [`Identity::ANONYMOUS`].
     fn identity(&self, user: &str, host: IpAddr) -> Identity;
@@ -69,8 +69,8 @@ pub trait Logins {
 
 impl<R: Runtime> Server<R> {
     /// Creates the logins of the HTTP listeners, without any session.
-    pub fn logins(&self) -> Box<dyn Logins> {
-        Box::new(BrokerLogins {
+    pub fn logins(&self) -> Arc<dyn Logins> {
+        Arc::new(BrokerLogins {
             runtime: self.broker().runtime().clone(),
             security: Arc::clone(self.security()),
             sessions: Mutex::default(),
