@@ -57,7 +57,8 @@ export class RecordReader {
   /** Prepends up to one page of records. */
   readOlder() {
     return this.#fillPage(async (limit, signal) => {
-      const response = await this.#request({ from: null, before: this.#olderCursor, limit }, signal);
+      const params = { from: null, before: this.#olderCursor, limit };
+      const response = await this.#request(params, signal);
       if (response) this.#prepend(response);
       return this.hasOlder ? response : null;
     });

@@ -77,6 +77,12 @@ def test_a_broker_that_is_starting_is_shown_as_unavailable_with_its_reason(tab, 
     assert "Temporarily unavailable" in shown and error["message"] in shown, shown
 
 
+def test_the_quoted_names_of_an_error_are_shown_as_code(tab, brokers):
+    tab.go("/topic", name="missing")
+    assert "`" not in tab.sees("The topic missing does not exist.")
+    tab.sees("missing", within=".empty code")
+
+
 def test_an_unknown_number_is_not_formatted_as_zero(tab, brokers):
     cases = [
         ("count", None, "–"),

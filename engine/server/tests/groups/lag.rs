@@ -10,6 +10,8 @@ use highwater_server::cluster_view::{ClusterView, Group, ViewError};
 use highwater_types::Offset;
 
 use super::transactions::Producer;
+use highwater_server::metrics::Metric;
+
 use super::*;
 use crate::support::TestBroker;
 use crate::support::view::assignment;
@@ -85,6 +87,8 @@ fn lag_in_seconds_is_the_age_of_the_first_uncommitted_record() {
         assert_eq!(it.lag_at(1).await, (Some(3), Some(200)), "inside a batch");
         assert_eq!(it.lag_at(2).await, (Some(2), Some(0)), "in the future");
         assert_eq!(it.lag_at(3).await, (Some(1), None), "no timestamp");
+        let scraped = crate::metrics::scrape(&it.broker.0).await;
+        assert_eq!(scraped.get(Metric::DroppedSeries, &["lag"]), 1);
         assert_eq!(it.lag_at(4).await, (Some(0), Some(0)));
         assert_eq!(it.lag_at(9).await, (Some(0), Some(0)), "after the end");
         assert_eq!(it.lag_at(-1).await, (None, None), "no commit");

@@ -8,7 +8,6 @@ import {
   count,
   plural,
   ranges,
-  sentence,
   shortTimestamp,
   timestamp,
 } from "../format.js";
@@ -17,7 +16,7 @@ import { linkHere, navigate, param, route } from "../router.js";
 import { query } from "../store.js";
 import { originChip, preview, protocolSections, valueSection } from "../ui/record.js";
 import { panel, panelLink, split } from "../ui/panel.js";
-import { emptyState, failure, notice, pending, skeleton } from "../ui/widgets.js";
+import { apiMessage, emptyState, failure, notice, pending, skeleton } from "../ui/widgets.js";
 import { publishForm } from "./publish.js";
 import { currentSearch, seekForm } from "./seek.js";
 
@@ -46,7 +45,7 @@ export function messagesTab(topic) {
         "warn",
         `Some partitions are unavailable, so their records are missing: ${unavailable()}.`,
       ),
-    reader.error && reader.hasResponse && notice("bad", sentence(reader.error.message)),
+    reader.error && reader.hasResponse && notice("bad", apiMessage(reader.error.message)),
     split(h("section.card", results(topic, search)), sidePanel(topic)),
   ];
 }
@@ -144,7 +143,9 @@ function results(topic, search) {
 
 function pageButton(id, label, read) {
   if (reader.isTailing) return null;
-  const [text, onclick] = reader.isLoading ? ["Stop searching", () => reader.stop()] : [label, read];
+  const [text, onclick] = reader.isLoading
+    ? ["Stop searching", () => reader.stop()]
+    : [label, read];
   return h("button.button.small", { id, type: "button", onclick }, text);
 }
 
@@ -206,7 +207,9 @@ function gapRow({ key, skipped }) {
 function noRecords(topic, search) {
   if (reader.isLoading) return skeleton();
   if (search.filter && !reader.isTailing) {
-    const text = `None of the ${plural(reader.scanned, "scanned record")} contains “${search.filter}”. The filter is case-sensitive.`;
+    const text =
+      `None of the ${plural(reader.scanned, "scanned record")} contains “${search.filter}”. ` +
+      "The filter is case-sensitive.";
     const action =
       search.from === "latest" &&
       h("a.button", { href: linkHere({ from: "start" }) }, "Search from the oldest record");
@@ -268,7 +271,7 @@ function recordDetails(topic, partition, offset) {
   const loadAction = !full
     ? h("a", { id: "full", href: linkHere({ full: 1 }) }, "Load the full value")
     : single.error
-      ? sentence(single.error.message)
+      ? apiMessage(single.error.message)
       : !single.data && "Loading…";
   return [valueSection(record, loadAction), protocolSections(record)];
 }

@@ -2,7 +2,7 @@
 
 import { addressOption, clusterQuery, throughput } from "../cluster.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, count, duration, plural, rate, sentence, sum } from "../format.js";
+import { byteRate, bytes, count, duration, plural, rate, sum } from "../format.js";
 import { topicsWithRates } from "../rates.js";
 import { choice, link } from "../router.js";
 import { query } from "../store.js";
@@ -10,6 +10,7 @@ import { chart } from "../ui/chart.js";
 import { icon } from "../ui/icons.js";
 import { sorted, table } from "../ui/table.js";
 import {
+  apiMessage,
   card,
   emptyState,
   figure,
@@ -79,7 +80,7 @@ function health({ health: { status, reasons }, cluster_id }) {
         h(
           "ul",
           reasons.map(({ code, message }) =>
-            h("li", sentence(message), " ", h("code.muted", code)),
+            h("li", apiMessage(message), " ", h("code.muted", code)),
           ),
         ),
     ),

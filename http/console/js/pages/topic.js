@@ -103,7 +103,8 @@ function publishButton(topic, tab) {
     !(topic.can_write || mayPublishMqtt(topic))
   )
     return null;
-  const publish = (topic.can_publish && topic.mqtt_filters?.length > 0) || !topic.can_write ? "mqtt" : "kafka";
+  const publish =
+    (topic.can_publish && topic.mqtt_filters?.length > 0) || !topic.can_write ? "mqtt" : "kafka";
   const target =
     tab === "messages"
       ? panelLink({ publish, record: null })

@@ -3,11 +3,11 @@
 import { logOut, storage } from "../api.js";
 import { clusterQuery } from "../cluster.js";
 import { h, redraw } from "../dom.js";
-import { count, duration, sentence } from "../format.js";
+import { count, duration } from "../format.js";
 import { link, route } from "../router.js";
 import { freshness, refresh } from "../store.js";
 import { icon } from "./icons.js";
-import { chip, iconButton, notice, status } from "./widgets.js";
+import { apiMessage, chip, iconButton, notice, status } from "./widgets.js";
 
 const THEME_KEY = "highwater.theme";
 const THEMES = { system: "Follow the system's theme", light: "Light theme", dark: "Dark theme" };
@@ -62,7 +62,7 @@ export function shell(page, session, reload) {
       h(
         "main",
         { tabindex: -1 },
-        error && notice("bad", sentence(error.message), " The data on this page is not current."),
+        error && notice("bad", apiMessage(error.message), " The data on this page is not current."),
         h("div.page", { key: route.path }, page.content),
       ),
     ),

@@ -136,6 +136,12 @@ export function emptyState({ icon: name, title, text, commands = [], action, ton
   );
 }
 
+/** A message of the API as a sentence, with the parts in backticks as code. */
+export function apiMessage(message) {
+  const parts = sentence(message).split(/`([^`]+)`/);
+  return parts.map((part, index) => (index % 2 ? h("code", part) : part));
+}
+
 /** Explains a failed request. */
 export function failure(error, retry = reloadShown) {
   const [name, title] =
@@ -144,7 +150,7 @@ export function failure(error, retry = reloadShown) {
     icon: name ?? "warning",
     tone: title ? "denied" : "failed",
     title: title ?? (error.status === 503 ? "Temporarily unavailable" : "The request failed"),
-    text: sentence(error.message),
+    text: apiMessage(error.message),
     action: !title && h("button.button", { type: "button", onclick: () => retry() }, "Try again"),
   });
 }
