@@ -90,7 +90,7 @@ pub fn alerts(job: &str) -> String {
     text
 }
 
-/// A `prometheus.yml` that loads the [`alerts`] and scrapes the HTTP listeners `targets` (`HOST:PORT`).
+/// A `prometheus.yml` that loads the [`alerts`] and scrapes `targets` (`HOST:PORT`).
 #[must_use]
 pub fn scrape_config(job: &str, targets: &[String]) -> String {
     let targets: Vec<_> = targets.iter().map(|it| quoted(it)).collect();

@@ -82,7 +82,7 @@ impl Screen {
     }
 
     /// Says what remains and what to try. `kept` has the commands that remove what was kept.
-    /// The console is assumed to be on the `host` of the Kafka listener, and to use TLS if that does.
+    /// The console is assumed to share `host` and `has_tls` with the Kafka listener.
     pub fn next_steps(
         &self,
         name: &str,
