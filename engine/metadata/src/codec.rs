@@ -33,9 +33,10 @@ const ACL_CHANGED: u8 = 15;
 const CREDENTIAL_CHANGED: u8 = 16;
 const USERS_INITIALIZED: u8 = 17;
 const QUOTAS_CHANGED: u8 = 18;
+const GROUP_CONFIGURED: u8 = 19;
 
 /// The version that this code writes and reads.
-pub const VERSION: u8 = 5;
+pub const VERSION: u8 = 6;
 
 /// Written for "no broker": -1 as a signed number, as in Kafka.
 const NO_BROKER: u32 = u32::MAX;
@@ -83,6 +84,11 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
         MetadataRecord::BrokerConfigured { broker, changes } => {
             out.put_u8(BROKER_CONFIGURED);
             out.put_u32(broker.map_or(NO_BROKER, |broker| broker.0));
+            put_changes(changes, out);
+        }
+        MetadataRecord::GroupConfigured { group, changes } => {
+            out.put_u8(GROUP_CONFIGURED);
+            put_text(group, out);
             put_changes(changes, out);
         }
         MetadataRecord::QuotasChanged { entity, values } => {
@@ -193,6 +199,10 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
         },
         BROKER_CONFIGURED => MetadataRecord::BrokerConfigured {
             broker: optional_broker(input)?,
+            changes: changes(input)?,
+        },
+        GROUP_CONFIGURED => MetadataRecord::GroupConfigured {
+            group: Arc::from(text(input)?),
             changes: changes(input)?,
         },
         QUOTAS_CHANGED => {

@@ -51,6 +51,10 @@ impl<R: Runtime> Broker<R> {
                 let what = settings(changes);
                 info!(self.runtime, "settings of {whose} changed: {what}");
             }
+            MetadataRecord::GroupConfigured { group, changes } if !changes.is_empty() => {
+                let what = settings(changes);
+                info!(self.runtime, "settings of group {group:?} changed: {what}");
+            }
             MetadataRecord::MappingChanged { mapping } => {
                 let rules = mapping.rules();
                 info!(self.runtime, "active MQTT mapping rules: [{rules}]");

@@ -61,6 +61,7 @@ impl<R: Runtime> Broker<R> {
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }
                 | MetadataRecord::UsersInitialized
+                | MetadataRecord::GroupConfigured { .. }
                 | MetadataRecord::QuotasChanged { .. }
                 | MetadataRecord::ProducerIdsAllocated { .. }
                 | MetadataRecord::SegmentsSealed { .. } => {}

@@ -182,7 +182,7 @@ fn bytes_of_a_commit_are_golden() {
         fenced: true,
         leaving: false,
     };
-    let expected = [5, 0, 0, 0, 1, 11, 0, 0, 0, 3, 1, 0];
+    let expected = [6, 0, 0, 0, 1, 11, 0, 0, 0, 3, 1, 0];
     assert_eq!(encode_all(&[changed]), expected);
     let record = MetadataRecord::SegmentsSealed {
         id: TopicId([7; 16]),
@@ -190,7 +190,7 @@ fn bytes_of_a_commit_are_golden() {
         start: Offset(3),
         segments: vec![sealed(2, 4, 8)],
     };
-    let mut expected = vec![5, 0, 0, 0, 1, 13];
+    let mut expected = vec![6, 0, 0, 0, 1, 13];
     expected.extend([7; 16]);
     expected.extend([0, 0, 0, 1]);
     expected.extend([0, 0, 0, 0, 0, 0, 0, 3]);
@@ -230,6 +230,23 @@ fn bytes_of_quotas_are_golden() {
     let two = [0x40, 0, 0, 0, 0, 0, 0, 0];
     let expected = [&[18, 2, 0, 1, b'u', 1, 0, 2, 1][..], &two, &[3], &two];
     assert_eq!(bytes, expected.concat());
+}
+
+#[test]
+fn bytes_of_group_settings_are_golden() {
+    let change = ConfigChange {
+        key: "k".to_owned(),
+        value: Some("v".to_owned()),
+    };
+    let record = MetadataRecord::GroupConfigured {
+        group: Arc::from("g"),
+        changes: vec![change],
+    };
+    let bytes = [19, 0, 1, b'g', 0, 1, 0, 1, b'k', 1, 0, 1, b'v'];
+    let mut encoded = Vec::new();
+    encode(&record, &mut encoded);
+    assert_eq!(encoded, bytes);
+    assert_eq!(decode(&mut &bytes[..]), Some(record));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::{Metadata, Shared};
 use crate::changes::ChangeQueue;
 use crate::codec;
-use crate::settings::{Layers, SettingError, StaticSettings, broker_key, topic_key};
+use crate::settings::{Layers, SettingError, StaticSettings, broker_key, group_key, topic_key};
 use crate::state::{Limits, MetadataRecord, MetadataState};
 use crate::state_machine::MetadataStateMachine;
 
@@ -172,6 +172,12 @@ fn check_stored_settings(state: &MetadataState) -> Result<(), OpenError> {
     for topic in state.topics() {
         Layers::check_stored(&topic.configs, topic_key).map_err(|error| OpenError::Setting {
             place: format!("topic {:?}", topic.name),
+            error,
+        })?;
+    }
+    for (group, configs) in state.configured_groups() {
+        Layers::check_stored(configs, group_key).map_err(|error| OpenError::Setting {
+            place: format!("group {group:?}"),
             error,
         })?;
     }

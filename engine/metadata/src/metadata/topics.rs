@@ -205,6 +205,28 @@ impl<R: Runtime> Metadata<R> {
         Ok(self.run(command, validate_only).await?.1)
     }
 
+    /// Changes the setting overrides of `group`, which need not exist. They are validated against
+    /// this broker's bounds, and take effect with the next heartbeat of each member.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn alter_group_configs(
+        &self,
+        group: &str,
+        change: ConfigsChange<'_>,
+        validate_only: bool,
+    ) -> Result<Applied, CommitError<AlterConfigError>> {
+        let command = |draft: &mut Draft<'_>| {
+            let state = draft.state();
+            let layers = state.layers(self.broker(), self.statics());
+            let settings = layers.consumer_group_settings();
+            let record = state.alter_group_configs(group, change, &settings)?;
+            draft.add(record);
+            Ok(())
+        };
+        Ok(self.run(command, validate_only).await?.1)
+    }
+
     /// The brokers that can host replicas, interleaved by rack.
     fn placement_brokers(&self, draft: &Draft<'_>) -> PlacementBrokers {
         let state = draft.state();

@@ -9,14 +9,15 @@ use super::key::{Key, Support, Synonym, bool, int, key, long, same, scaled};
 use super::kind::Kind;
 use super::topic_keys::{HOUR_MS, LONG_MAX, RATIO};
 
+const ASSIGNMENTS: &str =
+    "a new target assignment is computed at the first heartbeat after a change";
 const CLEANER: &str = "the log cleaner compacts one partition at a time, without a throttle";
 const CONNECTIONS: &str =
     "connection rates are limited per address, by the quota `connection_creation_rate`";
 const FILES: &str = "the broker decides how to allocate segment files, size indexes and time rolls";
 const INTERNALS: &str = "it tunes a part of Kafka that Highwater implements differently";
 const LZ4: &str = "the LZ4 compressor has one level";
-const NEW_GROUPS: &str =
-    "KIP-848 consumer groups, share groups and streams groups are not implemented";
+const NEW_GROUPS: &str = "share groups and streams groups are not implemented";
 const NO_METRICS: &str = "there are no metrics reporters";
 const NO_PLUGINS: &str = "the broker cannot load Java classes";
 const NO_MUTATION_QUOTA: &str = "the quota `controller_mutation_rate` is not enforced";
@@ -98,29 +99,14 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("fetch.purgatory.purge.interval.requests", int(-1), Some("1000"), INTERNALS)
         .at_start(),
     only("follower.fetch.last.tiered.offset.enable", bool(), "false", NO_TIERS),
-    no_effect("group.consumer.assignment.interval.ms", int(0), Some("1000"), NEW_GROUPS),
-    no_effect("group.consumer.assignors", Kind::List, Some("uniform,range"), NEW_GROUPS).at_start(),
-    no_effect("group.consumer.heartbeat.interval.ms", int(1), Some("5000"), NEW_GROUPS).at_start(),
-    no_effect("group.consumer.max.assignment.interval.ms", int(0), Some("15000"), NEW_GROUPS)
+    no_effect("group.consumer.assignment.interval.ms", int(0), Some("1000"), ASSIGNMENTS),
+    no_effect("group.consumer.max.assignment.interval.ms", int(0), Some("15000"), ASSIGNMENTS)
         .at_start(),
-    no_effect("group.consumer.max.heartbeat.interval.ms", int(1), Some("15000"), NEW_GROUPS)
+    no_effect("group.consumer.min.assignment.interval.ms", int(0), Some("0"), ASSIGNMENTS)
         .at_start(),
-    no_effect("group.consumer.max.session.timeout.ms", int(1), Some("60000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.consumer.max.size", int(1), Some("2147483647"), NEW_GROUPS).at_start(),
-    no_effect("group.consumer.migration.policy", Kind::Text, Some("bidirectional"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.consumer.min.assignment.interval.ms", int(0), Some("0"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.consumer.min.heartbeat.interval.ms", int(1), Some("5000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.consumer.min.session.timeout.ms", int(1), Some("45000"), NEW_GROUPS)
-        .at_start(),
-    no_effect("group.consumer.session.timeout.ms", int(1), Some("45000"), NEW_GROUPS).at_start(),
     no_effect("group.coordinator.append.linger.ms", int(-1), Some("-1"), INTERNALS).at_start(),
     no_effect("group.coordinator.background.threads", int(1), Some("2"), THREADS).at_start(),
     no_effect("group.coordinator.cached.buffer.max.bytes", int(524288), Some("1048588"), INTERNALS),
-    only("group.coordinator.rebalance.protocols", Kind::List, "classic", NEW_GROUPS).at_start(),
     no_effect("group.coordinator.threads", int(1), Some("4"), THREADS).at_start(),
     no_effect("group.share.assignment.interval.ms", int(0), Some("1000"), NEW_GROUPS),
     no_effect("group.share.assignors", Kind::List, Some("simple"), NEW_GROUPS).at_start(),

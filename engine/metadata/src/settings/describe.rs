@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::group_keys::GROUP_KEYS;
 use super::key::{Key, Update};
 use super::kind::ValueType;
 use super::layers::{Layers, Source, SourcedValue};
@@ -46,6 +47,22 @@ impl Layers<'_> {
                 described(key, Some(effective.value), synonyms)
             })
             .collect()
+    }
+
+    /// Describes every setting of a group with the given `overrides`, sorted by name.
+    #[must_use]
+    pub fn describe_group(&self, overrides: &Configs) -> Vec<SettingDescription> {
+        let describe = |key: &'static Key| {
+            let own = overrides.get(key.name).map(|value| SourcedValue {
+                key: key.name,
+                value: value.clone(),
+                source: Source::DynamicGroup,
+            });
+            let mut synonyms = Vec::from_iter(own);
+            synonyms.extend(self.chain_of(key.synonyms[0].key));
+            described(key, synonyms.first().map(|it| it.value.clone()), synonyms)
+        };
+        GROUP_KEYS.iter().map(describe).collect()
     }
 
     /// Describes every setting of this broker, sorted by name. A key is also listed under each of

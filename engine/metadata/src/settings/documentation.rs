@@ -23,6 +23,14 @@ topic or with `kafka-configs.sh --alter --entity-type topics`; changes take effe
 The config file and the `highwater` commands also accept [durations and sizes](cli.md#durations-and-sizes) such as `7d` and `1GiB`.
 ";
 
+const GROUPS: &str = "
+## Group settings
+
+They apply to [consumer groups](consumer-groups.md#settings) with `group.protocol=consumer`. Set them with `highwater group alter` or
+`kafka-configs.sh --alter --entity-type groups`.
+
+";
+
 const COMPATIBILITY: &str = "
 ## Kafka settings without effect
 
@@ -35,15 +43,10 @@ A key that is listed with a value accepts only that value, because any other wou
 #[must_use]
 pub fn configuration_page() -> String {
     let mut page = HEAD.to_owned();
-    page.push_str("\n## Topic settings\n\n| key | values | default | broker default | description |\n|---|---|---|---|---|\n");
-    for key in TOPIC_KEYS.iter().chain(super::quota_keys::TOPIC) {
-        let behind: Vec<String> = key
-            .synonyms
-            .iter()
-            .map(|synonym| format!("`{}`", synonym.key))
-            .collect();
-        row(&mut page, key, &behind.join(", "));
-    }
+    page.push_str("\n## Topic settings\n\n");
+    overrides_table(&mut page, &[TOPIC_KEYS, super::quota_keys::TOPIC]);
+    page.push_str(GROUPS);
+    overrides_table(&mut page, &[super::GROUP_KEYS]);
     page.push_str("\n## Broker settings\n\n| key | values | default | update mode | description |\n|---|---|---|---|---|\n");
     for key in super::effective_broker_keys() {
         row(
@@ -59,6 +62,21 @@ pub fn configuration_page() -> String {
     compatibility_table(&mut page, "topic", compat_keys::TOPIC);
     compatibility_table(&mut page, "broker", compat_keys::BROKER);
     page
+}
+
+/// Appends a table of keys that override broker keys.
+fn overrides_table(page: &mut String, tables: &[&[Key]]) {
+    page.push_str(
+        "| key | values | default | broker default | description |\n|---|---|---|---|---|\n",
+    );
+    for key in tables.iter().copied().flatten() {
+        let behind: Vec<String> = key
+            .synonyms
+            .iter()
+            .map(|synonym| format!("`{}`", synonym.key))
+            .collect();
+        row(page, key, &behind.join(", "));
+    }
 }
 
 /// Appends a table of `keys`, with one row for each reason.

@@ -9,7 +9,7 @@ pub enum SettingError {
     /// The key does not exist; `nearest` is the most similar known key.
     #[error("Unknown {level} setting {key:?}{}", .nearest.map(|near| format!("; did you mean {near:?}?")).unwrap_or_default())]
     UnknownKey {
-        /// `topic` or `broker`.
+        /// `topic`, `group` or `broker`.
         level: &'static str,
         /// The key as given.
         key: String,
@@ -22,7 +22,7 @@ pub enum SettingError {
         and(why)
     )]
     KafkaOnly {
-        /// `topic` or `broker`.
+        /// `topic`, `group` or `broker`.
         level: &'static str,
         /// The key as given.
         key: String,
@@ -42,6 +42,18 @@ pub enum SettingError {
     /// Two values that contradict each other.
     #[error("Setting {low_key} ({low}) must not be larger than {high_key} ({high})")]
     Conflict {
+        /// The key that must be smaller.
+        low_key: &'static str,
+        /// Its value.
+        low: i64,
+        /// The key that must be larger.
+        high_key: &'static str,
+        /// Its value.
+        high: i64,
+    },
+    /// As [`SettingError::Conflict`], for values that must not be equal either.
+    #[error("Setting {low_key} ({low}) must be smaller than {high_key} ({high})")]
+    NotSmaller {
         /// The key that must be smaller.
         low_key: &'static str,
         /// Its value.

@@ -109,6 +109,18 @@ pub(super) fn topic(name: &str) -> Option<Reason> {
     find_exact(TOPIC, name)
 }
 
+/// Returns why Highwater lacks the Kafka group key `name`, or `None` if Kafka has no such key.
+pub(super) fn group(name: &str) -> Option<Reason> {
+    match name.split_once('.')? {
+        ("share", _) => Some("there are no share groups"),
+        ("streams", _) => Some("there are no streams groups"),
+        ("consumer", "assignment.interval.ms" | "assignor.offload.enable") => {
+            Some("a new target assignment is computed at the first heartbeat after a change")
+        }
+        _ => None,
+    }
+}
+
 fn find_exact(table: &'static [(&str, Reason)], name: &str) -> Option<Reason> {
     let found = table.iter().find(|(key, _)| *key == name);
     found.map(|(_, why)| *why)

@@ -23,6 +23,8 @@ pub enum Source {
     Static = 4,
     /// Not set at any level.
     Default = 5,
+    /// Set on the group.
+    DynamicGroup = 8,
 }
 
 /// One value of a setting and where it comes from.
@@ -163,6 +165,22 @@ impl<'a> Layers<'a> {
     pub(crate) fn find_conflict(&self) -> Option<SettingError> {
         const ORDERED: &[(&str, &str)] = &[
             (
+                "group.consumer.min.heartbeat.interval.ms",
+                "group.consumer.heartbeat.interval.ms",
+            ),
+            (
+                "group.consumer.heartbeat.interval.ms",
+                "group.consumer.max.heartbeat.interval.ms",
+            ),
+            (
+                "group.consumer.min.session.timeout.ms",
+                "group.consumer.session.timeout.ms",
+            ),
+            (
+                "group.consumer.session.timeout.ms",
+                "group.consumer.max.session.timeout.ms",
+            ),
+            (
                 "group.min.session.timeout.ms",
                 "group.max.session.timeout.ms",
             ),
@@ -180,7 +198,9 @@ impl<'a> Layers<'a> {
                 high,
             })
         });
-        misordered.or_else(|| self.find_lockout())
+        misordered
+            .or_else(|| self.find_short_session())
+            .or_else(|| self.find_lockout())
     }
 
     /// Returns the effective value of a numeric broker key.

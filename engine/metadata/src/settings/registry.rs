@@ -1,4 +1,4 @@
-//! Looks up topic and broker keys by name or alias.
+//! Looks up topic, group and broker keys by name or alias.
 
 use super::broker_keys::BROKER_KEYS;
 use super::error::SettingError;
@@ -9,7 +9,7 @@ use super::metrics_keys::METRICS_KEYS;
 use super::nearest::nearest;
 use super::security_keys::SECURITY_KEYS;
 use super::topic_keys::TOPIC_KEYS;
-use super::{compat_keys, kafka_only, quota_keys};
+use super::{compat_keys, group_keys, kafka_only, quota_keys};
 
 /// Finds a topic key.
 ///
@@ -18,6 +18,19 @@ use super::{compat_keys, kafka_only, quota_keys};
 /// with the nearest match.
 pub fn topic_key(name: &str) -> Result<&'static Key, SettingError> {
     find(topic_keys(), "topic", kafka_only::topic, name)
+}
+
+/// Finds a group key.
+///
+/// # Errors
+/// As [`topic_key`].
+pub fn group_key(name: &str) -> Result<&'static Key, SettingError> {
+    find(
+        group_keys::GROUP_KEYS.iter(),
+        "group",
+        kafka_only::group,
+        name,
+    )
 }
 
 /// Finds a broker key. For a listener's override, finds the key that it overrides.
@@ -63,10 +76,11 @@ pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
         .chain(compat_keys::TOPIC)
 }
 
-/// The broker keys that have an effect: general ones, then listeners, HTTP, security and quotas.
+/// The broker keys that have an effect: general ones, then those of each feature.
 pub fn effective_broker_keys() -> impl Iterator<Item = &'static Key> + Clone {
     [
         BROKER_KEYS,
+        group_keys::BROKER,
         LISTENER_KEYS,
         HTTP_KEYS,
         SECURITY_KEYS,

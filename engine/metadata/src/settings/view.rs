@@ -2,6 +2,7 @@
 
 use super::address::{self, Address};
 use super::coordinators::{InternalTopicSettings, TransactionSettings};
+use super::group_keys::ConsumerGroupSettings;
 use super::layers::Layers;
 use super::metrics_keys::MetricsSettings;
 use super::nodes::{self, ClusterNode};
@@ -143,6 +144,8 @@ pub struct BrokerSettings {
     pub cluster_secret_file: Option<String>,
     /// `connections.max.idle.ms`.
     pub connections_max_idle_ms: u64,
+    /// The settings of consumer groups (KIP-848).
+    pub consumer_groups: ConsumerGroupSettings,
     /// `data_dir`.
     pub data_dir: String,
     /// `default.replication.factor`.
@@ -340,6 +343,7 @@ impl Layers<'_> {
             cluster_nodes: cluster_nodes.unwrap_or_default(),
             cluster_secret_file: secret_file.map(|file| file.value),
             connections_max_idle_ms: count("connections.max.idle.ms"),
+            consumer_groups: self.consumer_group_settings(),
             data_dir: text("data_dir"),
             default_replication_factor: narrow(self.number("default.replication.factor")),
             delete_topic: flag("delete.topic.enable"),

@@ -115,6 +115,9 @@ impl MetadataState {
             MetadataRecord::TopicConfigured { id, changes } => {
                 configure(&mut self.topic_mut(*id)?.configs, changes);
             }
+            MetadataRecord::GroupConfigured { group, changes } => {
+                self.configure_group(group, changes);
+            }
             MetadataRecord::QuotasChanged { entity, values } => {
                 Arc::make_mut(&mut self.quotas).set(entity, values);
             }
@@ -194,13 +197,7 @@ impl MetadataState {
                 .map(|(broker, configs)| (Some(*broker), configs)),
         );
         for (broker, configs) in scopes.filter(|(_, configs)| !configs.is_empty()) {
-            let changes = configs
-                .iter()
-                .map(|(key, value)| ConfigChange {
-                    key: key.clone(),
-                    value: Some(value.clone()),
-                })
-                .collect();
+            let changes = as_changes(configs);
             records.push(MetadataRecord::BrokerConfigured { broker, changes });
         }
         records.extend(
@@ -210,6 +207,10 @@ impl MetadataState {
                     topic: topic.clone(),
                 }),
         );
+        records.extend(self.configured_groups().map(|(group, configs)| {
+            let (group, changes) = (Arc::clone(group), as_changes(configs));
+            MetadataRecord::GroupConfigured { group, changes }
+        }));
         records.extend(self.quotas.records());
         records.extend(self.sealed.records());
         records.extend(self.acls.iter().map(|acl| MetadataRecord::AclChanged {
@@ -281,7 +282,16 @@ impl MetadataState {
     }
 }
 
-fn configure(configs: &mut Configs, changes: &[ConfigChange]) {
+/// The changes that build `configs` from nothing.
+fn as_changes(configs: &Configs) -> Vec<ConfigChange> {
+    let change = |(key, value): (&String, &String)| ConfigChange {
+        key: key.clone(),
+        value: Some(value.clone()),
+    };
+    configs.iter().map(change).collect()
+}
+
+pub(super) fn configure(configs: &mut Configs, changes: &[ConfigChange]) {
     for ConfigChange { key, value } in changes {
         match value {
             Some(value) => configs.insert(key.clone(), value.clone()),

@@ -242,7 +242,7 @@ fn checked_broker_changes(
 }
 
 /// Converts each operation to a change. Rejects a key that appears twice, under any alias.
-fn each_once(
+pub(super) fn each_once(
     ops: &[ConfigOp],
     find: impl Fn(&str) -> Result<&'static Key, AlterConfigError>,
     change: impl Fn(&'static Key, &ConfigOp) -> Result<Option<String>, AlterConfigError>,
@@ -276,7 +276,7 @@ fn each_once(
 }
 
 /// The key's value after `op`; `None` when it has none.
-fn changed(
+pub(super) fn changed(
     key: &'static Key,
     op: &ConfigOp,
     present: &Configs,
@@ -348,7 +348,7 @@ fn is_policy(key: &str) -> bool {
     key == "cleanup.policy"
 }
 
-fn with_the_rest_deleted(
+pub(super) fn with_the_rest_deleted(
     present: &Configs,
     mut changes: Vec<ConfigChange>,
     internal: bool,

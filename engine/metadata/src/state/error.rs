@@ -254,6 +254,18 @@ pub enum AlterConfigError {
         /// The requested broker id.
         broker: BrokerId,
     },
+    /// The group id is empty or too long.
+    #[error("The id of a group with settings must have 1 to {max} bytes")]
+    GroupId {
+        /// The maximum length.
+        max: usize,
+    },
+    /// Too many groups have settings.
+    #[error("{max} groups have settings, which is the maximum; delete those of unused groups")]
+    TooManyGroups {
+        /// The maximum number.
+        max: usize,
+    },
     /// The key or the value is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),

@@ -9,6 +9,7 @@ mod create;
 mod elect;
 mod error;
 mod flush_messages;
+mod group_configs;
 mod names;
 mod partitions;
 mod placement;
@@ -64,6 +65,8 @@ pub struct MetadataState {
     partition_count: u64,
     cluster_configs: Configs,
     broker_configs: BTreeMap<BrokerId, Configs>,
+    /// No group has an empty entry.
+    group_configs: Arc<BTreeMap<Arc<str>, Configs>>,
     quotas: Arc<Quotas>,
     next_producer_id: i64,
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,

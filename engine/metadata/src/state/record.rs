@@ -60,6 +60,13 @@ pub enum MetadataRecord {
         /// What changed.
         changes: Vec<ConfigChange>,
     },
+    /// A group's setting overrides changed. The group need not exist.
+    GroupConfigured {
+        /// The group id.
+        group: Arc<str>,
+        /// What changed.
+        changes: Vec<ConfigChange>,
+    },
     /// The client quotas of an entity changed.
     QuotasChanged {
         /// The entity.
@@ -136,6 +143,7 @@ impl MetadataRecord {
             | Self::PartitionsAdded { .. }
             | Self::PartitionChanged { .. }
             | Self::TopicConfigured { .. }
+            | Self::GroupConfigured { .. }
             | Self::QuotasChanged { .. }
             | Self::BrokerConfigured { .. }
             | Self::MappingChanged { .. } => true,

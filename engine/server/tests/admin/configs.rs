@@ -153,3 +153,27 @@ fn a_config_change_applies_to_a_live_partition() {
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 10);
     });
 }
+
+#[test]
+fn group_configs_override_the_brokers_defaults_within_its_bounds() {
+    const GROUP: i8 = 32;
+    const KEY: &str = "consumer.session.timeout.ms";
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let settings = [("group.consumer.session.timeout.ms", "46000")];
+        let (_broker, _, address) = start_with(&world, &settings).await;
+        let mut client = Client::connect(&world, &address).await;
+        for (group, op, value, code, expected) in [
+            ("g", 0, Some("60001"), 40, ("46000", 4)),
+            ("", 0, Some("50000"), 42, ("46000", 4)),
+            ("other", 0, Some("50000"), 0, ("46000", 4)),
+            ("g", 0, Some("50000"), 0, ("50000", 8)),
+            ("g", 1, None, 0, ("46000", 4)),
+        ] {
+            let resource = change(GROUP, group, &[(KEY, op, value)]);
+            assert_eq!(alter(&mut client, vec![resource]).await, [code]);
+            let (value, source) = told(&mut client, GROUP, "g", KEY).await;
+            assert_eq!((&*value.unwrap(), source), expected);
+        }
+    });
+}

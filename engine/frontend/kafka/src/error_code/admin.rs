@@ -152,14 +152,16 @@ pub(crate) fn quota_filter(error: &QuotaError) -> ResponseError {
     }
 }
 
-/// Returns the error code for a rejected topic setting.
+/// Returns the error code for a rejected topic or group setting.
 pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::UnknownTopic(error) => error.wire(),
         AlterConfigError::Setting(_)
         | AlterConfigError::Internal { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidConfig,
+        AlterConfigError::TooManyGroups { .. } => ResponseError::PolicyViolation,
         AlterConfigError::UnknownBroker { .. }
+        | AlterConfigError::GroupId { .. }
         | AlterConfigError::NullValue { .. }
         | AlterConfigError::Twice { .. }
         | AlterConfigError::AtStart { .. } => ResponseError::InvalidRequest,

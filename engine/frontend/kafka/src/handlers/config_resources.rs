@@ -19,7 +19,7 @@ const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 
 /// Handles ListConfigResources. An empty list of types selects all types; version 0 selects only
-/// client metrics.
+/// client metrics. As in Kafka, the groups are those that have setting overrides.
 pub(crate) fn list<R: Runtime>(
     broker: &Broker<R>,
     context: &Context<'_>,
@@ -49,6 +49,11 @@ pub(crate) fn list<R: Runtime>(
                 .topics()
                 .map(|topic| resource(TOPIC, text(&topic.name))),
         );
+    }
+    if is_selected(GROUP) {
+        let state = broker.metadata().state();
+        let groups = state.configured_groups();
+        resources.extend(groups.map(|(id, _)| resource(GROUP, text(id))));
     }
     response.with_config_resources(resources)
 }

@@ -36,10 +36,11 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
 
-/// A config resource: the topic or broker that a setting applies to.
+/// A config resource: the topic, group or broker that a setting applies to.
 #[derive(Clone, Debug)]
 enum Resource {
     Topic(String),
+    Group(String),
     /// One broker, or the cluster-wide default if `None`.
     Broker(Option<BrokerId>),
 }
@@ -51,6 +52,11 @@ impl Resource {
                 Ok(()) => Ok(Self::Topic(name.to_owned())),
                 Err(error) => Err((error.wire(), error.to_string())),
             },
+            GROUP if name.is_empty() => Err((
+                ResponseError::InvalidRequest,
+                "Group name must not be empty".to_owned(),
+            )),
+            GROUP => Ok(Self::Group(name.to_owned())),
             BROKER if name.is_empty() => Ok(Self::Broker(None)),
             BROKER => match name.parse::<u32>() {
                 Ok(id) => Ok(Self::Broker(Some(BrokerId(id)))),
@@ -127,6 +133,7 @@ fn describe_resource<R: Runtime>(
             let topic = topic.ok_or_else(|| (UnknownTopic.wire(), UnknownTopic.to_string()))?;
             layers.describe_topic(&topic.configs)
         }
+        Resource::Group(id) => layers.describe_group(state.group_configs(&id)),
         Resource::Broker(None) => layers.describe_cluster(),
         Resource::Broker(Some(id)) if id == metadata.broker() => layers.describe_broker(),
         // Only the broker itself knows its static configuration.
@@ -306,7 +313,7 @@ async fn alter_one<R: Runtime>(
         let message = "Default topic resources are not allowed.".to_owned();
         return Err((ResponseError::InvalidRequest, message));
     }
-    if kind != TOPIC && kind != BROKER {
+    if ![TOPIC, BROKER, GROUP].contains(&kind) {
         let why = format_args!("this broker has no settings for resource type {kind}");
         context.log_unsupported(broker.runtime(), Feature::Setting, why);
     }
@@ -316,6 +323,12 @@ async fn alter_one<R: Runtime>(
         Resource::Topic(name) => (
             metadata
                 .alter_topic_configs(&name, change, validate_only)
+                .await,
+            topic_config,
+        ),
+        Resource::Group(id) => (
+            metadata
+                .alter_group_configs(&id, change, validate_only)
                 .await,
             topic_config,
         ),
@@ -329,7 +342,11 @@ async fn alter_one<R: Runtime>(
     if let Err(CommitError::Rejected(error)) = &done
         && is_unsupported_setting(error)
     {
-        let resource = if kind == TOPIC { "topic" } else { "broker" };
+        let resource = match kind {
+            TOPIC => "topic",
+            GROUP => "group",
+            _ => "broker",
+        };
         let why = format_args!("{resource} {name:?}: {error}");
         context.log_unsupported(broker.runtime(), Feature::Setting, why);
     }
