@@ -6,10 +6,7 @@ use std::{env, fs};
 
 use highwater_protocol_kafka::message::api::{APIS, ApiKey, find};
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../docs/compatibility.md"
-);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility.md");
 const BEGIN: &str = "<!-- begin generated: APIs -->\n";
 const END: &str = "<!-- end generated: APIs -->";
 

@@ -8,6 +8,7 @@ from brokers import TIMEOUT, eventually
 
 CONNECTION_COUNT = 32
 OFFSET_COMMIT = 8
+CONSUMER_GROUP_HEARTBEAT = 68
 
 
 def string(text):
@@ -51,6 +52,26 @@ def commit_offsets(addresses, commits):
 
     with ThreadPoolExecutor(CONNECTION_COUNT) as pool:
         list(pool.map(commit, commits))
+
+
+def join_consumer_group(addresses, group, member, topic):
+    """Joins with ConsumerGroupHeartbeat v1. The member never revokes a partition, and its session lasts 45 s."""
+
+    def compact(text):
+        return bytes([len(text) + 1]) + text.encode()
+
+    def join_at(address):
+        header = struct.pack(">hhi", CONSUMER_GROUP_HEARTBEAT, 1, 0) + string(member) + b"\0"
+        # Epoch 0, no instance id, no rack, the rebalance timeout, and an array of one topic.
+        body = compact(group) + compact(member) + struct.pack(">ibbib", 0, 0, 0, 60_000, 2) + compact(topic)
+        # No regular expression, no assignor, no owned partitions, no tagged fields.
+        request = header + body + bytes([0, 0, 1, 0])
+        with connect(address) as stream:
+            (response_len,) = struct.unpack(">i", exchange(stream, struct.pack(">i", len(request)) + request, 4))
+            # The error code follows the header and the throttle time.
+            return stream.read(response_len)[9:11] == b"\0\0"
+
+    eventually(f"{member} joins {group}", lambda: any(map(join_at, addresses)))
 
 
 def store_sessions(address, sessions):

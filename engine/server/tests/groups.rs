@@ -1,5 +1,6 @@
 //! Groups and transactions on a single-node broker, and the state that survives a crash.
 
+mod consumer;
 mod lag;
 mod metrics;
 pub mod transactions;

@@ -1,5 +1,6 @@
 //! Logins and ACLs of Kafka clients. `tests/clients/run-acls` compares error codes with Kafka's.
 
+mod consumer_groups;
 mod every_api;
 mod logins;
 mod sessions;
@@ -62,9 +63,14 @@ impl Secured {
     }
 
     async fn allow_ann(&self, operation: Operation, topic: &str) {
+        self.allow_ann_on(operation, ResourceType::Topic, topic)
+            .await;
+    }
+
+    async fn allow_ann_on(&self, operation: Operation, resource_type: ResourceType, name: &str) {
         let acl = Arc::new(Acl {
-            resource_type: ResourceType::Topic,
-            name: topic.to_owned(),
+            resource_type,
+            name: name.to_owned(),
             pattern: PatternType::Literal,
             principal: "User:ann".to_owned(),
             host: "*".to_owned(),

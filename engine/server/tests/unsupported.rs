@@ -91,7 +91,7 @@ fn assert_messages(events: &[LogEvent], parts: &[&str]) {
 #[test]
 fn an_unsupported_api_is_logged_by_name_with_the_client() {
     let events = logged_by(async |world, address| {
-        for key in [SHARE_FETCH, ApiKey::ConsumerGroupHeartbeat as i16, 999] {
+        for key in [SHARE_FETCH, ApiKey::ShareGroupHeartbeat as i16, 999] {
             let mut client = connect_as(world, address, "librdkafka").await;
             client.write(frame(key, 1, "billing")).await;
             assert_eq!(client.frame().await, None);
@@ -99,7 +99,7 @@ fn an_unsupported_api_is_logged_by_name_with_the_client() {
     });
     assert_messages(
         &events,
-        &["ShareFetch", "ConsumerGroupHeartbeat", "API key 999"],
+        &["ShareFetch", "ShareGroupHeartbeat", "API key 999"],
     );
     assert_eq!(fields(&events, "client_id"), ["billing"; 3]);
     assert_eq!(fields(&events, "client_software"), ["librdkafka/2.8.0"; 3]);

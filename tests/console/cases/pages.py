@@ -62,6 +62,20 @@ def test_groups_show_lag_in_records_and_time_and_their_members(tab, brokers):
     tab.sees("order-25", within=".panel")
 
 
+def test_a_consumer_group_shows_current_and_target_assignments(tab, brokers):
+    for member in ("first", "second"):
+        wire.join_consumer_group(brokers.ready["brokers"], "modern", member, "orders")
+    tab.go("/groups")
+    tab.rows(lambda rows: ["modern", "Reconciling", "consumer"] in [row[:3] for row in rows])
+    tab.go("/group", name="modern", tab="members")
+    first, second = tab.rows(lambda rows: [row[0] for row in rows] == ["first", "second"])
+    assert (first[3][:8], second[3]) == ("orders 0", "none"), (first, second)
+    assert sorted([first[4], second[4]]) == ["orders 0", "orders 1"], (first, second)
+    assert (first[5], second[5]) == ("2", "3"), (first, second)
+    tab.sees("Group epoch", "Assignor: uniform")
+    tab.save("consumer-group-members")
+
+
 def test_mqtt_pages_show_the_sessions_and_the_tree_of_all_brokers(tab, brokers):
     tab.go("/mqtt/sessions")
     tab.rows(

@@ -315,6 +315,16 @@ async fn handle_request<R: Runtime>(
             context,
             h::groups::members::leave(frontend, &context, body)
         ),
+        Request::ConsumerGroupHeartbeat(body) => run_handler!(
+            broker,
+            context,
+            h::groups::consumer::heartbeat(frontend, &context, body)
+        ),
+        Request::ConsumerGroupDescribe(body) => run_handler!(
+            broker,
+            context,
+            h::groups::consumer::describe(frontend, &context, body)
+        ),
         Request::OffsetCommit(body) => {
             run_handler!(
                 broker,

@@ -1,17 +1,24 @@
 //! Runs the group coordinator on the partitions of `__consumer_offsets`.
 
+mod snapshot;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
 use highwater_broker::coordinator::{CoordinatorError, Service};
-use highwater_coordinator::groups::{Config, Coordinator, Event, PlantedBugs};
-use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
+use highwater_coordinator::groups::{
+    Assignor, Config, ConsumerConfig, Coordinator, Event, MigrationPolicy, PlantedBugs,
+};
+use highwater_metadata::settings::{
+    BrokerSettings, Configs, ConsumerGroupSettings, InternalTopicSettings,
+};
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_runtime::Runtime;
 use highwater_types::LeaderEpoch;
 
 use crate::error_code::{ResponseError, WireCode};
+pub(crate) use snapshot::metadata_handle;
 
 /// The coordinator service for consumer groups.
 pub(crate) struct Groups;
@@ -36,9 +43,13 @@ impl Service for Groups {
             group_size_max: count(u64::from(settings.group_size_max)),
             metadata_bytes_max: count(settings.offset_metadata_bytes_max),
             offsets_retention_ms: settings.offsets_retention_ms,
+            consumer: consumer_config(&settings.consumer_groups),
             planted_bugs: PlantedBugs {
                 heartbeat_keeps_deadline: runtime.planted_bug("bug.heartbeat-keeps-deadline"),
                 replacement_unwritten: runtime.planted_bug("bug.static-rejoin-unwritten"),
+                assigns_before_revoked: runtime.planted_bug("bug.assigns-before-revoked"),
+                responds_before_durable: runtime.planted_bug("bug.responds-before-durable"),
+                stale_epoch_commits: runtime.planted_bug("bug.stale-epoch-commits"),
             },
             ..Config::default()
         }
@@ -63,5 +74,32 @@ impl Service for Groups {
         call: &Infallible,
     ) -> Option<Event> {
         match *call {}
+    }
+}
+
+fn consumer_config(settings: &ConsumerGroupSettings) -> ConsumerConfig {
+    use Assignor::{Range, Uniform};
+    let defaults = settings.of_group(&Configs::new());
+    let first = &settings.assignors[0];
+    let has_both = settings.assignors.iter().any(|it| it != first);
+    ConsumerConfig {
+        session_timeout_ms: defaults.session_timeout_ms,
+        heartbeat_interval_ms: defaults.heartbeat_interval_ms,
+        group_size_max: settings.size_max as usize,
+        assignors: match (
+            Assignor::from_name(first).expect("the setting is validated"),
+            has_both,
+        ) {
+            (Uniform, true) => &[Uniform, Range],
+            (Uniform, false) => &[Uniform],
+            (Range, true) => &[Range, Uniform],
+            (Range, false) => &[Range],
+        },
+        migration_policy: match (settings.may_upgrade, settings.may_downgrade) {
+            (true, true) => MigrationPolicy::Bidirectional,
+            (true, false) => MigrationPolicy::Upgrade,
+            (false, true) => MigrationPolicy::Downgrade,
+            (false, false) => MigrationPolicy::Disabled,
+        },
     }
 }

@@ -19,8 +19,8 @@ use super::browse::{
 };
 use super::fields::{Field, Input, Output, Tagged};
 use super::view::{
-    GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery, OffsetSelection, ReplicaQuery,
-    ReplicaReport, StatusReport, TrafficReport, ViewCall, ViewReply,
+    ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery,
+    OffsetSelection, ReplicaQuery, ReplicaReport, StatusReport, TrafficReport, ViewCall, ViewReply,
 };
 use super::{
     AlterIsrErrorCode, Assignment, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat,
@@ -668,6 +668,7 @@ fields!(GroupsPage {
 
 fields!(GroupReport {
     id: String,
+    group_type: String,
     state: String,
     protocol_type: String,
     member_count: u32,
@@ -678,6 +679,7 @@ fields!(GroupDetails {
     group: GroupReport,
     assignor: String,
     generation: i32,
+    assignment_epoch: Option<i32>,
     members: Vec<GroupMember>,
 });
 
@@ -687,6 +689,14 @@ fields!(GroupMember {
     client_id: String,
     host: String,
     assignment: Bytes,
+    consumer: Option<ConsumerMember>,
+});
+
+fields!(ConsumerMember {
+    epoch: i32,
+    is_classic: bool,
+    assigned: Vec<(TopicId, Vec<u32>)>,
+    target: Vec<(TopicId, Vec<u32>)>,
 });
 
 fields!(AccessQuery {

@@ -142,6 +142,8 @@ pub struct GroupsPage {
 pub struct GroupReport {
     /// The group id.
     pub id: String,
+    /// `classic` or `consumer`, as in ListGroups.
+    pub group_type: String,
     /// The state, as in ListGroups.
     pub state: String,
     /// The protocol type; empty if the group never had a member.
@@ -157,10 +159,12 @@ pub struct GroupReport {
 pub struct GroupDetails {
     /// The group with all its offsets.
     pub group: GroupReport,
-    /// The selected protocol; empty unless the group is stable.
+    /// The assignor; empty for a classic group that is not stable.
     pub assignor: String,
-    /// The generation id.
+    /// The generation id of a classic group, or the epoch of a consumer group.
     pub generation: i32,
+    /// The epoch of a consumer group's target assignment.
+    pub assignment_epoch: Option<i32>,
     /// The members, ordered by id.
     pub members: Vec<GroupMember>,
 }
@@ -176,6 +180,21 @@ pub struct GroupMember {
     pub client_id: String,
     /// The address from which the member joined.
     pub host: String,
-    /// The assignment, as the group's leader encoded it.
+    /// In a classic group, the assignment as the group's leader encoded it; else empty.
     pub assignment: Bytes,
+    /// Set if the group is a consumer group.
+    pub consumer: Option<ConsumerMember>,
+}
+
+/// The state of a member of a consumer group (KIP-848).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerMember {
+    /// The member epoch.
+    pub epoch: i32,
+    /// Whether the member uses the classic protocol.
+    pub is_classic: bool,
+    /// The current assignment.
+    pub assigned: Vec<(TopicId, Vec<u32>)>,
+    /// The target assignment.
+    pub target: Vec<(TopicId, Vec<u32>)>,
 }

@@ -1,10 +1,12 @@
-//! Parses the partitions that the leader of a consumer group has assigned to a member.
+//! The partitions that are assigned to a member. The leader of a classic group encodes them as:
 //!
 //! ```text
 //! version i16 | topic_count i32 | topic_count x (len i16 | name | count i32 | count x i32) | ...
 //! ```
 //! Source: Kafka's ConsumerProtocolAssignment.
 
+use highwater_metadata::MetadataState;
+use highwater_types::TopicId;
 use serde::Serialize;
 
 /// The partitions of one topic that a member consumes.
@@ -14,6 +16,20 @@ pub struct AssignedTopic {
     pub topic: String,
     /// The partitions, in ascending order.
     pub partitions: Vec<u32>,
+}
+
+/// Returns those of `topics` that still exist, ordered by name.
+pub(super) fn with_names(
+    state: &MetadataState,
+    topics: &[(TopicId, Vec<u32>)],
+) -> Vec<AssignedTopic> {
+    let named = topics.iter().filter_map(|(id, partitions)| {
+        Some(AssignedTopic {
+            topic: state.topic_by_id(*id)?.name.to_string(),
+            partitions: partitions.clone(),
+        })
+    });
+    sorted(named.collect())
 }
 
 /// How many bytes of a group's assignments are parsed, without their user data. A group's leader
@@ -53,8 +69,12 @@ fn parse(bytes: &mut &[u8]) -> Option<Vec<AssignedTopic>> {
         partitions.sort_unstable();
         topics.push(AssignedTopic { topic, partitions });
     }
+    Some(sorted(topics))
+}
+
+fn sorted(mut topics: Vec<AssignedTopic>) -> Vec<AssignedTopic> {
     topics.sort_unstable_by(|a, b| a.topic.cmp(&b.topic));
-    Some(topics)
+    topics
 }
 
 /// Takes a signed big-endian integer of `len` bytes; `None` if it is truncated or negative.

@@ -2,11 +2,15 @@
 
 use std::ops::Bound;
 
-use highwater_coordinator::groups::{Coordinator, Listed};
-use highwater_protocol_peer::view::{
-    GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery, OffsetSelection,
+use bytes::Bytes;
+use highwater_coordinator::groups::{
+    Assignment, Coordinator, DescribedConsumer, DescribedMember, GroupType, Listed,
 };
-use highwater_types::Offset;
+use highwater_protocol_peer::view::{
+    ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery,
+    OffsetSelection,
+};
+use highwater_types::{Offset, TopicId};
 
 /// A page ends with the group that brings its cost to this limit. Each offset that is visited costs
 /// 1, and each group [`GROUP_COST`] plus 1 per [`BYTES_PER_COST`] of its strings. This bounds both
@@ -53,21 +57,63 @@ pub(super) fn page(query: &GroupsQuery, read: &dyn Fn(u32, &mut Look<'_>) -> boo
 
 /// The group `id` with its members; `None` if it does not exist.
 pub(super) fn details(coordinator: &Coordinator, id: &str) -> Option<Box<GroupDetails>> {
-    let description = coordinator.describe(id)?;
-    let listed = coordinator.list_from(Bound::Included(id)).next()?;
-    let members = description.members.into_iter().map(|member| GroupMember {
+    let listed = coordinator.list_from(Bound::Included(id)).next();
+    let listed = listed.filter(|it| *it.group == *id)?;
+    let group = report(coordinator, &listed, OffsetSelection::All, &mut 0);
+    let details = match coordinator.describe(id) {
+        Some(it) => GroupDetails {
+            group,
+            assignor: it.protocol_name.to_string(),
+            generation: it.generation,
+            assignment_epoch: None,
+            members: it.members.iter().map(classic_member).collect(),
+        },
+        None => {
+            let it = coordinator.describe_consumer(id).ok()?;
+            GroupDetails {
+                group,
+                assignor: it.assignor.name().to_owned(),
+                generation: it.group_epoch,
+                assignment_epoch: Some(it.assignment_epoch),
+                members: it.members.iter().map(consumer_member).collect(),
+            }
+        }
+    };
+    Some(Box::new(details))
+}
+
+fn classic_member(member: &DescribedMember) -> GroupMember {
+    GroupMember {
         id: member.id.to_string(),
         instance_id: member.instance_id.as_deref().map(str::to_owned),
         client_id: member.client_id.to_string(),
         host: member.client_host.trim_start_matches('/').to_owned(),
-        assignment: member.assignment,
-    });
-    Some(Box::new(GroupDetails {
-        group: report(coordinator, &listed, OffsetSelection::All, &mut 0),
-        assignor: description.protocol_name.to_string(),
-        generation: description.generation,
-        members: members.collect(),
-    }))
+        assignment: member.assignment.clone(),
+        consumer: None,
+    }
+}
+
+fn consumer_member(member: &DescribedConsumer) -> GroupMember {
+    GroupMember {
+        id: member.id.to_string(),
+        instance_id: member.instance_id.as_deref().map(str::to_owned),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.trim_start_matches('/').to_owned(),
+        assignment: Bytes::new(),
+        consumer: Some(ConsumerMember {
+            epoch: member.epoch,
+            is_classic: member.protocol == GroupType::Classic,
+            assigned: partitions(&member.assignment),
+            target: partitions(&member.target),
+        }),
+    }
+}
+
+fn partitions(assignment: &Assignment) -> Vec<(TopicId, Vec<u32>)> {
+    let topics = assignment.iter();
+    topics
+        .map(|(id, it)| (*id, it.iter().copied().collect()))
+        .collect()
 }
 
 fn report(
@@ -96,6 +142,7 @@ fn report(
     }
     GroupReport {
         id: listed.group.to_string(),
+        group_type: listed.group_type.name().to_owned(),
         state: listed.state.name().to_owned(),
         protocol_type: listed.protocol_type.to_string(),
         member_count: u32::try_from(listed.member_count).unwrap_or(u32::MAX),

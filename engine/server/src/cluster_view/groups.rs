@@ -32,6 +32,8 @@ pub struct GroupList {
 pub struct GroupSummary {
     /// The group id.
     pub group: String,
+    /// `classic` or `consumer` (KIP-848).
+    pub group_type: String,
     /// The state, as in ListGroups.
     pub state: String,
     /// The protocol type; empty if the group never had a member.
@@ -56,16 +58,20 @@ pub struct Group {
     pub time_ms: i64,
     /// The group id.
     pub group: String,
-    /// The state, as in DescribeGroups.
+    /// See [`GroupSummary::group_type`].
+    pub group_type: String,
+    /// The state, as in ListGroups.
     pub state: String,
     /// The protocol type; empty if the group never had a member.
     pub protocol_type: String,
-    /// The selected protocol; empty unless the group is stable.
+    /// The assignor; empty for a classic group that is not stable.
     pub assignor: String,
     /// The broker that coordinates the group.
     pub coordinator: u32,
-    /// The generation id.
+    /// The generation id of a classic group, or the epoch of a consumer group.
     pub generation: i32,
+    /// The epoch of the target assignment; `None` for a classic group.
+    pub assignment_epoch: Option<i32>,
     /// See [`GroupSummary::lag`].
     pub lag: Option<u64>,
     /// See [`GroupSummary::lag_seconds`].
@@ -87,10 +93,16 @@ pub struct Member {
     pub client_id: String,
     /// The address from which the member joined.
     pub host: String,
-    /// Empty unless the protocol type is `consumer`.
+    /// The member's `group.protocol`: `classic` or `consumer`.
+    pub protocol: &'static str,
+    /// The member epoch; `None` in a classic group.
+    pub epoch: Option<i32>,
+    /// The current assignment; empty unless the protocol type is `consumer`.
     pub assignment: Vec<AssignedTopic>,
     /// Whether `assignment` is empty because the group's assignments are too large to show.
     pub is_assignment_omitted: bool,
+    /// The target assignment; `None` in a classic group.
+    pub target_assignment: Option<Vec<AssignedTopic>>,
 }
 
 /// The position of a [`Group`] in one partition.
@@ -144,6 +156,7 @@ pub(super) fn list(request: &Request<'_>, found: Groups, replicas: &Replicas) ->
         let lag = total(&topics);
         GroupSummary {
             group: group.id,
+            group_type: group.group_type,
             state: group.state,
             protocol_type: group.protocol_type,
             coordinator: coordinator.0,
@@ -180,21 +193,35 @@ pub(super) fn lags(request: &Request<'_>, found: Groups, replicas: &Replicas) ->
 }
 
 /// The members of a group, with the part of their assignments that the user may see.
-pub(super) fn members(rights: &Rights<'_>, details: &GroupDetails) -> Vec<Member> {
+pub(super) fn members(
+    state: &MetadataState,
+    rights: &Rights<'_>,
+    details: &GroupDetails,
+) -> Vec<Member> {
+    let visible = |mut topics: Vec<AssignedTopic>| {
+        topics.retain(|it| rights.on_topic(Operation::Describe, &it.topic));
+        topics
+    };
     let mut parser = assignment::Parser::default();
     let members = details.members.iter().map(|member| {
-        let bytes = Some(&member.assignment).filter(|_| details.group.protocol_type == CONSUMER);
-        let assignment = parser.parse(bytes.map_or(&[], |bytes| bytes));
-        let is_assignment_omitted = assignment.is_none();
-        let mut assignment = assignment.unwrap_or_default();
-        assignment.retain(|it| rights.on_topic(Operation::Describe, &it.topic));
+        let consumer = member.consumer.as_ref();
+        let assignment = match consumer {
+            Some(it) => Some(assignment::with_names(state, &it.assigned)),
+            None if details.group.protocol_type == CONSUMER => parser.parse(&member.assignment),
+            None => Some(Vec::new()),
+        };
+        let is_classic = consumer.is_none_or(|it| it.is_classic);
         Member {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             host: member.host.clone(),
-            assignment,
-            is_assignment_omitted,
+            protocol: if is_classic { "classic" } else { "consumer" },
+            epoch: consumer.map(|it| it.epoch),
+            is_assignment_omitted: assignment.is_none(),
+            assignment: visible(assignment.unwrap_or_default()),
+            target_assignment: consumer
+                .map(|it| visible(assignment::with_names(state, &it.target))),
         }
     });
     members.collect()
@@ -252,11 +279,13 @@ pub(super) fn describe(
         time_ms,
         offsets: offsets.collect(),
         group: group.id,
+        group_type: group.group_type,
         state: group.state,
         protocol_type: group.protocol_type,
         assignor: details.assignor,
         coordinator: coordinator.0,
         generation: details.generation,
+        assignment_epoch: details.assignment_epoch,
         lag: lag.records,
         lag_seconds: lag.seconds,
         members,

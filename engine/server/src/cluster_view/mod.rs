@@ -128,7 +128,7 @@ impl ClusterView {
             self.require_describe(&rights, ResourceType::Group, id)?;
             let (coordinator, mut details) = request.group(id).await?;
             rights.restrict(&request.state, &mut details.group);
-            let members = groups::members(&rights, &details);
+            let members = groups::members(&request.state, &rights, &details);
             let mut queries = lag::queries(&request.state, &mut [&details.group].into_iter());
             groups::query_assigned(&request.state, &members, &mut queries);
             let replicas = request.replicas(queries).await;

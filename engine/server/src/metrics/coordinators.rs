@@ -1,6 +1,6 @@
 //! The metrics of the groups and transactions that this broker coordinates.
 
-use highwater_coordinator::groups::{GroupSample, GroupState, RebalanceReason};
+use highwater_coordinator::groups::{GroupSample, GroupState, GroupType, RebalanceReason};
 use highwater_frontend_kafka::TransactionTotals;
 use highwater_metadata::settings::{MetricsDetail, MetricsSettings};
 
@@ -11,6 +11,18 @@ use crate::cluster_view::GroupLag;
 /// A group with a longer id has no series of its own. Clients may use ids of 32 KiB.
 const GROUP_ID_BYTES_MAX: usize = 255;
 
+/// The states that a group of each type can be in.
+const STATES: [(GroupType, [GroupState; 4]); 2] = {
+    use GroupState::*;
+    [
+        (
+            GroupType::Classic,
+            [Empty, PreparingRebalance, CompletingRebalance, Stable],
+        ),
+        (GroupType::Consumer, [Empty, Assigning, Reconciling, Stable]),
+    ]
+};
+
 /// Adds the metrics of `groups`. `lags` are ordered by group id.
 pub(super) fn add_groups(
     scrape: &mut Scrape,
@@ -18,10 +30,15 @@ pub(super) fn add_groups(
     lags: &[GroupLag],
     settings: MetricsSettings,
 ) {
-    for state in GroupState::ALL {
-        if state != GroupState::Dead {
-            let count = groups.iter().filter(|it| it.state == state).count();
-            scrape.count(M::Groups, &[&state.name()], count as u64);
+    for (group_type, states) in STATES {
+        for state in states {
+            let of_type = groups.iter().filter(|it| it.group_type == group_type);
+            let count = of_type.filter(|it| it.state == state).count();
+            scrape.count(
+                M::Groups,
+                &[&state.name(), &group_type.name()],
+                count as u64,
+            );
         }
     }
     let (mut limit, mut unknown) = (SeriesLimit::new(settings.series_max), 0);

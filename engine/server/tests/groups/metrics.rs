@@ -24,7 +24,7 @@ fn a_group_has_lag_members_and_rebalances_until_it_is_deleted() {
         assert!(it.has(Metric::GroupLagSeconds, &[&id, "t"]));
         assert_eq!(it.get(Metric::DroppedSeries, &["lag"]), 0);
         assert_eq!(it.get(Metric::GroupMembers, &[&id]), 1);
-        assert_eq!(it.get(Metric::Groups, &["Stable"]), 1);
+        assert_eq!(it.get(Metric::Groups, &["Stable", "classic"]), 1);
 
         leave(&mut client, 3, &joined).await;
         let joined = join(&mut client, 5, "").await;

@@ -1,5 +1,6 @@
 //! An in-memory broker and a Kafka client for tests.
 
+pub mod consumer;
 pub mod quotas;
 pub mod view;
 

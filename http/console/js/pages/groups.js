@@ -27,6 +27,7 @@ import { groupBar, scaleOf } from "./partitions.js";
 const TOPICS_SHOWN = 2;
 const LAG_HINT = "High watermark minus committed offset, in records";
 const TIME_LAG_HINT = "Age of the first record that the group has not committed";
+const TYPE_HINT = "The group protocol: classic, or consumer (KIP-848)";
 const LAG_COLUMNS = [
   {
     id: "lag",
@@ -56,6 +57,13 @@ const COLUMNS = [
   },
   { id: "state", title: "State", sort: ({ state }) => state, cell: stateChip },
   {
+    id: "type",
+    title: "Type",
+    hint: TYPE_HINT,
+    sort: ({ group_type }) => group_type,
+    cell: ({ group_type }) => group_type,
+  },
+  {
     title: "Topics",
     cell: ({ topics }) =>
       h(
@@ -73,6 +81,21 @@ const COLUMNS = [
   },
   { title: "Coordinator", isNumber: true, cell: ({ coordinator }) => figure(count(coordinator)) },
   ...LAG_COLUMNS,
+];
+
+const CONSUMER_MEMBER_COLUMNS = [
+  {
+    title: "Target partitions",
+    hint: "The member gets each of them once its previous owner has revoked it",
+    isWide: true,
+    cell: (member) => assignment(member.target_assignment),
+  },
+  {
+    title: "Epoch",
+    hint: "Below the epoch of the target assignment until the member has revoked its other partitions",
+    isNumber: true,
+    cell: ({ epoch }) => figure(count(epoch)),
+  },
 ];
 
 export function groupsPage() {
@@ -151,7 +174,10 @@ function loadedGroup(group) {
     pageHeader(group.group, {
       chips: [
         stateChip(group),
-        group.protocol_type && chip(group.protocol_type, "neutral", "Protocol type"),
+        chip(`${group.group_type} group`, "neutral", TYPE_HINT),
+        group.group_type === "classic" &&
+          group.protocol_type &&
+          chip(group.protocol_type, "neutral", "Protocol type"),
       ],
     }),
     stats([
@@ -162,7 +188,13 @@ function loadedGroup(group) {
         value: count(group.members.length),
         note: group.assignor && `Assignor: ${group.assignor}`,
       },
-      { label: "Generation", value: count(group.generation) },
+      group.group_type === "classic"
+        ? { label: "Generation", value: count(group.generation) }
+        : {
+            label: "Group epoch",
+            value: count(group.generation),
+            note: `Target assignment of epoch ${count(group.assignment_epoch)}`,
+          },
       {
         label: "Coordinator",
         value: group.coordinator == null ? UNKNOWN : `Broker ${group.coordinator}`,
@@ -224,12 +256,6 @@ function members(group) {
       text: "No consumer is connected. The committed offsets are kept.",
     });
   }
-  const assignment = (member) =>
-    member.assignment.length === 0
-      ? h("span.absent", member.is_assignment_omitted ? "too many to show" : "none")
-      : member.assignment.map(({ topic, partitions }) =>
-          h("div.assignment", topicLink(topic), " ", h("span.muted", ranges(partitions))),
-        );
   const columns = [
     {
       id: "client",
@@ -239,11 +265,12 @@ function members(group) {
     },
     {
       title: "Member id",
-      cell: ({ member_id, instance_id }) =>
+      cell: ({ member_id, instance_id, protocol }) =>
         h(
           "div.line",
           h("code.clipped", { title: member_id }, member_id),
           instance_id != null && chip("static", "neutral", `group.instance.id=${instance_id}`),
+          protocol !== group.group_type && chip(protocol, "neutral", `group.protocol=${protocol}`),
         ),
     },
     {
@@ -252,7 +279,23 @@ function members(group) {
       sort: (member) => member.host,
       cell: (member) => h("code", member.host),
     },
-    { title: "Assigned partitions", isWide: true, cell: assignment },
+    {
+      title: "Assigned partitions",
+      isWide: true,
+      cell: (member) =>
+        member.is_assignment_omitted
+          ? h("span.absent", "too many to show")
+          : assignment(member.assignment),
+    },
+    ...(group.group_type === "classic" ? [] : CONSUMER_MEMBER_COLUMNS),
   ];
   return sortedTable(columns, group.members, (member) => member.member_id, "client");
+}
+
+function assignment(topics) {
+  return topics.length === 0
+    ? h("span.absent", "none")
+    : topics.map(({ topic, partitions }) =>
+        h("div.assignment", topicLink(topic), " ", h("span.muted", ranges(partitions))),
+      );
 }

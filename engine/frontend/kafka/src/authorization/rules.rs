@@ -15,7 +15,7 @@ use super::{Access, DENIED, denials, explained};
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::ResponseError;
-use crate::handlers::{acls, produce, quotas, users};
+use crate::handlers::{acls, groups, produce, quotas, users};
 
 /// Returns the response to `request` if the client lacks a right that the whole request needs.
 ///
@@ -76,6 +76,7 @@ pub(crate) fn denial<R: Runtime>(
         | Request::IncrementalAlterConfigs(_)
         | Request::FindCoordinator(_)
         | Request::DescribeGroups(_)
+        | Request::ConsumerGroupDescribe(_)
         | Request::DeleteGroups(_)
         | Request::OffsetCommit(_)
         | Request::OffsetFetch(_)
@@ -100,6 +101,13 @@ pub(crate) fn denial<R: Runtime>(
         Request::SyncGroup(it) => require!(member(&it.group_id) => SyncGroupResponse),
         Request::Heartbeat(it) => require!(member(&it.group_id) => HeartbeatResponse),
         Request::LeaveGroup(it) => require!(member(&it.group_id) => LeaveGroupResponse),
+        // The coordinator omits the topics of a regular expression that the client may not describe.
+        Request::ConsumerGroupHeartbeat(it) => {
+            let mut topics = it.subscribed_topic_names.iter().flatten();
+            let check = member(&it.group_id)
+                .and_then(|()| topics.try_for_each(|name| access.topic(Describe, name)));
+            require!(check.map_err(explained), groups::consumer::heartbeat_error)
+        }
 
         Request::InitProducerId(it) => {
             let check = match &it.transactional_id {

@@ -16,7 +16,8 @@ use crate::error_code::ResponseError;
 
 /// The features whose levels clients read (KIP-584). Levels cannot be changed. With
 /// `transaction.version` 2, producers use the protocol of KIP-890 if they know it.
-const FEATURES: [(&str, i16); 1] = [("transaction.version", 2)];
+/// `group.version` 1 is KIP-848.
+const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
 /// Handles ApiVersions: lists every API with its version range. A malformed client software name or
 /// version gets only INVALID_REQUEST (kafka item 42).

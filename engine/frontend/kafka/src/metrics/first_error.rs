@@ -39,6 +39,8 @@ error_codes! {
     AlterReplicaLogDirsResponse: [results.partitions];
     AlterUserScramCredentialsResponse: [results];
     ApiVersionsResponse: [];
+    ConsumerGroupDescribeResponse: [groups];
+    ConsumerGroupHeartbeatResponse: [];
     CreateAclsResponse: [results];
     CreateDelegationTokenResponse: [];
     CreatePartitionsResponse: [results];

@@ -55,6 +55,7 @@ responses! {
     ListConfigResourcesResponse, AlterReplicaLogDirsResponse,
     DescribeClientQuotasResponse, AlterClientQuotasResponse,
     CreatePartitionsResponse, DeleteGroupsResponse,
+    ConsumerGroupHeartbeatResponse, ConsumerGroupDescribeResponse,
     IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, OffsetDeleteResponse,
     DescribeClusterResponse, DescribeTopicPartitionsResponse, ElectLeadersResponse,
     AlterPartitionReassignmentsResponse, DescribeQuorumResponse, UnregisterBrokerResponse,

@@ -50,11 +50,18 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         client_id: "c".into(),
         host: "h".into(),
         assignment: Bytes::from_static(b"a"),
+        consumer: Some(ConsumerMember {
+            epoch: 7,
+            is_classic: true,
+            assigned: vec![(TOPIC, vec![3])],
+            target: Vec::new(),
+        }),
     };
     let details = Box::new(GroupDetails {
         group: group(),
         assignor: "range".into(),
         generation: 9,
+        assignment_epoch: Some(8),
         members: vec![member],
     });
     vec![
@@ -72,6 +79,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
 fn group() -> GroupReport {
     GroupReport {
         id: "g".into(),
+        group_type: "consumer".into(),
         state: "Stable".into(),
         protocol_type: "consumer".into(),
         member_count: 1,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_coordinator::groups::{Description, Event, GroupState, Response};
+use highwater_coordinator::groups::{Description, Event, GroupState, GroupType, Response};
 use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::delete_groups_response::DeletableGroupResult;
@@ -22,9 +22,6 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
-/// The only group type that this broker supports.
-const CLASSIC: &str = "classic";
-
 /// Handles ListGroups: returns the groups that match the state and type filters, if any.
 pub(crate) async fn list<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
@@ -39,10 +36,13 @@ pub(crate) async fn list<R: Runtime>(
                 .any(|requested| requested.eq_ignore_ascii_case(word))
     };
     // Evaluate the filters once, not once per group.
-    let has_type = fits(&request.types_filter, CLASSIC);
+    let types = [GroupType::Classic, GroupType::Consumer].into_iter();
+    let types: Vec<GroupType> = types
+        .filter(|it| fits(&request.types_filter, it.name()))
+        .collect();
     let states: Vec<GroupState> = GroupState::ALL
         .into_iter()
-        .filter(|state| has_type && fits(&request.states_filter, state.name()))
+        .filter(|state| fits(&request.states_filter, state.name()))
         .collect();
     let sees_all = context.access.allows_on_cluster(Operation::Describe);
     let mut groups = Vec::new();
@@ -58,7 +58,8 @@ pub(crate) async fn list<R: Runtime>(
         };
         for group in listed {
             let is_visible = || sees_all || context.access.sees(ResourceType::Group, &group.group);
-            if !states.contains(&group.state) || !is_visible() {
+            let is_selected = states.contains(&group.state) && types.contains(&group.group_type);
+            if !is_selected || !is_visible() {
                 continue;
             }
             let mut response = ListedGroup::default()
@@ -68,7 +69,7 @@ pub(crate) async fn list<R: Runtime>(
                 response.group_state = StrBytes::from_static_str(group.state.name());
             }
             if version >= 5 {
-                response.group_type = StrBytes::from_static_str(CLASSIC);
+                response.group_type = StrBytes::from_static_str(group.group_type.name());
             }
             groups.push(response);
         }
@@ -76,7 +77,7 @@ pub(crate) async fn list<R: Runtime>(
     ListGroupsResponse::default().with_groups(groups)
 }
 
-/// Handles DescribeGroups: returns each group's state and members.
+/// Handles DescribeGroups: returns the state and members of each classic group.
 pub(crate) async fn describe<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
     context: &Context<'_>,
@@ -89,8 +90,8 @@ pub(crate) async fn describe<R: Runtime>(
     let groups = groups.filter(|id| seen.insert(id.clone())).map(|id| {
         let allowed = context.access.group(Operation::Describe, &id);
         let found = match allowed.and_then(|()| frontend.groups.shard(&id.0)) {
-            Ok(Some(shard)) => shard.read(|coordinator| coordinator.describe(&id.0)),
-            Ok(None) => Ok(None),
+            Ok(Some(shard)) => shard.read(|it| it.describe(&id).ok_or_else(|| it.group_type(&id))),
+            Ok(None) => Ok(Err(None)),
             Err(error) => Err(error),
         };
         let mut response = described(version, id, found);
@@ -102,21 +103,25 @@ pub(crate) async fn describe<R: Runtime>(
     DescribeGroupsResponse::default().with_groups(groups.collect())
 }
 
+/// If the group is not a classic group, `found` has its type, or `None` if it does not exist.
 fn described(
     version: i16,
     id: GroupId,
-    found: Result<Option<Description>, ResponseError>,
+    found: Result<Result<Description, Option<GroupType>>, ResponseError>,
 ) -> DescribedGroup {
     let response = DescribedGroup::default().with_error_message(None);
     let group = match found {
-        Ok(Some(group)) => group,
-        Ok(None) => {
+        Ok(Ok(group)) => group,
+        Ok(Err(group_type)) => {
             let dead = StrBytes::from_static_str("Dead");
             let response = response.with_group_state(dead);
             if version < 6 {
                 return response.with_group_id(id);
             }
-            let why = format!("Group {} not found.", id.0);
+            let why = match group_type {
+                Some(_) => format!("Group {} is not a classic group.", id.0),
+                None => format!("Group {} not found.", id.0),
+            };
             return response
                 .with_group_id(id)
                 .with_error_code(ResponseError::GroupIdNotFound.code())

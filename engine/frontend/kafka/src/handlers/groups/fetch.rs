@@ -25,7 +25,7 @@ use super::to_str_bytes;
 use crate::KafkaFrontend;
 use crate::authorization::Access;
 use crate::context::Context;
-use crate::error_code::ResponseError;
+use crate::error_code::{ResponseError, WireCode};
 
 /// Handles OffsetFetch. A partition without a committed offset gets offset -1 and no error (kafka
 /// rule 106).
@@ -109,9 +109,16 @@ fn fetch_group<R: Runtime>(
         Some(topics) => view.requested(coordinator, topics),
         None => view.all(coordinator),
     };
+    let validated = |coordinator: &Coordinator| {
+        let (member, epoch) = (request.member_id.as_deref(), request.member_epoch);
+        match coordinator.validate_fetch(&group, member, epoch) {
+            Ok(()) => Ok(look(Some(coordinator))),
+            Err(error) => Err(error.wire()),
+        }
+    };
     let allowed = access.group(Operation::Describe, &group);
     let found = match allowed.and_then(|()| frontend.groups.shard(&group.0)) {
-        Ok(Some(shard)) => shard.read(|coordinator| look(Some(coordinator))),
+        Ok(Some(shard)) => shard.read(validated).flatten(),
         Ok(None) => Ok(look(None)),
         Err(error) => Err(error),
     };

@@ -15,10 +15,11 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::Runtime;
 
-use super::{identity, to_arc_str, to_str_bytes, unexpected_response};
+use super::{draw_member_id, identity, to_arc_str, to_str_bytes, unexpected_response};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
+use crate::groups::metadata_handle;
 
 /// Handles JoinGroup. Responds when the join phase of the rebalance completes.
 pub(crate) async fn join<R: Runtime>(
@@ -32,9 +33,8 @@ pub(crate) async fn join<R: Runtime>(
         name: to_arc_str(&protocol.name),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
-    let runtime = broker.runtime();
-    let (high, low) = (runtime.draw("member-id"), runtime.draw("member-id"));
-    let join = Join {
+    let draw = draw_member_id(broker.runtime());
+    let join = |metadata| Join {
         group: to_arc_str(&request.group_id.0),
         member_id: to_arc_str(&request.member_id),
         instance_id: request.group_instance_id.as_ref().map(to_arc_str),
@@ -50,7 +50,8 @@ pub(crate) async fn join<R: Runtime>(
         protocols: protocols.collect(),
         requires_member_id: version >= 4,
         may_skip_assignment: version >= 9,
-        draw: u128::from(high) << 64 | u128::from(low),
+        draw,
+        metadata,
     };
     // The response fields for a request that reaches no coordinator. The error code is set
     // separately.
@@ -60,6 +61,7 @@ pub(crate) async fn join<R: Runtime>(
         Ok(shard) => shard,
         Err(error) => return rejected(error),
     };
+    let join = join(metadata_handle(broker, context.access));
     match shard.submit(|token| Event::Join(token, join)).await {
         Ok(Response::Join(response)) => {
             // The first generation does not count as a rebalance.
@@ -157,18 +159,19 @@ fn while_loading(error: ResponseError, instead: i16) -> i16 {
 /// Handles Heartbeat: keeps a member's session alive.
 pub(crate) async fn heartbeat<R: Runtime>(
     frontend: &Arc<KafkaFrontend<R>>,
-    _context: &Context<'_>,
+    context: &Context<'_>,
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
-    let beat = Heartbeat {
-        group: to_arc_str(&request.group_id.0),
-        member: identity(&request.member_id, request.group_instance_id.as_ref()),
-        generation: request.generation_id,
-    };
     let response = HeartbeatResponse::default();
     let shard = match frontend.groups.shard_for_write(&request.group_id.0).await {
         Ok(shard) => shard,
         Err(error) => return response.with_error_code(while_loading(error, 0)),
+    };
+    let beat = Heartbeat {
+        group: to_arc_str(&request.group_id.0),
+        member: identity(&request.member_id, request.group_instance_id.as_ref()),
+        generation: request.generation_id,
+        metadata: metadata_handle(&frontend.broker, context.access),
     };
     match shard.submit(|token| Event::Heartbeat(token, beat)).await {
         Ok(Response::Heartbeat(result)) => {

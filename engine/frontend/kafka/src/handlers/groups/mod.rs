@@ -1,8 +1,9 @@
 //! Consumer group requests: FindCoordinator, group membership and committed offsets.
 //!
-//! Source: rules 100 to 106 and items 39 and 40 of `docs/kafka.md`.
+//! Source: rules 100 to 111 and items 39 and 40 of `docs/kafka.md`.
 
 pub(crate) mod admin;
+pub(crate) mod consumer;
 pub(crate) mod fetch;
 pub(crate) mod members;
 pub(crate) mod offsets;
@@ -122,6 +123,12 @@ pub(crate) fn to_str_bytes(text: &Arc<str>) -> StrBytes {
 /// Copies a string out of a protocol message, so that the engine can keep it beyond the request.
 pub(crate) fn to_arc_str(text: &StrBytes) -> Arc<str> {
     Arc::from(text.as_str())
+}
+
+/// Draws the random part of a new member id.
+fn draw_member_id<R: Runtime>(runtime: &R) -> u128 {
+    let (high, low) = (runtime.draw("member-id"), runtime.draw("member-id"));
+    u128::from(high) << 64 | u128::from(low)
 }
 
 /// Builds a member's identity from the ids in its request.

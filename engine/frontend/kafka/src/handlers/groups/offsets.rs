@@ -59,6 +59,7 @@ pub(crate) async fn commit<R: Runtime>(
             group: to_arc_str(&request.group_id.0),
             member: identity(&request.member_id, request.group_instance_id.as_ref()),
             generation: request.generation_id_or_member_epoch,
+            supports_member_epoch: context.version() >= 9,
             retention_ms: u64::try_from(request.retention_time_ms).ok(),
             transaction: None,
             offsets,

@@ -122,6 +122,7 @@ async fn verify_and_commit<R: Runtime>(
         group: to_arc_str(&request.group_id),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
+        supports_member_epoch: true,
         retention_ms: None,
         transaction: Some(producer).filter(|_| !is_planted),
         offsets,

@@ -1,5 +1,6 @@
 //! Layouts of the requests about groups and their offsets.
 
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{
@@ -131,3 +132,19 @@ pub(super) static DESCRIBE_GROUPS: Struct = plain(&[always(STRINGS), since(3, BO
 pub(super) static LIST_GROUPS: Struct = plain(&[since(4, STRINGS), since(5, STRINGS)]);
 
 pub(super) static DELETE_GROUPS: Struct = plain(&[always(STRINGS)]);
+
+pub(super) static CONSUMER_GROUP_HEARTBEAT: Struct = plain(&[
+    always(Kind::String),
+    always(Kind::String),
+    always(I32),
+    always(Kind::String),
+    always(Kind::String),
+    always(I32),
+    always(STRINGS),
+    since(1, Kind::String),
+    always(Kind::String),
+    always(array::<TopicPartitions>(&Kind::Struct(&OWNED_TOPIC))),
+]);
+static OWNED_TOPIC: Struct = plain(&[always(ID), always(I32S)]);
+
+pub(super) static CONSUMER_GROUP_DESCRIBE: Struct = plain(&[always(STRINGS), always(BOOL)]);

@@ -39,6 +39,8 @@ pub(super) fn of(key: ApiKey) -> &'static Struct {
         ApiKey::DescribeGroups => &groups::DESCRIBE_GROUPS,
         ApiKey::ListGroups => &groups::LIST_GROUPS,
         ApiKey::DeleteGroups => &groups::DELETE_GROUPS,
+        ApiKey::ConsumerGroupHeartbeat => &groups::CONSUMER_GROUP_HEARTBEAT,
+        ApiKey::ConsumerGroupDescribe => &groups::CONSUMER_GROUP_DESCRIBE,
         ApiKey::AddPartitionsToTxn => &transactions::ADD_PARTITIONS_TO_TXN,
         ApiKey::AddOffsetsToTxn => &transactions::ADD_OFFSETS_TO_TXN,
         ApiKey::EndTxn => &transactions::END_TXN,

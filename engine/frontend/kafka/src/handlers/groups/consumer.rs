@@ -1,0 +1,250 @@
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe. Source: KIP-848; kafka rules 107 to 111.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use highwater_coordinator::groups::{
+    Assignment, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
+    DescribedConsumer, Event, GroupError, GroupType, MetadataHandle, Response,
+};
+use highwater_metadata::MetadataState;
+use highwater_metadata::acl::{Operation, ResourceType};
+use highwater_protocol_kafka::message::StrBytes;
+use highwater_protocol_kafka::message::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, TopicName, consumer_group_describe_response as described,
+    consumer_group_heartbeat_request, consumer_group_heartbeat_response as assigned,
+};
+use highwater_runtime::Runtime;
+use highwater_types::TopicId;
+
+use super::{draw_member_id, to_arc_str, to_str_bytes, unexpected_response};
+use crate::KafkaFrontend;
+use crate::authorization::explained;
+use crate::context::Context;
+use crate::error_code::{ResponseError, WireCode};
+use crate::groups::metadata_handle;
+use crate::handlers::topics::ApiError;
+
+/// Handles ConsumerGroupHeartbeat. Responds once every change that the response reveals is durable.
+pub(crate) async fn heartbeat<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    context: &Context<'_>,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    let broker = &frontend.broker;
+    if !broker.settings().consumer_groups.is_enabled {
+        return heartbeat_error(disabled());
+    }
+    let shard = match frontend.groups.shard_for_write(&request.group_id).await {
+        Ok(shard) => shard,
+        Err(error) => return heartbeat_error(unavailable(error)),
+    };
+    // From version 1 the client generates its member id (KIP-1082).
+    let draw = (context.version() == 0).then(|| draw_member_id(broker.runtime()));
+    let metadata = metadata_handle(broker, context.access);
+    let beat = heartbeat_event(context, &request, draw, metadata);
+    match shard
+        .submit_write(|token| Event::ConsumerHeartbeat(token, beat))
+        .await
+    {
+        Ok(Response::ConsumerHeartbeat(Ok(response))) => heartbeat_response(&response),
+        Ok(Response::ConsumerHeartbeat(Err(error))) => {
+            heartbeat_error(rejected(&request.group_id, error))
+        }
+        Ok(other) => unexpected_response(&other),
+        Err(error) => heartbeat_error(unavailable(error)),
+    }
+}
+
+fn heartbeat_event(
+    context: &Context<'_>,
+    request: &ConsumerGroupHeartbeatRequest,
+    draw: Option<u128>,
+    metadata: MetadataHandle,
+) -> Box<ConsumerHeartbeat> {
+    let topics = request.subscribed_topic_names.as_ref();
+    Box::new(ConsumerHeartbeat {
+        group: to_arc_str(&request.group_id),
+        member_id: to_arc_str(&request.member_id),
+        draw,
+        member_epoch: request.member_epoch,
+        instance_id: request.instance_id.as_ref().map(to_arc_str),
+        rack_id: request.rack_id.as_ref().map(to_arc_str),
+        client_id: Arc::from(context.client_id()),
+        client_host: Arc::from(context.client_host()),
+        rebalance_timeout_ms: request.rebalance_timeout_ms,
+        topics: topics.map(|names| names.iter().map(|name| to_arc_str(name)).collect()),
+        regex: request.subscribed_topic_regex.as_ref().map(to_arc_str),
+        assignor: request.server_assignor.as_ref().map(to_arc_str),
+        owned: request.topic_partitions.as_deref().map(owned),
+        metadata,
+    })
+}
+
+/// A negative partition becomes one that no topic has, so it is in no assignment.
+fn owned(topics: &[consumer_group_heartbeat_request::TopicPartitions]) -> Assignment {
+    let mut owned = Assignment::new();
+    for topic in topics.iter().filter(|it| !it.partitions.is_empty()) {
+        let partitions = owned.entry(TopicId::from_uuid(topic.topic_id)).or_default();
+        partitions.extend(topic.partitions.iter().map(|it| it.cast_unsigned()));
+    }
+    owned
+}
+
+fn heartbeat_response(response: &ConsumerHeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
+    let assignment = response.assignment.as_ref().map(|assignment| {
+        let topics = assignment.iter().map(|(id, partitions)| {
+            assigned::TopicPartitions::default()
+                .with_topic_id(id.uuid())
+                .with_partitions(indexes(partitions))
+        });
+        assigned::Assignment::default().with_topic_partitions(topics.collect())
+    });
+    ConsumerGroupHeartbeatResponse::default()
+        .with_member_id(Some(to_str_bytes(&response.member_id)))
+        .with_member_epoch(response.member_epoch)
+        .with_heartbeat_interval_ms(response.heartbeat_interval_ms.cast_signed())
+        .with_assignment(assignment)
+}
+
+/// The response to a ConsumerGroupHeartbeat that fails.
+pub(crate) fn heartbeat_error((error, message): ApiError) -> ConsumerGroupHeartbeatResponse {
+    ConsumerGroupHeartbeatResponse::default()
+        .with_error_code(error.code())
+        .with_error_message(Some(StrBytes::from_string(message)))
+}
+
+/// Handles ConsumerGroupDescribe: returns each group's epochs, members and assignments.
+pub(crate) async fn describe<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    context: &Context<'_>,
+    request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
+    let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+    // Deduplicate groups, so that a small, repetitive request cannot produce a large response.
+    for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
+        let found = find(frontend, context, id).await;
+        let state = frontend.broker.metadata().state();
+        let mut group = match found.and_then(|it| described_group(context, &state, &it)) {
+            Ok(group) => group,
+            Err((error, message)) => described::DescribedGroup::default()
+                .with_error_code(error.code())
+                .with_error_message(Some(StrBytes::from_string(message))),
+        };
+        if request.include_authorized_operations && group.error_code == 0 {
+            group.authorized_operations = context.access.group_operations(id);
+        }
+        groups.push(group.with_group_id(id.clone()));
+    }
+    ConsumerGroupDescribeResponse::default().with_groups(groups)
+}
+
+async fn find<R: Runtime>(
+    frontend: &KafkaFrontend<R>,
+    context: &Context<'_>,
+    id: &StrBytes,
+) -> Result<ConsumerDescription, ApiError> {
+    if !frontend.broker.settings().consumer_groups.is_enabled {
+        return Err(disabled());
+    }
+    context
+        .access
+        .group(Operation::Describe, id)
+        .map_err(explained)?;
+    if id.is_empty() {
+        return Err(rejected(id, GroupError::InvalidGroupId));
+    }
+    let shard = frontend.groups.shard(id).map_err(unavailable)?;
+    let shard = shard.ok_or_else(|| rejected(id, GroupError::GroupNotFound))?;
+    let response = shard.submit_write(|token| Event::ConsumerDescribe(token, to_arc_str(id)));
+    match response.await.map_err(unavailable)? {
+        Response::ConsumerDescribe(result) => result.map_err(|error| rejected(id, error)),
+        other => unexpected_response(&other),
+    }
+}
+
+/// As in Kafka, fails if the client may not describe a topic that the assignments would name.
+fn described_group(
+    context: &Context<'_>,
+    state: &MetadataState,
+    group: &ConsumerDescription,
+) -> Result<described::DescribedGroup, ApiError> {
+    let mut topics = BTreeSet::new();
+    for member in &group.members {
+        topics.extend(member.assignment.keys().chain(member.target.keys()));
+    }
+    let mut topics = topics.into_iter().filter_map(|id| state.topic_by_id(*id));
+    if !topics.all(|topic| context.access.sees(ResourceType::Topic, &topic.name)) {
+        let why = "The group is assigned a topic that the client is not authorized to describe.";
+        return Err((ResponseError::TopicAuthorizationFailed, why.to_owned()));
+    }
+    let member = |member| described_member(context.version(), state, member);
+    Ok(described::DescribedGroup::default()
+        .with_group_state(StrBytes::from_static_str(group.state.name()))
+        .with_group_epoch(group.group_epoch)
+        .with_assignment_epoch(group.assignment_epoch)
+        .with_assignor_name(StrBytes::from_static_str(group.assignor.name()))
+        .with_members(group.members.iter().map(member).collect()))
+}
+
+fn described_member(
+    version: i16,
+    state: &MetadataState,
+    member: &DescribedConsumer,
+) -> described::Member {
+    let topics = member.topics.iter().map(|it| TopicName(to_str_bytes(it)));
+    let regex = member.regex.as_ref().map(to_str_bytes).unwrap_or_default();
+    let response = described::Member::default()
+        .with_member_id(to_str_bytes(&member.id))
+        .with_instance_id(member.instance_id.as_ref().map(to_str_bytes))
+        .with_rack_id(member.rack_id.as_ref().map(to_str_bytes))
+        .with_member_epoch(member.epoch)
+        .with_client_id(to_str_bytes(&member.client_id))
+        .with_client_host(to_str_bytes(&member.client_host))
+        .with_subscribed_topic_names(topics.collect())
+        .with_subscribed_topic_regex(Some(regex))
+        .with_assignment(described_assignment(state, &member.assignment))
+        .with_target_assignment(described_assignment(state, &member.target));
+    // Source: KIP-1099.
+    match (version, member.protocol) {
+        (0, _) => response,
+        (_, GroupType::Classic) => response.with_member_type(0),
+        (_, GroupType::Consumer) => response.with_member_type(1),
+    }
+}
+
+/// Omits deleted topics, which have no name.
+fn described_assignment(state: &MetadataState, assignment: &Assignment) -> described::Assignment {
+    let topics = assignment.iter().filter_map(|(id, partitions)| {
+        let name = TopicName(to_str_bytes(&state.topic_by_id(*id)?.name));
+        let topic = described::TopicPartitions::default()
+            .with_topic_id(id.uuid())
+            .with_topic_name(name);
+        Some(topic.with_partitions(indexes(partitions)))
+    });
+    described::Assignment::default().with_topic_partitions(topics.collect())
+}
+
+fn indexes(partitions: &BTreeSet<u32>) -> Vec<i32> {
+    partitions.iter().map(|it| it.cast_signed()).collect()
+}
+
+fn rejected(group: &str, error: GroupError) -> ApiError {
+    let message = match error {
+        GroupError::GroupNotFound => format!("Group {group} not found."),
+        GroupError::NotConsumerGroup => format!("Group {group} is not a consumer group."),
+        _ => error.to_string(),
+    };
+    (error.wire(), message)
+}
+
+fn unavailable(error: ResponseError) -> ApiError {
+    let why = "The group's coordinator is loading, has moved or cannot write; retry.";
+    (error, why.to_owned())
+}
+
+fn disabled() -> ApiError {
+    let why = "The consumer protocol is not in group.coordinator.rebalance.protocols.";
+    (ResponseError::UnsupportedVersion, why.to_owned())
+}
