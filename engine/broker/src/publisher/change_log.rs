@@ -83,6 +83,7 @@ impl<R: Runtime> Broker<R> {
             }
             MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::BrokerConfigured { .. }
+            | MetadataRecord::GroupConfigured { .. }
             | MetadataRecord::PartitionChanged { .. }
             | MetadataRecord::Cluster { .. }
             | MetadataRecord::UsersInitialized
