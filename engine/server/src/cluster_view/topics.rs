@@ -307,6 +307,7 @@ fn settings(request: &Request<'_>, topic: &Topic) -> Vec<Setting> {
         value: it.value,
         source: match it.source {
             Source::DynamicTopic => "topic",
+            Source::DynamicGroup => "group",
             Source::DynamicBroker | Source::DynamicDefaultBroker | Source::Static => "broker",
             Source::Default => "default",
         },

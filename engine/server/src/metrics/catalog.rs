@@ -179,7 +179,7 @@ metrics! {
     DirtyRatio: Gauge "compaction_dirty_ratio_max" []
         "The largest share of a compacted log's sealed segments that the cleaner has not processed.";
 
-    Groups: Gauge "groups" [state, group_type]
+    Groups: Gauge "groups" [state group_type]
         "Groups that this broker coordinates. The type is `classic` or `consumer` (KIP-848).";
     TransactionalIds: Gauge "transactional_ids" []
         "Transactional ids that this broker coordinates.";

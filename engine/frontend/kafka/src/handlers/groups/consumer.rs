@@ -170,7 +170,7 @@ fn described_group(
     state: &MetadataState,
     group: &ConsumerDescription,
 ) -> Result<described::DescribedGroup, ApiError> {
-    let mut topics = BTreeSet::new();
+    let mut topics: BTreeSet<&TopicId> = BTreeSet::new();
     for member in &group.members {
         topics.extend(member.assignment.keys().chain(member.target.keys()));
     }
