@@ -10,6 +10,22 @@ use std::sync::Arc;
 pub struct LeaderEpoch(pub u32);
 
 impl LeaderEpoch {
+    /// The largest epoch that Kafka's protocol can carry.
+    pub const MAX: Self = Self(i32::MAX as u32);
+
+    /// Returns the next epoch, or [`LeaderEpoch::MAX`] again. Only a partition that was imported
+    /// with a huge epoch gets there, and it is limited to one replica, which cannot diverge.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0.saturating_add(1)).min(Self::MAX)
+    }
+
+    /// Whether so few epochs are left that the partition must not get more replicas.
+    #[must_use]
+    pub fn is_nearly_exhausted(self) -> bool {
+        self.0 > Self::MAX.0 - (1 << 24)
+    }
+
     /// Returns the epoch in Kafka's wire representation.
     #[must_use]
     pub fn wire(self) -> i32 {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, LeaderEpoch, TopicId};
+use highwater_types::{BrokerId, TopicId};
 
 use super::MetadataState;
 use super::elect::{BrokerStatus, ElectionContext};
@@ -181,7 +181,7 @@ impl MetadataState {
                         next.in_sync = next.best_without(broker, is_there);
                     }
                     // The next leader may lack committed records.
-                    next.unclean = LeaderEpoch(state.leader_epoch.0 + 1);
+                    next.unclean = state.leader_epoch.next();
                 }
                 if loss == Loss::Partial {
                     // This broker lacks at most the newest records; other replicas may lack far
@@ -193,7 +193,7 @@ impl MetadataState {
                 }
                 if next.leader == Some(broker) && !next.in_sync.contains(&broker) {
                     next.leader = None;
-                    next.leader_epoch.0 += 1;
+                    next.leader_epoch = next.leader_epoch.next();
                 }
                 records.push(next.changed(topic.id, partition));
             }

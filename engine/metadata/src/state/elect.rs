@@ -150,7 +150,7 @@ impl PartitionState {
             || (over.is_some() && self.leader == over)
             || self.replicas != next.replicas;
         if ended {
-            next.leader_epoch.0 += 1;
+            next.leader_epoch = next.leader_epoch.next();
         }
         if !next
             .in_sync
@@ -384,7 +384,7 @@ impl MetadataState {
         }
         let mut next = state.clone();
         next.leader = Some(wanted);
-        next.leader_epoch.0 += 1;
+        next.leader_epoch = next.leader_epoch.next();
         next.partition_epoch += 1;
         next.check();
         Ok(changed(next))

@@ -20,6 +20,12 @@ pub enum ReassignError {
     /// There is no reassignment to cancel.
     #[error("no reassignment of this partition is in progress")]
     NothingToCancel,
+    /// Replicas would run out of leader epochs, without which they cannot detect divergence.
+    #[error(
+        "the partition's leader epoch is too close to 2^31 for more replicas: copy its records to \
+         a new topic"
+    )]
+    EpochsExhausted,
 }
 
 impl MetadataState {
@@ -52,6 +58,9 @@ impl MetadataState {
         };
         let is_new = |broker: &&BrokerId| !before.contains(broker);
         next.adding = target.iter().filter(is_new).copied().collect();
+        if !next.adding.is_empty() && state.leader_epoch.is_nearly_exhausted() {
+            return Err(ReassignError::EpochsExhausted);
+        }
         let goes = |broker: &&BrokerId| !target.contains(broker);
         next.removing = before.iter().filter(goes).copied().collect();
         next.replicas = target;
@@ -89,7 +98,7 @@ impl MetadataState {
         let goes = |broker: &BrokerId| !next.replicas.contains(broker);
         let ends = next.leader != state.leader || state.replicas.iter().any(goes);
         if ends && next.leader_epoch == state.leader_epoch {
-            next.leader_epoch.0 += 1;
+            next.leader_epoch = next.leader_epoch.next();
         }
         next.check();
         Ok(Some(MetadataRecord::PartitionChanged {

@@ -121,6 +121,7 @@ impl WireCode for ReassignError {
             Self::Unknown => ResponseError::UnknownTopicOrPartition,
             Self::Assignment(error) => error.wire(),
             Self::NothingToCancel => ResponseError::NoReassignmentInProgress,
+            Self::EpochsExhausted => ResponseError::InvalidReplicaAssignment,
         }
     }
 }
