@@ -5,6 +5,7 @@
 
 pub mod blocking;
 mod budget;
+pub mod bulk_load;
 mod clock;
 pub mod disk;
 pub mod kv;

@@ -18,6 +18,7 @@ pub mod failure;
 pub mod format;
 pub mod generate;
 pub mod group;
+mod import;
 mod interrupt;
 pub mod jsonl;
 mod lines;
@@ -135,6 +136,8 @@ enum Command {
     /// Inspect and repair the files of a data directory.
     #[command(subcommand)]
     Log(log::LogCommand),
+    /// Create a data directory from the data directories of stopped Kafka brokers.
+    Import(import::ImportArgs),
     /// Show, check and change broker settings.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -232,6 +235,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Bench(args) => bench::run(&args),
         Command::Demo(args) => demo::run(&args),
         Command::Log(command) => log::run(command),
+        Command::Import(args) => import::run(&args),
         Command::Config(command) => config::run(command),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),

@@ -55,7 +55,7 @@ pub use cluster::ClusterConfig;
 pub use config::BrokerConfig;
 pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use frontend::{Frontend, PeerResponse};
-pub use lifecycle::start::{StartError, StartReport, Startup};
+pub use lifecycle::start::{KV_DIR, StartError, StartReport, Startup};
 pub use limits::disk_space::DiskSpace;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use limits::response_memory::ResponseMemory;

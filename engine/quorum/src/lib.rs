@@ -37,5 +37,5 @@ pub use error::{ChangeError, Corruption, OpenError};
 pub use journal::{DIR_NAME, Truncation};
 pub use machine::{Committed, Machine, Role, Transport};
 pub use members::Change;
-pub use quorum::{Options, Quorum, Recovery, StartMode, read_log};
+pub use quorum::{Options, Quorum, Recovery, StartMode, bootstrap_journal, read_log};
 pub use status::{Member, Status};

@@ -12,8 +12,8 @@ use crate::consensus::InitialState;
 use crate::entry::{Body, HardState, LogId, Snapshot};
 use crate::error::{ChangeError, OpenError};
 use crate::inbox::{Proposal, Shared};
-use crate::journal::frame::FullState;
-use crate::journal::{DIR_NAME, Journal, Truncation, number_of, recover};
+use crate::journal::frame::{FullState, encode_start};
+use crate::journal::{DIR_NAME, Journal, Truncation, journal_path, number_of, recover};
 use crate::machine::{Committed, Machine, Transport};
 use crate::members::{Change, Members};
 use crate::raft::Raft;
@@ -264,6 +264,14 @@ fn bootstrap_log(me: BrokerId, state: Bytes) -> FullState {
         },
         entries: Vec::new(),
     }
+}
+
+/// Returns the path and content of the journal that [`StartMode::Bootstrap`] writes, for a tool that
+/// creates a data directory without running a node.
+#[must_use]
+pub fn bootstrap_journal(me: BrokerId, snapshot: Bytes) -> (String, Bytes) {
+    let content = encode_start(1, &bootstrap_log(me, snapshot));
+    (journal_path(1), Bytes::from(content))
 }
 
 /// Applies all entries that are known to be committed to the state machine.

@@ -309,7 +309,8 @@ impl<R: Runtime, S: Service> Shards<R, S> {
 /// of Java's `hashCode` of the key, modulo the partition count.
 ///
 /// Source: Kafka's `Utils.abs`, which returns 0 for `Integer.MIN_VALUE`.
-fn partition_of(key: &str, partition_count: usize) -> usize {
+#[must_use]
+pub fn partition_of(key: &str, partition_count: usize) -> usize {
     let hash = key.encode_utf16().fold(0i32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))
     });

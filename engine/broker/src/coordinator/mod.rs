@@ -15,7 +15,7 @@ use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_runtime::Runtime;
 use highwater_types::LeaderEpoch;
 
-pub use coordinators::Coordinators;
+pub use coordinators::{Coordinators, partition_of};
 pub use shard::Shard;
 
 use crate::Broker;

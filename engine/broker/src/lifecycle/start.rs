@@ -27,7 +27,7 @@ use crate::publisher::no_effect_log::NoEffectLog;
 use crate::{Broker, BrokerConfig, BrokerCounters};
 
 /// The index store's directory within the data directory.
-const KV_DIR: &str = "index";
+pub const KV_DIR: &str = "index";
 
 /// The lock file of the data directory. The production runtime creates it before the engine opens
 /// the directory.

@@ -140,6 +140,12 @@ pub(super) fn decode(
 }
 
 impl TransactionMetadata {
+    /// Encodes this state as the record of the transactional id `id`.
+    #[must_use]
+    pub fn record(&self, id: &str) -> Record {
+        record(id, Some(self))
+    }
+
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + 20 * self.partitions.len());
         out.put_u16(VERSION);

@@ -148,6 +148,14 @@ impl<R: Runtime> Metadata<R> {
     }
 }
 
+/// Returns the path and content of the quorum's journal for a new cluster with the metadata `state`,
+/// whose only voter is `broker`. `state` must have a cluster id.
+#[must_use]
+pub fn bootstrap_journal(broker: BrokerId, state: &MetadataState) -> (String, Bytes) {
+    assert!(state.has_cluster_id(), "a new cluster needs an id");
+    highwater_quorum::bootstrap_journal(broker, codec::encode_all(&state.records()).into())
+}
+
 /// The transport of a node without peers: drops every message.
 struct NullTransport;
 

@@ -108,7 +108,7 @@ pub(super) fn len(value: i64) -> usize {
 
 /// Appends `value`. A 32-bit number has the same bytes as the equal 64-bit number.
 #[inline]
-pub(super) fn put(value: i64, out: &mut BytesMut) {
+pub fn put(value: i64, out: &mut BytesMut) {
     let mut bytes = [0; LEN_MAX];
     let len = write(value, &mut bytes, 0);
     out.put_slice(&bytes[..len]);
