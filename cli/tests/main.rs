@@ -9,6 +9,7 @@ mod compatibility;
 mod end_to_end;
 mod harness;
 mod http;
+mod import;
 mod kafka_logs;
 mod kafka_settings;
 mod limits;

@@ -70,7 +70,8 @@ pub struct TopicMetadata {
 pub struct PartitionMetadata {
     /// The newest leader epoch, which clients may have seen although no record has it.
     pub leader_epoch: LeaderEpoch,
-    /// The ids of the brokers in the ISR.
+    /// The ids of the brokers in the ISR. It becomes empty when all brokers stop (KIP-966); this is
+    /// then the last one that was not, or empty if that is unknown.
     pub isr: Vec<i32>,
 }
 
@@ -143,7 +144,10 @@ impl ClusterMetadata {
         let partition = topic.partitions.get_mut(&index).ok_or(Malformed)?;
         for (tag, mut field) in fields.tagged()? {
             if tag == TAG_ISR {
-                partition.isr = field.i32s()?;
+                let isr = field.i32s()?;
+                if !isr.is_empty() {
+                    partition.isr = isr;
+                }
             } else if tag == TAG_LEADER && field.i32()? != LEADER_UNCHANGED {
                 // The record has no epoch: naming a leader, even the same one, increments it.
                 partition.leader_epoch = partition.leader_epoch.next();

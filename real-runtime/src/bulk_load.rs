@@ -237,7 +237,8 @@ impl BulkLoader {
         let checkpoint = LogCheckpoint {
             clean: true,
             segment: SegmentNo(0),
-            position: 0,
+            // With position 0, recovery assumes that nothing was ever durable.
+            position: 1,
             synced: offsets.end,
             log_start: offsets.start,
             next_segment: SegmentNo(1),

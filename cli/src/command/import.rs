@@ -84,7 +84,10 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     report.end_progress();
     let summary = imported.and_then(|summary| source.lock().map(|()| summary));
     let summary = summary.map_err(|failure| Failure {
-        message: format!("{failure} Nothing was imported."),
+        message: format!(
+            "{}. Nothing was imported.",
+            failure.message.trim_end_matches('.')
+        ),
         ..failure
     })?;
     staging.commit()?;

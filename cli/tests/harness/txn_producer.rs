@@ -140,7 +140,7 @@ impl TxnProducer {
 }
 
 /// Repeats `request` while the `code` of its response is in [`RETRIED`].
-fn retried<Q: Request>(
+pub fn retried<Q: Request>(
     addr: &str,
     request: &Q,
     version: i16,

@@ -177,7 +177,8 @@ impl<'a> Importer<'a> {
     /// Warns if Kafka's metadata says that the imported `replica` may lack committed records.
     pub(super) fn check_in_sync(&self, topic: &TopicReplicas<'_>, replica: &Replica) {
         let (name, index) = (&replica.dir.topic, replica.dir.partition);
-        let Some(known) = topic.known.and_then(|it| it.partitions.get(&index)) else {
+        let known = topic.known.and_then(|it| it.partitions.get(&index));
+        let Some(known) = known.filter(|it| !it.isr.is_empty()) else {
             return;
         };
         let is_out_of_sync = |other: &&Replica| {
