@@ -335,6 +335,7 @@ mod tests {
                 header,
                 payload: &payload,
                 from: Offset(0),
+                has_timestamps: true,
                 inner_base: 0,
             };
             converter.push(&batch, sink)?;

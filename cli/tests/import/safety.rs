@@ -55,9 +55,12 @@ fn an_interrupted_import_removes_what_it_wrote() {
     let mut stdout = child.stdout.take().expect("it is a pipe");
     // SAFETY: `kill` takes no pointers, and the child has not been reaped, so its pid is valid.
     assert_eq!(unsafe { libc::kill(child.id() as i32, libc::SIGINT) }, 0);
-    eventually("the signal to be taken", || {
-        let status = fs::read_to_string(format!("/proc/{}/status", child.id()));
-        status.is_ok_and(|it| it.contains("ShdPnd:\t0000000000000000"))
+    eventually("the signal to be handled", || {
+        let threads = fs::read_dir(format!("/proc/{}/task", child.id())).expect("it runs");
+        threads.flatten().all(|thread| {
+            let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            status.contains("ShdPnd:\t0000000000000000") && status.contains("State:\tS")
+        })
     });
     io::copy(&mut stdout, &mut io::sink()).expect("it is a pipe");
     assert_eq!(child.wait().expect("it is our child").code(), Some(1));
