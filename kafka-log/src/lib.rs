@@ -33,6 +33,7 @@ mod record;
 mod segment_reader;
 mod summary;
 mod window;
+pub mod write;
 
 pub use batch::{Batch, Marker, TimestampType};
 pub use data_dir::{DataDir, PartitionDir};

@@ -14,6 +14,7 @@ pub mod consume;
 pub mod demo;
 pub mod doctor;
 pub mod each;
+pub mod export;
 pub mod failure;
 pub mod format;
 pub mod generate;
@@ -133,6 +134,9 @@ enum Command {
     Bench(bench::BenchArgs),
     /// Show MQTT sensors arriving as Kafka records.
     Demo(demo::DemoArgs),
+    /// Write the topics of stopped brokers as a data directory for Apache Kafka.
+    #[command(after_help = export::EXAMPLES)]
+    Export(export::ExportArgs),
     /// Inspect and repair the files of a data directory.
     #[command(subcommand)]
     Log(log::LogCommand),
@@ -234,6 +238,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Doctor(args) => doctor::run(args),
         Command::Bench(args) => bench::run(&args),
         Command::Demo(args) => demo::run(&args),
+        Command::Export(args) => export::run(&args),
         Command::Log(command) => log::run(command),
         Command::Import(args) => import::run(&args),
         Command::Config(command) => config::run(command),

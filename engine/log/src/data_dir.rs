@@ -31,7 +31,7 @@ use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::LogCheckpoint;
 
-pub use identity::older_format_version;
+pub use identity::{older_format_version, stored_node_id};
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
 use possible_loss::PossibleLosses;
 

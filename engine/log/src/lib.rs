@@ -37,7 +37,7 @@ pub use config::{CompactionConfig, LogConfig, OpenOptions};
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
     DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
-    older_format_version, read_checkpoints,
+    older_format_version, read_checkpoints, stored_node_id,
 };
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use index::delete_partition_index;

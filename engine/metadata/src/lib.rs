@@ -23,5 +23,5 @@ pub use metadata::{
 };
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};
-pub use state_machine::{MetadataStateMachine, read_state};
+pub use state_machine::{MetadataStateMachine, read_state, read_state_at_end};
 pub use users::{CredentialChange, USER_NAME_BYTES_MAX, Users};

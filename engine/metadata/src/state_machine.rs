@@ -188,9 +188,21 @@ impl MetadataStateMachine {
 /// # Errors
 /// [`ReadStateError`], which names the file.
 pub fn read_state<D: Disk>(disk: &D) -> Result<Option<Arc<MetadataState>>, ReadStateError> {
+    Ok(read_state_at_end(disk)?.map(|(state, _)| state))
+}
+
+/// Like [`read_state`], and also returns the index of the last entry, which tells the newer of two
+/// directories.
+///
+/// # Errors
+/// [`ReadStateError`], which names the file.
+pub fn read_state_at_end<D: Disk>(
+    disk: &D,
+) -> Result<Option<(Arc<MetadataState>, u64)>, ReadStateError> {
     let state_machine = MetadataStateMachine::new(BrokerId(1), Arc::default());
     let found = read_log(disk, &state_machine)?;
-    Ok(found.then(|| state_machine.state()))
+    let index = state_machine.lock().applied();
+    Ok(found.then(|| (state_machine.state(), index)))
 }
 
 impl Inner {

@@ -128,10 +128,12 @@ pub(super) fn record(id: &str, metadata: Option<&TransactionMetadata>) -> Record
     }
 }
 
-/// The inverse of [`record`].
-pub(super) fn decode(
-    record: &Record,
-) -> Result<(Arc<str>, Option<TransactionMetadata>), RecordError> {
+/// Decodes a record of `__transaction_state` into the transactional id and its state, which is
+/// `None` for a tombstone.
+///
+/// # Errors
+/// [`RecordError`]: the partition's transactional ids must not be served.
+pub fn decode(record: &Record) -> Result<(Arc<str>, Option<TransactionMetadata>), RecordError> {
     let mut key = Input::after(TYPE, &record.key)?;
     let id = key.str()?;
     key.end()?;

@@ -67,6 +67,15 @@ pub fn older_format_version(content: &[u8]) -> Option<u8> {
     }
 }
 
+/// Decodes the node id from `content`, a `highwater.meta`, for tools that read a directory without
+/// opening it.
+///
+/// # Errors
+/// [`DataDirError`] if the content is corrupt or has another version.
+pub fn stored_node_id(content: &[u8]) -> Result<BrokerId, DataDirError> {
+    Ok(decode(content)?.node_id)
+}
+
 fn check(identity: Identity, options: &DataDirOptions) -> Result<Identity, DataDirError> {
     if identity.node_id != options.node_id {
         return Err(DataDirError::OtherNode {
