@@ -64,6 +64,7 @@ const COMMANDS: &[&[&str]] = &[
     &["doctor"],
     &["bench"],
     &["demo"],
+    &["export"],
     &["log"],
     &["log", "dump"],
     &["log", "verify"],

@@ -7,6 +7,7 @@ mod compacted;
 mod compaction;
 mod compatibility;
 mod end_to_end;
+mod export;
 mod harness;
 mod http;
 mod import;
