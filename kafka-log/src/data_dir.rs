@@ -128,6 +128,9 @@ impl DataDir {
         if OTHER_NAMES.contains(&written) || CHECKPOINTS.iter().any(|(name, _)| *name == written) {
             return Ok(());
         }
+        if crate::write::restore_file::ALL.contains(&name) {
+            return Ok(());
+        }
         // A link to a disk that is not mounted is a partition, and fails when it is opened.
         let is_directory = fs::metadata(&path).map_or(true, |found| found.is_dir());
         match file_name::topic_partition(name).filter(|_| is_directory) {

@@ -18,6 +18,20 @@ use highwater_types::{Offset, TopicPartition};
 
 pub use partition_writer::{PartitionOptions, PartitionWriter, WrittenLog};
 
+/// The files of an export that are not Kafka's. A broker ignores them, and so does the reader.
+pub mod restore_file {
+    /// The script that loads the export into a Kafka cluster.
+    pub const SCRIPT: &str = "restore.sh";
+    /// One line of arguments for `kafka-topics.sh --create` per topic.
+    pub const TOPICS: &str = "topics.txt";
+    /// One group id per line.
+    pub const GROUPS: &str = "groups.txt";
+    /// The input of `kafka-consumer-groups.sh --reset-offsets --from-file`.
+    pub const GROUP_OFFSETS: &str = "group-offsets.csv";
+
+    pub(crate) const ALL: [&str; 4] = [SCRIPT, TOPICS, GROUPS, GROUP_OFFSETS];
+}
+
 /// Why a partition directory could not be written. The directory is incomplete: remove it.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {

@@ -13,7 +13,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use clap::Args;
-use highwater_kafka_log::write::{self, PartitionOptions, PartitionWriter, WriteError, WrittenLog};
+use highwater_kafka_log::write::{
+    self, PartitionOptions, PartitionWriter, WriteError, WrittenLog, restore_file,
+};
 use highwater_metadata::Topic;
 use highwater_protocol_kafka::batch::{self, Codec, Compressor};
 use highwater_types::{Offset, ProducerId, TopicPartition};
@@ -254,7 +256,7 @@ fn print(args: &ExportArgs, exported: &Exported) -> Result<(), Failure> {
     }
     if args.output == Output::Table {
         let dir = &args.kafka_log_dir;
-        let script = dir.join(restore_files::SCRIPT_FILE);
+        let script = dir.join(restore_file::SCRIPT);
         let script = script.display();
         writeln!(
             io::stdout(),

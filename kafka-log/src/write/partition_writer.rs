@@ -12,6 +12,7 @@ use highwater_types::{Offset, ProducerId, TopicId};
 use super::producers::Producers;
 use super::segment_writer::SegmentWriter;
 use super::{WriteError, at, checkpoint_text, sync_dir, write_file};
+use crate::Batch;
 
 /// The properties of the log to write.
 #[derive(Clone, Copy, Debug)]
@@ -190,7 +191,7 @@ impl PartitionWriter {
         if header.attributes & BatchFacts::CONTROL == 0 {
             self.written.record_count += u64::from(header.record_count.unsigned_abs());
             self.producers.add_batch(header);
-        } else if let Some(marker) = marker_of(batch)?
+        } else if let Some(marker) = Batch::of_encoded(batch).and_then(|batch| batch.marker())
             && let Some(aborted) = self.producers.add_marker(header, marker)
         {
             segment.add_aborted(&aborted);
@@ -239,25 +240,4 @@ impl PartitionWriter {
     fn last_epoch(&self) -> i32 {
         self.epochs.last().map_or(-1, |(epoch, _)| *epoch)
     }
-}
-
-/// Decodes the control batch `batch`. `None` if it is empty or no transaction marker.
-fn marker_of(batch: &[u8]) -> Result<Option<TransactionMarker>, WriteError> {
-    let batches = batch::read(batch)?;
-    let Some(record) = batches.first().and_then(|batch| batch.records.first()) else {
-        return Ok(None);
-    };
-    let outcome = match record.key.as_deref() {
-        Some([_, _, 0, 0, ..]) => TransactionOutcome::Abort,
-        Some([_, _, 0, 1, ..]) => TransactionOutcome::Commit,
-        _ => return Ok(None),
-    };
-    let coordinator_epoch = match record.value.as_deref() {
-        Some(&[_, _, a, b, c, d, ..]) => i32::from_be_bytes([a, b, c, d]),
-        _ => -1,
-    };
-    Ok(Some(TransactionMarker {
-        outcome,
-        coordinator_epoch,
-    }))
 }

@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BufMut;
 use highwater_protocol_kafka::batch::BatchHeader;
-use highwater_record::{BatchFacts, TransactionMarker, TransactionOutcome, crc};
+use highwater_record::{BatchFacts, TransactionOutcome, crc};
+
+use crate::Marker;
 
 /// Kafka's default `producer.id.expiration.ms`.
 const EXPIRATION_MS: i64 = 86_400_000;
@@ -67,11 +69,7 @@ impl Producers {
 
     /// Applies a transaction marker. Returns the transaction if it is aborted and has a batch in
     /// the log.
-    pub(super) fn add_marker(
-        &mut self,
-        header: &BatchHeader,
-        marker: TransactionMarker,
-    ) -> Option<Aborted> {
+    pub(super) fn add_marker(&mut self, header: &BatchHeader, marker: Marker) -> Option<Aborted> {
         let entry = self.entry(header);
         entry.coordinator_epoch = marker.coordinator_epoch;
         let first_offset = entry.transaction_start.take()?;

@@ -9,6 +9,7 @@ use highwater_types::{ProducerId, TopicId};
 use tempfile::TempDir;
 
 use super::*;
+use crate::{DataDir, Start};
 
 const NOW_MS: i64 = 1_700_000_000_000;
 
@@ -116,6 +117,38 @@ fn marker(base: i64, producer: i64, outcome: TransactionOutcome) -> WireBatch {
     let mut batch = placed(batch, base).with_producer(producer, 0, -1);
     batch.header.attributes = BatchFacts::TRANSACTIONAL | BatchFacts::CONTROL;
     batch
+}
+
+#[test]
+fn the_reader_finds_the_same_batches_and_no_fault() {
+    let first: Vec<_> = (0..9).map(|n| data(5 * n, 3, 100 - n)).collect();
+    let second = [
+        transactional(50, 5),
+        data(51, 9, 200),
+        marker(60, 5, TransactionOutcome::Abort),
+        empty(61, 70),
+    ];
+    let written = write(options(1), &[&first, &second]);
+    let of = TopicPartition {
+        topic: "t".into(),
+        partition: 0,
+    };
+    write_checkpoints(written.root.path(), &[(of, written.log)]).expect("written");
+
+    let dir = DataDir::open(written.root.path()).expect("a data directory");
+    let partition = dir.partitions[0].open().expect("a partition");
+    let mut reader = partition.read(Start::LogStart);
+    for expected in first.into_iter().chain(second) {
+        let found = reader.next_batch().expect("readable").expect("a batch");
+        assert!(found.raw == batch::write(&in_epoch(expected, 0), Codec::None));
+    }
+    let summary = reader.finish().expect("readable");
+    assert_eq!(
+        (summary.log_start, summary.log_end),
+        (Offset(1), Offset(71))
+    );
+    assert_eq!(summary.aborted.len(), 1);
+    assert!(summary.faults.listed().is_empty() && dir.faults.listed().is_empty());
 }
 
 #[test]

@@ -6,15 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use highwater_kafka_log::write::{WriteError, write_file};
+use highwater_kafka_log::write::{WriteError, restore_file, write_file};
 use highwater_metadata::Topic;
 use highwater_metadata::settings::{Configs, TOPIC_KEYS};
 
 use super::coordinators::GroupOffsets;
 use super::source::Source;
 use crate::command::output;
-
-pub(super) const SCRIPT_FILE: &str = "restore.sh";
 
 /// Settings that Kafka lacks, or that name brokers of the exported cluster.
 const OMITTED_SETTINGS: [&str; 4] = [
@@ -54,7 +52,7 @@ pub(super) fn write_topics(
             output::count(unlimited_count, "topic")
         ));
     }
-    write_file(&dir.join("topics.txt"), text.as_bytes())
+    write_file(&dir.join(restore_file::TOPICS), text.as_bytes())
 }
 
 /// The overrides of `topic` and the dynamic broker defaults, as far as Kafka accepts them.
@@ -104,14 +102,14 @@ pub(super) fn write_groups(dir: &Path, offsets: &GroupOffsets) -> Result<usize, 
         let quoted = group.replace('"', "\"\"");
         let _ = writeln!(csv, "\"{quoted}\",{topic},{partition},{offset}");
     }
-    write_file(&dir.join("group-offsets.csv"), csv.as_bytes())?;
-    write_file(&dir.join("groups.txt"), ids.as_bytes())?;
+    write_file(&dir.join(restore_file::GROUP_OFFSETS), csv.as_bytes())?;
+    write_file(&dir.join(restore_file::GROUPS), ids.as_bytes())?;
     Ok(group_count)
 }
 
 /// Writes the script that loads the export into a Kafka cluster.
 pub(super) fn write_script(dir: &Path) -> Result<(), WriteError> {
-    let path = dir.join(SCRIPT_FILE);
+    let path = dir.join(restore_file::SCRIPT);
     write_file(&path, include_bytes!("restore.sh"))?;
     // On a file system without modes, `bash restore.sh` runs it.
     let _ = fs::set_permissions(path, Permissions::from_mode(0o755));
