@@ -76,7 +76,7 @@ impl Fixture {
     fn failure(&self, code: i32, more: &[&str]) -> String {
         let (found, message) = self.export_of(&[self.path("data")], more);
         assert_eq!(found, Some(code), "{message}");
-        assert!(!self.path("out").exists() && !self.path("out.highwater-partial").exists());
+        assert!(!self.path("out").exists());
         message
     }
 
@@ -301,15 +301,15 @@ fn a_torn_tail_after_a_crash_is_left_out() {
 #[test]
 fn an_interrupted_export_is_replaced_but_a_complete_one_is_not() {
     let fixture = Fixture::with_records();
-    fs::create_dir_all(fixture.path("out.highwater-partial/old-0")).expect("created");
+    fs::create_dir_all(fixture.path("out/export.tmp/old-0")).expect("created");
     fixture.export(&[]);
     assert_eq!(fixture.exported("partition", "topic"), ["t"]);
-    assert!(!fixture.path("out.highwater-partial").exists());
+    assert!(!fixture.path("out/export.tmp").exists());
 
     fs::write(fixture.path("out/mine"), "mine").expect("written");
     let (code, message) = fixture.export_of(&[fixture.path("data")], &[]);
     assert!(
-        code == Some(1) && message.contains("is not empty"),
+        code == Some(2) && message.contains("is not empty"),
         "{message}"
     );
     assert_eq!(fixture.read("out/mine"), "mine");

@@ -92,10 +92,7 @@ pub fn write_file(path: &Path, content: &[u8]) -> Result<(), WriteError> {
 }
 
 /// Makes the entries of the directory `path` durable.
-///
-/// # Errors
-/// [`WriteError::Io`].
-pub fn sync_dir(path: &Path) -> Result<(), WriteError> {
+fn sync_dir(path: &Path) -> Result<(), WriteError> {
     let dir = File::open(path).map_err(at(path))?;
     dir.sync_all().map_err(at(path))
 }

@@ -4,7 +4,6 @@ mod coordinators;
 mod log_files;
 mod restore_files;
 mod source;
-mod staging;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -25,10 +24,10 @@ use serde_json::json;
 use super::failure::{Failure, exit};
 use super::interrupt;
 use super::output::{self, Output};
+use super::staging::{Layout, Staging};
 use coordinators::{Decisions, GroupOffsets};
 use log_files::LogFiles;
 use source::Source;
-use staging::Staging;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -43,6 +42,15 @@ cluster: see docs/migration.md. Exit code 6 if a log is corrupt.";
 
 /// How often progress is printed if standard error is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Kafka does not start on a directory with a subdirectory that is not a partition.
+const LAYOUT: Layout = Layout {
+    command: "export",
+    source: "the data directory",
+    option: "--kafka-log-dir",
+    staging: "export.tmp",
+    commit_file: restore_file::SCRIPT,
+};
 
 /// Arguments of `export`.
 #[derive(Args)]
@@ -95,7 +103,7 @@ fn export(args: &ExportArgs) -> Result<Exported, Failure> {
     for topic in &topics {
         logs.push(source.logs_of(topic)?);
     }
-    let staging = Staging::create(&args.kafka_log_dir, &args.data_dir)?;
+    let staging = Staging::create(&LAYOUT, &args.kafka_log_dir, &args.data_dir)?;
     let decisions = Decisions::read(&source)?;
     let offsets = GroupOffsets::read(&source, &topics, &decisions)?;
 
@@ -122,7 +130,7 @@ fn export(args: &ExportArgs) -> Result<Exported, Failure> {
     restore_files::write_topics(staging.path(), &source, &topics)?;
     let group_count = restore_files::write_groups(staging.path(), &offsets)?;
     restore_files::write_script(staging.path())?;
-    staging.publish()?;
+    staging.commit()?;
     Ok(Exported {
         logs: written,
         group_count,

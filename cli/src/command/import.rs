@@ -12,7 +12,6 @@ mod replicas;
 mod report;
 mod settings;
 mod source;
-mod staging;
 mod topics;
 
 use std::path::PathBuf;
@@ -27,10 +26,10 @@ use highwater_types::BrokerId;
 use super::failure::{Failure, exit};
 use super::interrupt;
 use super::output::{self, Output};
+use super::staging::{Layout, Staging};
 use replicas::ReplicaReader;
 use report::Report;
 use source::Source;
-use staging::Staging;
 use topics::Importer;
 
 const EXAMPLES: &str = "\
@@ -52,6 +51,15 @@ const PRODUCER_IDS_END: i64 = 1 << 62;
 
 /// Without Kafka's metadata, this many ids are skipped for producers that have no record.
 const PRODUCER_IDS_MARGIN: i64 = 1_000_000;
+
+/// A broker rejects a directory that has files but no `highwater.meta`.
+const LAYOUT: Layout = Layout {
+    command: "import",
+    source: "Kafka's directory",
+    option: "--data-dir",
+    staging: "import.tmp",
+    commit_file: crate::inspect::META_FILE,
+};
 
 /// Arguments of `import`.
 #[derive(Args)]
@@ -78,7 +86,7 @@ pub struct ImportArgs {
 pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     interrupt::catch()?;
     let mut source = Source::open(&args.kafka_log_dir)?;
-    let staging = Staging::create(&args.data_dir, &args.kafka_log_dir)?;
+    let staging = Staging::create(&LAYOUT, &args.data_dir, &args.kafka_log_dir)?;
     let report = Report::new(args.output, args.salvage, source.log_len());
     let imported = import(args, &source, &staging, &report);
     report.end_progress();

@@ -36,6 +36,7 @@ pub mod quota;
 mod scratch;
 pub mod secure;
 pub mod session;
+mod staging;
 pub mod start;
 pub mod subscribe;
 mod terminal;

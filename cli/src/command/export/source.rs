@@ -188,7 +188,7 @@ impl Source {
 impl BrokerDir {
     fn open(dir: &Path) -> Result<Self, Failure> {
         let shown = dir.display();
-        let Ok(identity) = fs::read(dir.join("highwater.meta")) else {
+        let Ok(identity) = fs::read(dir.join(inspect::META_FILE)) else {
             return Err(Failure::failed(match inspect::data_directory_in(dir) {
                 Some(one) => format!(
                     "{shown} is not a data directory, but contains some. Repeat --data-dir for \
