@@ -102,6 +102,9 @@ impl PartitionWriter {
     }
 
     /// Makes the next batch start a new segment. Segments also roll at 1 GiB and at 2^31 offsets.
+    ///
+    /// Has no effect while no record of the segment has a timestamp. Kafka dates such a segment by
+    /// its modification time, and ends every search for an earlier time in it without a result.
     pub fn roll(&mut self) {
         self.is_roll_due = true;
     }
@@ -182,7 +185,7 @@ impl PartitionWriter {
         let last_offset = header.base_offset + i64::from(header.last_offset_delta);
         let is_roll_due = mem::take(&mut self.is_roll_due);
         let segment = self.segment.as_ref().expect("a segment was started");
-        if !segment.has_room(last_offset, batch.len()) || (is_roll_due && !segment.is_empty()) {
+        if !segment.has_room(last_offset, batch.len()) || (is_roll_due && segment.has_timestamp()) {
             self.start_segment(header.base_offset)?;
         }
         let segment = self.segment.as_mut().expect("a segment was started");

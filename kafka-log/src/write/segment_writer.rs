@@ -69,7 +69,12 @@ impl SegmentWriter {
         &self.path
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether a record has a timestamp.
+    pub(super) fn has_timestamp(&self) -> bool {
+        self.newest.0 >= 0
+    }
+
+    fn is_empty(&self) -> bool {
         self.len == 0
     }
 

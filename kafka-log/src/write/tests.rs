@@ -260,6 +260,12 @@ fn a_segment_spans_less_than_2_to_the_31_offsets() {
 }
 
 #[test]
+fn a_segment_without_timestamps_continues_with_the_next() {
+    let segments: [&[_]; 3] = [&[data(0, 1, -1)], &[data(1, 1, 5)], &[data(2, 1, 6)]];
+    assert_eq!(write(options(0), &segments).segment_bases(), [0, 2, 3]);
+}
+
+#[test]
 fn a_log_without_records_keeps_its_start_offset() {
     let written = write(options(9), &[&[data(0, 3, 1)]]);
     assert_eq!(written.segment_bases(), [9]);
