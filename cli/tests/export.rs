@@ -158,6 +158,7 @@ fn an_export_has_the_records_and_aborted_transactions_of_its_source() {
     let broker = fixture.start(&[]);
     command(&broker, "topic create t -p 2");
     produce(&broker, "t -p 0 -z zstd -H h=1", "a\nb\nc");
+    produce(&broker, "t -p 1", "d");
     command(&broker, "topic delete-records t -p 0 --before 1 --yes");
     let mut producer = TxnProducer::init(&broker.addr, "p", "t");
     for commit in [false, true] {

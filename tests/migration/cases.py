@@ -122,14 +122,14 @@ def produce_workload(driver, broker):
     def records(topic, count, partitions=1):
         return [[f"{topic}-{n % partitions}", f"key {n % 7}", f"value {n} " * 10] for n in range(count)]
 
-    for topic in ("first", "empty", "trimmed", "stamped -c message.timestamp.type=LogAppendTime",
+    for topic in ("first", "empty", "deleted", "stamped -c message.timestamp.type=LogAppendTime",
                   "codecs -c retention.ms=30d -c durability=replicated", "orders -p 2 -c segment.ms=200",
                   "table --compact -c segment.ms=100 -c min.cleanable.dirty.ratio=0 -c compression.type=zstd"):
         broker.command("topic", "create", *topic.split())
     # Kafka gives the same id to its first producer, whose first record has the same sequence number.
     produce("first", records("first", 1))
-    produce("plain", records("stamped", 50) + records("trimmed", 100))
-    broker.command("topic", "delete-records", "trimmed", "-p", "0", "--before", "37", "--yes")
+    produce("plain", records("stamped", 50) + records("deleted", 100))
+    broker.command("topic", "delete-records", "deleted", "-p", "0", "--before", "37", "--yes")
     for codec in ("gzip", "snappy", "lz4", "zstd"):
         produce(codec, records("codecs", 200), codec=codec)
     hidden = set()
@@ -140,21 +140,21 @@ def produce_workload(driver, broker):
     produce("plain", [["table-0", "key 0", None], ["table-0", "last", "value"]])
     hidden |= produce("open", records("orders", 4, 2), end="open", offsets=[["billing", "orders-1", 5]])
     produce("plain", records("orders", 4, 2))
-    broker.command("group", "reset", ODD_GROUP, "--topic", "trimmed", "--to", "40")
+    broker.command("group", "reset", ODD_GROUP, "--topic", "deleted", "--to", "40")
 
     def read(partitions):
         return driver("read", bootstrap=broker.address, partitions=partitions)
 
     eventually("compaction", lambda: len(read(["table-0"])["table-0"]["records"]) == 8)
     expected = Expected("the workload")
-    topics = ["first", "empty", "trimmed", "stamped", "codecs", "orders", "table"]
+    topics = ["first", "empty", "deleted", "stamped", "codecs", "orders", "table"]
     for partition, found in read([*(f"{topic}-0" for topic in topics), "orders-1"]).items():
         expected.starts[partition] = found["start"]
         expected.ends_after_aborts[partition] = found["end"] + partition.startswith("orders")
         expected.records["read_uncommitted"][partition] = found["records"]
         expected.records["read_committed"][partition] = [it for it in found["records"] if (partition, it[0]) not in hidden]
     counts = {partition: len(records) for partition, records in expected.records["read_committed"].items()}
-    equal(counts, {"first-0": 1, "empty-0": 0, "trimmed-0": 63, "stamped-0": 50, "codecs-0": 800, "orders-0": 102,
+    equal(counts, {"first-0": 1, "empty-0": 0, "deleted-0": 63, "stamped-0": 50, "codecs-0": 800, "orders-0": 102,
                    "orders-1": 102, "table-0": 8}, "the committed records of the workload")
-    expected.offsets = [["billing", "orders-0", 12], [ODD_GROUP, "trimmed-0", 40]]
+    expected.offsets = [["billing", "orders-0", 12], [ODD_GROUP, "deleted-0", 40]]
     return expected

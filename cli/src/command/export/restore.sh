@@ -9,7 +9,7 @@
 #        restore.sh finish --bootstrap-server HOST:PORT
 #
 # Options of steps 1 and 3, such as --command-config, go to Kafka's tools, which must be on the PATH
-# or in $KAFKA_HOME/bin. An interrupted step can be repeated.
+# or in $KAFKA_HOME/bin. An interrupted step can be repeated; step 1 then needs --if-not-exists.
 set -euo pipefail
 shopt -s nullglob dotglob
 export_dir=$(cd "$(dirname "$0")" && pwd)
@@ -40,7 +40,10 @@ tool() { # name, arguments...
 create_topics() {
   local line
   while read -r -a line; do
-    tool kafka-topics --create --if-not-exists "${line[@]}" "$@"
+    # An existing topic may have other partitions, or settings that would delete the records.
+    tool kafka-topics --create "${line[@]}" "$@" ||
+      fail "cannot create ${line[0]#*=}. If it exists in Kafka, delete it. To continue an earlier run of this" \
+        "step, add --if-not-exists."
   done <"$export_dir/topics.txt"
   echo "Next: stop all brokers cleanly, and run '$0 install KAFKA_LOG_DIR' on each."
 }
@@ -80,7 +83,7 @@ stage() { # Kafka's log directory, staging directory
     [ -f "$dir/$name/partition.metadata" ] || fail "$dir/$name has no partition.metadata. Nothing was changed."
     for file in "$dir/$name"/*.log; do
       [ ! -s "$file" ] || fail "$dir/$name has records. If the export is not installed yet, delete the topic in" \
-        "Kafka and repeat step 1. Nothing was changed."
+        "Kafka and repeat step 1 with --if-not-exists. Nothing was changed."
     done
     names+=("$name")
   done < <(tail -n +3 "$export_dir/${checkpoints[0]}")
