@@ -52,7 +52,10 @@ enum Command {
         /// Skip the seeds that have no login, ACLs and quotas.
         #[arg(long)]
         secure: bool,
-        /// List how often each coverage event occurred.
+        /// Skip the seeds that have no group with the consumer protocol (KIP-848).
+        #[arg(long)]
+        consumer_group: bool,
+        /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
         /// The first seed [default: 1, or 1000000 with --cluster].
@@ -272,6 +275,7 @@ fn execute(command: Command) -> Result<u8, String> {
             mqtt,
             keyed,
             secure,
+            consumer_group,
             coverage,
             first,
             jobs,
@@ -290,6 +294,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 only_mqtt: mqtt,
                 only_keyed: keyed,
                 only_secure: secure,
+                only_consumer_group: consumer_group,
                 lists_coverage: coverage,
                 jobs: jobs.count(),
                 mutant: bug.mutant,

@@ -4,6 +4,7 @@ pub mod clients;
 pub mod keyed;
 pub mod losses;
 pub mod mqtt;
+pub mod ownership;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,6 +21,9 @@ pub const EPOCH_MS: i64 = 1_767_225_600_000;
 
 /// The index of `mqtt.messages` among the topics of a plan.
 pub const MQTT_TOPIC: u16 = u16::MAX - 1;
+
+/// The index of `jobs`, the topic of the consumer protocol group. The plan does not list it.
+pub const CONSUMER_GROUP_TOPIC: u16 = u16::MAX - 2;
 
 /// The index of `k0`, the first topic of the keyed workload.
 pub const KEYED_TOPIC: u16 = 1_000;
@@ -85,6 +89,7 @@ impl std::fmt::Display for TopicPartition {
 pub fn topic_name(topic: u16) -> String {
     match topic {
         MQTT_TOPIC => MQTT_TOPIC_NAME.to_owned(),
+        CONSUMER_GROUP_TOPIC => "jobs".to_owned(),
         _ if topic == TopicPartition::RECREATED.topic => "again".to_owned(),
         KEYED_TOPIC.. => format!("k{}", topic - KEYED_TOPIC),
         _ => format!("t{topic}"),
@@ -213,7 +218,7 @@ pub struct TopicRequest {
     pub may_be_late: bool,
 }
 
-/// An offset commit by a member of the multi-member group.
+/// An offset commit by a member of a group.
 #[derive(Clone, Debug)]
 pub struct GroupCommit {
     /// The committed offset, which is unique within the run.
@@ -226,7 +231,7 @@ pub struct GroupCommit {
     pub rejected: bool,
 }
 
-/// An OffsetFetch result for the multi-member group.
+/// An OffsetFetch result for a group with members.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupRead {
     /// The committed offset; -1 for none.
@@ -237,7 +242,7 @@ pub struct GroupRead {
     pub ended: Duration,
 }
 
-/// The history of the multi-member group.
+/// The history of a group with members.
 #[derive(Debug, Default)]
 pub struct GroupHistory {
     /// Offset commits, in send order.
@@ -286,8 +291,12 @@ pub struct History {
     /// The offsets of those commits that got no response from a running broker of a cluster. They
     /// may be delayed, and take effect after later commits.
     pub late_commits: std::collections::BTreeSet<i64>,
-    /// The history of the multi-member group.
+    /// The history of the classic group.
     pub group: GroupHistory,
+    /// The commits and reads of the group that uses the consumer protocol.
+    pub consumer_group: GroupHistory,
+    /// The partitions that the members of that group owned.
+    pub ownerships: ownership::Ownerships,
     /// The creations and deletions of each short-lived topic, in order.
     pub topics: BTreeMap<String, Vec<TopicRequest>>,
     /// The largest log start offset in a DeleteRecords response. That offset is durable.

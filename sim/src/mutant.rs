@@ -105,6 +105,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.unknown-epoch-passes") => "replication/short-lived-leader-epoch",
     Mutant::Engine("bug.unsynced-counted") => "power-loss/all-brokers",
     Mutant::Engine("bug.unsynced-reported-as-synced") => "power-loss/all-brokers",
+    Mutant::Engine("bug.responds-before-durable") => "groups/coordinator-fails-during-reconciliation",
     Mutant::Engine("bug.puback-before-commit") => "mqtt/isolated-leader",
     Mutant::Engine("bug.retry-renumbered") => "mqtt/qos2-across-failovers",
     Mutant::Engine("bug.qos2-replay-stored") => "mqtt/qos2-across-failovers",
@@ -198,6 +199,9 @@ const FOR_THE_SWARM: &[(&str, Range<u64>)] = &[
     ("bug.session-forgets-by-name", SINGLE_NODE),
     ("bug.diverges-at-epoch-end", SINGLE_NODE),
     ("bug.validate-only-ignored", SINGLE_NODE),
+    // The consumer protocol.
+    ("bug.assigns-before-revoked", SINGLE_NODE),
+    ("bug.stale-epoch-commits", SINGLE_NODE),
     // Stored MQTT sessions.
     ("bug.suback-before-save", SINGLE_NODE),
     ("bug.position-skips-queued", SINGLE_NODE),

@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod consumer_group;
 mod controller;
 mod describe;
 mod fault;
@@ -27,6 +28,7 @@ use crate::runtime::{Buggify, Clock};
 
 pub use clients::{ClientsPlan, ExtraClient};
 pub use cluster::kind;
+pub use consumer_group::{ASSIGNORS, CONSUMER_GROUP, ConsumerGroupPlan, GroupProtocol, MemberPlan};
 pub use describe::counted;
 pub use fault::{Fault, SequentialFault};
 pub use keyed::{
@@ -39,7 +41,7 @@ pub use qos2_step::Qos2Step;
 pub use secure::SecurePlan;
 pub use step::{
     Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
-    TRANSACTION_REQUESTS, Target,
+    TRANSACTION_REQUESTS, Target, all_requests,
 };
 
 /// The first cluster seed. Lower seeds generate single-node runs.
@@ -232,6 +234,7 @@ impl Plan {
         plan.add_keyed();
         plan.add_mqtt_sessions();
         plan.add_client_behaviour();
+        plan.add_consumer_group();
         plan.add_staged();
         plan.add_secure();
         plan

@@ -112,6 +112,8 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
         ("offsets.topic.num.partitions", "2".to_owned()),
         ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ("group.min.session.timeout.ms", "100".to_owned()),
+        ("group.consumer.min.heartbeat.interval.ms", "10".to_owned()),
+        ("group.consumer.min.session.timeout.ms", "100".to_owned()),
         ("log.retention.check.interval.ms", "1000".to_owned()),
         ("log.segment.delete.delay.ms", "1000".to_owned()),
         ("log.flush.interval.ms", ms(plan.flush)),
@@ -129,6 +131,13 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ("offsets.topic.replication.factor", replicas.clone()),
             ("log.scrub.interval.seconds", "2".to_owned()),
             ("forward_writes", plan.forwards.to_string()),
+        ]);
+    }
+    if let Some(group) = &plan.clients.consumer_group {
+        let interval = ms(group.heartbeat_interval());
+        pairs.extend([
+            ("group.consumer.heartbeat.interval.ms", interval),
+            ("group.consumer.session.timeout.ms", ms(group.timeout)),
         ]);
     }
     if let Some(keyed) = &plan.keyed {

@@ -39,6 +39,8 @@ pub struct Totals {
     pub judged: Judged,
     /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
+    /// The number of runs in which each of those events occurred.
+    pub seeds_with_mark: BTreeMap<&'static str, u64>,
     /// Records acknowledged.
     pub acked: u64,
     /// Records read during the runs.
@@ -66,6 +68,7 @@ impl Totals {
         for (event, count) in outcome.events() {
             if !outcome.fault_counts.contains_key(event) {
                 *self.marks.entry(event).or_default() += count;
+                *self.seeds_with_mark.entry(event).or_default() += u64::from(count > 0);
             }
         }
     }
@@ -85,6 +88,8 @@ impl Totals {
             .chain(due(&OF_CLIENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(OF_SECURITY, single_node, RARELY_SEEDS))
             .chain(due(OF_SECURITY, self.clusters, IN_CLUSTERS_SEEDS))
+            .chain(due(OF_CONSUMER_GROUPS, single_node, RARELY_SEEDS))
+            .chain(due(OF_CONSUMER_GROUPS, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }
@@ -109,6 +114,7 @@ impl Totals {
             "faults": self.fault_counts,
             "faults_without_effect": self.faults_without_effect,
             "coverage": self.marks,
+            "coverage_seeds": self.seeds_with_mark,
             "missing_coverage": self.unhit(),
         })
     }
@@ -247,6 +253,17 @@ pub const OF_SECURITY: &[&str] = &[
     "workload.request-denied",
     "workload.throttled",
     "workload.unauthenticated-closed",
+];
+
+/// Coverage events of the consumer protocol (KIP-848), which are required along with both [`RARELY`]
+/// and [`IN_CLUSTERS`].
+pub const OF_CONSUMER_GROUPS: &[&str] = &[
+    "workload.former-owner-rejected",
+    "workload.group-downgraded",
+    "workload.group-upgraded",
+    "workload.member-committed-in-transaction",
+    "workload.member-fenced",
+    "workload.revocation-interrupted",
 ];
 
 /// The batch size from which all of [`SOMETIMES`] are required.

@@ -4,6 +4,7 @@
 //! unspecified, from task order to fsync latency.
 
 mod cluster;
+mod consumer_group;
 mod document;
 mod fields;
 mod keyed;
@@ -81,6 +82,9 @@ impl Scenario {
         mqtt::configure(&mut plan, mqtt_topic, file.table("mqtt")?)?;
         if let Some(settings) = file.table("keyed")? {
             keyed::configure(&mut plan, &settings)?;
+        }
+        if let Some(settings) = file.table("consumer_group")? {
+            consumer_group::configure(&mut plan, &settings)?;
         }
         plan.secure = file.table("secure")?.map(|it| secure(&it)).transpose()?;
         for step in file.tables("at")? {
@@ -252,6 +256,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         "mqtt" => mqtt::add_clients(plan, client)?,
         "commits" => plan.commits = true,
         "group" => plan.members += count()? as u16,
+        consumer_group::CLIENT => consumer_group::add_members(plan, client)?,
         "admin" => plan.churn = true,
         "latency" => plan.measures_latency = true,
         "reassign" => plan.reassigns = true,
@@ -266,6 +271,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "mqtt",
                 "commits",
                 "group",
+                consumer_group::CLIENT,
                 "admin",
                 "recreate",
                 "delete-records",

@@ -39,6 +39,8 @@ pub struct Batch {
     pub only_keyed: bool,
     /// Whether to skip the seeds that have no login, ACLs and quotas.
     pub only_secure: bool,
+    /// Whether to skip the seeds that have no group with the consumer protocol.
+    pub only_consumer_group: bool,
     /// Whether to print the counts of the coverage events.
     pub lists_coverage: bool,
     /// Number of parallel runs.
@@ -59,6 +61,7 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
         if batch.only_mqtt && plan.mqtt.is_none()
             || batch.only_keyed && plan.keyed.is_none()
             || batch.only_secure && plan.secure.is_none()
+            || batch.only_consumer_group && plan.clients.consumer_group.is_none()
         {
             return true;
         }
@@ -86,7 +89,8 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
     if batch.lists_coverage {
         output.text("coverage events:");
         for (event, count) in &totals.marks {
-            output.text(&format!("  {event:<44} {count:>9}"));
+            let seeds = counted(totals.seeds_with_mark[event], "seed");
+            output.text(&format!("  {event:<44} {count:>9} in {seeds}"));
         }
     }
     if !unhit.is_empty() {

@@ -5,6 +5,7 @@ mod admin;
 mod codec;
 mod commits;
 mod consumer;
+mod consumer_group;
 mod delete_records;
 mod deposed;
 mod fence;
@@ -48,6 +49,7 @@ use crate::watch::{LossTracker, Retention, mqtt_log};
 use crate::world::{CLIENTS, SimCluster};
 
 pub(crate) use codec::CODECS;
+pub(crate) use consumer_group::MEMBER_TRANSACTIONAL_IDS;
 pub use finals::{FinalLog, FinalState};
 pub use keyed::KeyedFinals;
 pub(crate) use single::{Acks, SingleProducer};
@@ -188,6 +190,7 @@ impl Workload {
         for client in &self.plan.clients.extra {
             self.start_extra(*client);
         }
+        consumer_group::start(self);
         mqtt::start(self);
         keyed::start(self);
     }

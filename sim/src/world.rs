@@ -21,7 +21,7 @@ use crate::history::TopicPartition;
 use crate::message_fault::MessageFaults;
 use crate::nemesis::{FaultCounts, Scope};
 use crate::node::{Node, SimBroker};
-use crate::plan::{Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
+use crate::plan::{CONSUMER_GROUP, Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
 use crate::quorum::QuorumObserver;
 use crate::runtime::{Marks, SimRuntime};
 use crate::trace::Trace;
@@ -316,6 +316,7 @@ impl SimCluster {
                 self.coordinator(TRANSACTIONS_TOPIC, TRANSACTIONAL_IDS[0].0)
             }
             Target::GroupCoordinator => self.coordinator(OFFSETS_TOPIC, TRANSACTIONAL_IDS[0].1),
+            Target::ConsumerGroupCoordinator => self.coordinator(OFFSETS_TOPIC, CONSUMER_GROUP),
             Target::SessionCoordinator => {
                 self.coordinator(SESSIONS_TOPIC, self.mqtt_client_id.as_ref()?)
             }

@@ -1,14 +1,18 @@
-//! Linearizability of the multi-member group's committed offsets: OffsetFetch returns the latest
-//! commit or a concurrent one, never a rejected one.
+//! Linearizability of the committed offsets of the groups with members: OffsetFetch returns the
+//! latest commit or a concurrent one, never a rejected one.
 
 use std::time::Duration;
 
 use super::CheckInput;
-use crate::history::{Failure, GroupCommit, Outcome};
+use crate::history::{Failure, GroupCommit, GroupHistory, Outcome};
 
 /// Checks every OffsetFetch result of every partition.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
-    let group = &evidence.history.group;
+    check_group(&evidence.history.group)?;
+    check_group(&evidence.history.consumer_group)
+}
+
+fn check_group(group: &GroupHistory) -> Result<(), Failure> {
     for (place, reads) in &group.reads {
         let commits = group.commits.get(place).map_or(&[][..], Vec::as_slice);
         for read in reads {

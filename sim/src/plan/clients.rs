@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use highwater_sim_disk::{chance, stream};
 use kafka_protocol::messages::ApiKey;
 
-use super::{Action, MessageFault, MessageKind, Plan, pick};
+use super::{Action, ConsumerGroupPlan, MessageFault, MessageKind, Plan, pick};
 
 /// A client that has no settings and exists at most once in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +58,8 @@ pub struct ClientsPlan {
     pub newest_versions: bool,
     /// Whether consumers send `last_fetched_epoch`, where the Fetch version has it (KIP-595).
     pub last_fetched_epoch: bool,
+    /// The group that uses the consumer protocol (KIP-848), if the run has it.
+    pub consumer_group: Option<ConsumerGroupPlan>,
 }
 
 /// The share of the plans that has each [`ExtraClient`].
@@ -72,6 +74,7 @@ impl Plan {
             extra: extra.filter(|_| chance(rng, EXTRA_PERMILLE)).collect(),
             newest_versions: chance(rng, 500),
             last_fetched_epoch: chance(rng, 700),
+            consumer_group: None,
         };
         if self.duplicates_requests(ApiKey::Produce) {
             // A broker cannot deduplicate the batches of a producer that is not idempotent.

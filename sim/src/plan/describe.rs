@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     Action, Direction, Durability, ExtraClient, Fault, KINDS, MessageFault, MessageKind,
-    MessageRule, Peers, Plan, REQUESTS, TRANSACTION_REQUESTS, Target,
+    MessageRule, Peers, Plan, Target, all_requests,
 };
 use crate::corruption::{Corruption, Files};
 use crate::history::topic_name;
@@ -70,6 +70,7 @@ impl Plan {
         ];
         let mqtt = self.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len());
         let subscribers = keyed.map_or(0, |keyed| usize::from(keyed.subscribers));
+        let group = self.clients.consumer_group.as_ref();
         let counts = [
             (self.producers.len() + writers(false), "producer"),
             (writers(true), "transactional producer"),
@@ -80,6 +81,10 @@ impl Plan {
             ),
             (self.measures_latency.into(), "latency probe"),
             (self.members.into(), "group member"),
+            (
+                group.map_or(0, |it| it.members.len()),
+                "KIP-848 group member",
+            ),
             (mqtt + subscribers, "MQTT client"),
             (self.secure.map_or(0, |it| it.client_count()), "SASL client"),
             (admins.into_iter().map(usize::from).sum(), "admin client"),
@@ -112,6 +117,7 @@ impl fmt::Display for Target {
             Self::Controller => f.write_str("controller"),
             Self::TransactionCoordinator => f.write_str("transaction-coordinator"),
             Self::GroupCoordinator => f.write_str("group-coordinator"),
+            Self::ConsumerGroupCoordinator => f.write_str("consumer-group-coordinator"),
             Self::SessionCoordinator => f.write_str("session-coordinator"),
         }
     }
@@ -305,8 +311,7 @@ impl MessageKind {
         let name = match self {
             Self::Peer(kind) => KINDS.iter().find(|one| one.1 == kind).map(|one| one.0),
             Self::Request(api) | Self::Response(api) => {
-                let mut all = REQUESTS.iter().chain(&TRANSACTION_REQUESTS);
-                all.find(|one| one.1 == api).map(|one| one.0)
+                all_requests().find(|one| one.1 == api).map(|one| one.0)
             }
         };
         name.expect("faults select only the listed messages")

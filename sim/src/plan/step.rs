@@ -34,6 +34,8 @@ pub enum Target {
     TransactionCoordinator,
     /// The coordinator of the group for which the first transactional id commits offsets.
     GroupCoordinator,
+    /// The coordinator of the group that uses the consumer protocol.
+    ConsumerGroupCoordinator,
     /// The session coordinator of the first MQTT client.
     SessionCoordinator,
 }
@@ -302,6 +304,12 @@ pub const TRANSACTION_REQUESTS: [(&str, i16); 4] = [
     ("EndTxn", 26),
     ("TxnOffsetCommit", 28),
 ];
+
+/// The API keys of all client requests that a fault can select, by name.
+pub fn all_requests() -> impl Iterator<Item = (&'static str, i16)> {
+    let both = REQUESTS.into_iter().chain(TRANSACTION_REQUESTS);
+    both.chain([("ConsumerGroupHeartbeat", 68)])
+}
 
 /// The kinds of peer messages, by name.
 pub const KINDS: [(&str, u8); 44] = [

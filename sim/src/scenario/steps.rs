@@ -9,7 +9,7 @@ use super::{TEAR, parse_partition};
 use crate::corruption::{Corruption, Files};
 use crate::plan::{
     Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, Qos2Step,
-    REQUESTS, SequentialFault, Step, TRANSACTION_REQUESTS, Target, kind,
+    SequentialFault, Step, Target, all_requests, kind,
 };
 
 /// The valid values of `do`.
@@ -332,13 +332,12 @@ fn parse_message_kind(meant: &Fields<'_>) -> Result<MessageKind, String> {
             Ok(MessageKind::Peer(kind))
         }
         (None, Some(api)) => {
-            let all = || REQUESTS.iter().chain(&TRANSACTION_REQUESTS);
-            let found = all().find(|(name, _)| *name == api);
-            let names: Vec<&str> = all().map(|(name, _)| *name).collect();
+            let found = all_requests().find(|(name, _)| *name == api);
+            let names: Vec<&str> = all_requests().map(|(name, _)| name).collect();
             let (_, key) = found.ok_or_else(|| unknown("api", &api, &names))?;
             Ok(match is_answer {
-                true => MessageKind::Response(*key),
-                false => MessageKind::Request(*key),
+                true => MessageKind::Response(key),
+                false => MessageKind::Request(key),
             })
         }
         _ => Err("a match needs either kind, or api and optionally response = true".to_owned()),
@@ -373,6 +372,7 @@ pub(super) fn parse_target(text: &str) -> Result<Target, String> {
         "transaction-coordinator" => return Ok(Target::TransactionCoordinator),
         "session-coordinator" => return Ok(Target::SessionCoordinator),
         "group-coordinator" => return Ok(Target::GroupCoordinator),
+        "consumer-group-coordinator" => return Ok(Target::ConsumerGroupCoordinator),
         _ => {}
     }
     if let Ok(number) = text.parse() {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
 
-use super::CODEC_NAMES;
 use super::document::{Document, Table};
+use super::{CODEC_NAMES, consumer_group};
 use crate::history::{MQTT_TOPIC, topic_name};
 use crate::plan::{
     Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
@@ -40,6 +40,8 @@ impl Document {
         tables.extend(further_topics(plan));
         tables.extend(plan.producers.iter().map(producer));
         tables.extend(other_clients(plan));
+        let group = plan.clients.consumer_group.iter();
+        tables.extend(group.flat_map(consumer_group::tables));
         let mqtt_clients = plan.mqtt.iter().flat_map(|mqtt| &mqtt.clients);
         tables.extend(mqtt_clients.map(mqtt_client));
         tables.extend(plan.keyed.iter().flat_map(keyed_clients));

@@ -9,9 +9,7 @@ use super::series::{Micros, Series, micros};
 use super::spans::list;
 use crate::corruption::Files;
 use crate::exec;
-use crate::plan::{
-    Action, Fault, KINDS, MessageFault, MessageKind, MessageRule, REQUESTS, TRANSACTION_REQUESTS,
-};
+use crate::plan::{Action, Fault, KINDS, MessageFault, MessageKind, MessageRule, all_requests};
 use crate::world::CLIENTS;
 
 /// A fault with its planned duration.
@@ -119,9 +117,9 @@ fn machine_label(fault: &Fault) -> String {
 
 fn message_label(rule: &MessageRule) -> String {
     let api = |key: i16| {
-        let mut all = REQUESTS.iter().chain(&TRANSACTION_REQUESTS);
-        all.find(|(_, other)| *other == key)
-            .map_or("client", |(name, _)| *name)
+        all_requests()
+            .find(|(_, other)| *other == key)
+            .map_or("client", |(name, _)| name)
     };
     let what = match rule.kind {
         MessageKind::Request(key) => format!("{} requests", api(key)),

@@ -29,7 +29,9 @@ pub struct Limits {
 impl Limits {
     /// Computes the limits for the clients and topics of `plan`.
     pub fn of(plan: &Plan) -> Self {
+        let group = plan.clients.consumer_group.as_ref();
         let clients = plan.producers.len()
+            + group.map_or(0, |group| group.members.len())
             + usize::from(plan.consumers + plan.members)
             + plan.clients.extra.len()
             + plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len())
@@ -39,7 +41,8 @@ impl Limits {
                 .map_or(0, |keyed| keyed.writers.len() + keyed.readers.len())
             + plan.secure.map_or(0, |secure| secure.client_count())
             + 10;
-        let partitions = plan.partitions().count() + 20;
+        let partitions =
+            plan.partitions().count() + group.map_or(0, |it| it.partitions as usize) + 20;
         // A delayed produce stays at its partition even after the producer has closed the
         // connection.
         let windows = plan.producers.iter().map(|one| one.window);

@@ -15,7 +15,9 @@ use super::{Phase, Workload, is_retriable};
 use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
-use crate::history::{Failure, Outcome, TopicChange, TopicRequest, topic_name};
+use crate::history::{
+    CONSUMER_GROUP_TOPIC, Failure, Outcome, TopicChange, TopicRequest, topic_name,
+};
 use crate::mutant::Mutant;
 use crate::plan::Durability;
 
@@ -29,8 +31,8 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(), Failure> {
     let began = exec::now();
     let mut route = Router::new(workload, "admin");
+    let mut topics = Vec::new();
     for (number, plan) in workload.plan.all_topics() {
-        let name = topic_name(number);
         let durability = match plan.durability {
             Durability::Fsync if workload.plan.mutant == Some(Mutant::AckBeforeSync) => {
                 "replicated"
@@ -61,7 +63,15 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
                 ("min.cleanable.dirty.ratio", ratio.to_string()),
             ]);
         }
-        let shape = (plan.partitions, i16::from(plan.replicas));
+        topics.push((number, (plan.partitions, plan.replicas.into()), configs));
+    }
+    if let Some(group) = &workload.plan.clients.consumer_group {
+        let shape = (group.partitions, workload.replication());
+        let configs = vec![("durability", "fsync".to_owned())];
+        topics.push((CONSUMER_GROUP_TOPIC, shape, configs));
+    }
+    for (number, shape, configs) in topics {
+        let name = topic_name(number);
         loop {
             let reported = create(&mut route, &name, shape, &configs).await;
             match reported {

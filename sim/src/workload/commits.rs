@@ -185,7 +185,7 @@ async fn fetch_offset(
 }
 
 /// From version 8 on, a request has a list of groups (KIP-709).
-fn offset_fetch_request(
+pub(super) fn offset_fetch_request(
     version: i16,
     group: &'static str,
     place: TopicPartition,

@@ -1,9 +1,10 @@
 //! An admin client that sends the APIs that no other client sends, each in its newest version, and
 //! checks the responses against the history or the brokers' state.
 //!
-//! It changes only a topic, a group and a transactional id of its own.
+//! It changes only a topic, two groups and a transactional id of its own.
 
 mod cluster;
+mod consumer_group;
 mod coordinators;
 mod own_topic;
 mod partitions;
@@ -30,7 +31,7 @@ use crate::history::{Failure, TopicPartition};
 const NAME: &str = "inspector";
 
 /// The number of inspections in [`Inspector::inspect`].
-const INSPECTIONS: u64 = 17;
+const INSPECTIONS: u64 = 18;
 
 type Inspected = Result<(), ClientError>;
 
@@ -83,6 +84,7 @@ impl Inspector {
             13 => self.elect_leader().await,
             14 => self.write_markers().await,
             15 => self.create_and_delete_group().await,
+            16 => self.join_consumer_group().await,
             _ => self.describe_transactions().await,
         }
     }

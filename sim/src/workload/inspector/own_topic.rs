@@ -59,7 +59,7 @@ impl Inspector {
     }
 
     /// Whether `broker` has stopped since its response, so that the change may be only on its disk.
-    fn is_down(&self, broker: u8) -> bool {
+    pub(super) fn is_down(&self, broker: u8) -> bool {
         self.workload.cluster.node(broker).broker().is_none()
     }
 
