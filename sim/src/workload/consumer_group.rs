@@ -45,7 +45,8 @@ struct Group {
     plan: ConsumerGroupPlan,
     /// The members that have an assignment, by number.
     joined: RefCell<BTreeMap<usize, Joined>>,
-    /// The highest member epoch in any ConsumerGroupHeartbeat response.
+    /// The highest member epoch in any ConsumerGroupHeartbeat response; 0 if the group may be
+    /// converted.
     newest_epoch: Cell<i32>,
     /// Whether the last member that joined found a classic group.
     is_classic: Cell<bool>,

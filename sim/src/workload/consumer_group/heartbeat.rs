@@ -15,7 +15,7 @@ use super::member::{self, Ending, Member};
 use super::{FENCED_INSTANCE_ID, GROUP_ID_NOT_FOUND, describe};
 use crate::exec;
 use crate::history::ownership::PartitionId;
-use crate::plan::CONSUMER_GROUP;
+use crate::plan::{CONSUMER_GROUP, GroupProtocol};
 use crate::workload::group::UNKNOWN_MEMBER_ID;
 use crate::workload::wire;
 
@@ -185,7 +185,11 @@ impl Process<'_> {
         }
         member.epoch = response.member_epoch;
         member.id = response.member_id.unwrap_or_else(|| member.id.clone());
-        (group.newest_epoch).set(group.newest_epoch.get().max(member.epoch));
+        // A downgrade continues with the generations of a classic group, which may repeat.
+        let mut protocols = group.plan.members.iter().map(|it| it.protocol);
+        if protocols.all(|it| it == GroupProtocol::Consumer) {
+            (group.newest_epoch).set(group.newest_epoch.get().max(member.epoch));
+        }
         self.unknown_outcomes = 0;
         if let Some(assignment) = response.assignment {
             let mut new = BTreeSet::new();
