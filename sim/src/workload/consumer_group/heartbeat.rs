@@ -140,9 +140,7 @@ impl Process<'_> {
         let Some(response) = response else {
             let was_sent = member.route.unanswered_since(member.sent).is_some();
             self.unknown_outcomes += u32::from(was_sent);
-            if self.revoked_at.is_some() {
-                (member.workload.marks).add("workload.revocation-interrupted");
-            }
+            self.on_coordinator_failure();
             return false;
         };
         let (epoch, code) = (member.epoch, response.error_code);
@@ -226,12 +224,19 @@ impl Process<'_> {
             FENCED_MEMBER_EPOCH if member.epoch > 0 => self.check_fenced().await,
             _ => {
                 self.unknown_outcomes += u32::from(code != COORDINATOR_LOAD_IN_PROGRESS);
-                return member.expect_retriable(API, code);
+                member.expect_retriable(API, code);
+                return self.on_coordinator_failure();
             }
         }
         self.member.workload.marks.add("workload.member-fenced");
         self.member.lose_membership();
         (self.assignment, self.revoked_at) = (BTreeSet::new(), None);
+    }
+
+    fn on_coordinator_failure(&self) {
+        if self.revoked_at.is_some() {
+            (self.member.workload.marks).add("workload.revocation-interrupted");
+        }
     }
 
     /// Judges FENCED_MEMBER_EPOCH. The coordinator accepts the member's previous epoch too, so the
