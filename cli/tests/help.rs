@@ -30,6 +30,7 @@ const COMMANDS: &[&[&str]] = &[
     &["group"],
     &["group", "list"],
     &["group", "describe"],
+    &["group", "alter"],
     &["group", "reset"],
     &["group", "delete"],
     &["txn"],

@@ -36,6 +36,8 @@ const DELETE_RECORDS_MAX: i16 = 2;
 pub enum ConfigResource<'a> {
     /// A topic.
     Topic(&'a str),
+    /// A group, which need not exist.
+    Group(&'a str),
     /// One broker.
     Broker(i32),
     /// The cluster-wide dynamic broker settings.
@@ -47,6 +49,7 @@ impl ConfigResource<'_> {
     fn resource(self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.to_owned()),
+            Self::Group(name) => (32, name.to_owned()),
             Self::Broker(id) => (4, id.to_string()),
             Self::AllBrokers => (4, String::new()),
         }
@@ -56,6 +59,7 @@ impl ConfigResource<'_> {
     fn right(&self, operation: &'static str) -> Right<'_> {
         match self {
             Self::Topic(name) => Right::Topic(operation, name),
+            Self::Group(name) => Right::Group(operation, name),
             Self::Broker(_) | Self::AllBrokers => Right::Cluster(operation),
         }
     }
@@ -65,6 +69,7 @@ impl fmt::Display for ConfigResource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic(name) => write!(f, "topic {name:?}"),
+            Self::Group(name) => write!(f, "group {name:?}"),
             Self::Broker(id) => write!(f, "broker {id}"),
             Self::AllBrokers => f.write_str("all brokers"),
         }
@@ -93,7 +98,7 @@ pub struct NewTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// One setting of a topic or broker.
+/// One setting of a topic, group or broker.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The setting's key.
@@ -195,7 +200,7 @@ impl Client {
                         })?;
                 self.call_at(&addr, &request, DESCRIBE_CONFIGS_MAX)?
             }
-            ConfigResource::Topic(_) | ConfigResource::AllBrokers => {
+            ConfigResource::Topic(_) | ConfigResource::Group(_) | ConfigResource::AllBrokers => {
                 self.call(&request, DESCRIBE_CONFIGS_MAX)?
             }
         };
@@ -384,6 +389,7 @@ fn source_name(source: i8) -> &'static str {
         3 => "cluster, dynamic",
         4 => "broker, static",
         5 => "default",
+        8 => "group",
         _ => "unknown",
     }
 }

@@ -34,6 +34,8 @@ pub struct GroupList {
 pub struct Group {
     /// The group id.
     pub name: String,
+    /// `classic` or `consumer`; empty if the broker is too old to report it.
+    pub group_type: String,
     /// The group state; empty if the broker is too old to report it.
     pub state: String,
     /// The protocol type; `consumer` for consumer groups.
@@ -94,6 +96,7 @@ impl Client {
         let mut committed = self.committed_offsets(addr, ids.collect());
         let groups = response.groups.into_iter().map(|group| Group {
             name: group.group_id.to_string(),
+            group_type: group.group_type.to_string(),
             state: group.group_state.to_string(),
             protocol: group.protocol_type.to_string(),
             committed: committed.remove(&group.group_id),

@@ -3,20 +3,24 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::consumer_group_describe_response::Assignment;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetCommitRequest, OffsetFetchRequest,
-    TopicName,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId,
+    OffsetCommitRequest, OffsetFetchRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use super::consumer_protocol::decode_assignment;
-use super::coordinator::CoordinatorKey;
+use super::coordinator::{Coordinator, CoordinatorKey};
 use super::{Client, ClientError, Right};
 
 const DESCRIBE_GROUPS_MAX: i16 = 5;
+const CONSUMER_GROUP_DESCRIBE_MAX: i16 = 1;
+/// The member type of ConsumerGroupDescribe for a member with `group.protocol=classic`.
+const CLASSIC_MEMBER: i8 = 0;
 const DELETE_GROUPS_MAX: i16 = 2;
 pub(super) const OFFSET_COMMIT_MAX: i16 = 8;
 /// Later versions batch several groups.
@@ -31,16 +35,27 @@ pub struct GroupDetail {
     pub state: String,
     /// The partition assignment strategy.
     pub assignor: String,
+    /// The epochs of a consumer group (KIP-848); `None` for a classic group.
+    pub epochs: Option<GroupEpochs>,
     /// The members.
     pub members: Vec<GroupMember>,
     /// The committed offsets, by topic and partition.
     pub committed: BTreeMap<(String, i32), i64>,
 }
 
+/// The epochs of a consumer group.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupEpochs {
+    /// The group epoch.
+    pub group: i32,
+    /// The group epoch for which the target assignment was computed.
+    pub assignment: i32,
+}
+
 /// One member of a group.
 #[derive(Clone, Debug)]
 pub struct GroupMember {
-    /// The member id, assigned by the coordinator.
+    /// The member id.
     pub id: String,
     /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
@@ -50,6 +65,12 @@ pub struct GroupMember {
     pub host: String,
     /// The assigned partitions.
     pub assigned: Vec<(String, i32)>,
+    /// Whether the member has `group.protocol=classic`.
+    pub is_classic: bool,
+    /// The member epoch; `None` in a classic group.
+    pub epoch: Option<i32>,
+    /// The target assignment; `None` in a classic group.
+    pub target: Option<Vec<(String, i32)>>,
 }
 
 impl Client {
@@ -66,6 +87,7 @@ impl Client {
             name: name.to_owned(),
             state: "Dead".to_owned(),
             assignor: String::new(),
+            epochs: None,
             members: Vec::new(),
             committed: BTreeMap::new(),
         };
@@ -86,7 +108,13 @@ impl Client {
                     client: member.client_id.to_string(),
                     host: member.client_host.to_string(),
                     assigned: decode_assignment(&member.member_assignment).unwrap_or_default(),
+                    is_classic: true,
+                    epoch: None,
+                    target: None,
                 }));
+        }
+        if detail.state == "Dead" {
+            self.describe_consumer_group(&coordinator, &id, &mut detail)?;
         }
         let request = OffsetFetchRequest::default()
             .with_group_id(id)
@@ -109,6 +137,49 @@ impl Client {
             }
         }
         Ok(detail)
+    }
+
+    /// Fills in `detail` if the group is a consumer group, which DescribeGroups reports as `Dead`.
+    fn describe_consumer_group(
+        &mut self,
+        coordinator: &Coordinator,
+        id: &GroupId,
+        detail: &mut GroupDetail,
+    ) -> Result<(), ClientError> {
+        use ResponseError::{GroupIdNotFound, UnsupportedVersion};
+        let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id.clone()]);
+        let response = self.call_coordinator(coordinator, &request, CONSUMER_GROUP_DESCRIBE_MAX);
+        if let Err(ClientError::UnsupportedVersion { .. }) = response {
+            return Ok(());
+        }
+        for group in response?.groups {
+            let error = ResponseError::try_from_code(group.error_code);
+            if let Some(GroupIdNotFound | UnsupportedVersion) = error {
+                continue;
+            }
+            // No `Right`: DescribeGroups has succeeded, so a denial is about an unknown topic.
+            let what = format!("describe group {:?}", detail.name);
+            let message = group.error_message.map(|text| text.to_string());
+            ClientError::check(what, group.error_code, message)?;
+            detail.state = group.group_state.to_string();
+            detail.assignor = group.assignor_name.to_string();
+            detail.epochs = Some(GroupEpochs {
+                group: group.group_epoch,
+                assignment: group.assignment_epoch,
+            });
+            let members = group.members.into_iter().map(|member| GroupMember {
+                id: member.member_id.to_string(),
+                instance: member.instance_id.map(|id| id.to_string()),
+                client: member.client_id.to_string(),
+                host: member.client_host.to_string(),
+                assigned: partitions(&member.assignment),
+                is_classic: member.member_type == CLASSIC_MEMBER,
+                epoch: Some(member.member_epoch),
+                target: Some(partitions(&member.target_assignment)),
+            });
+            detail.members.extend(members);
+        }
+        Ok(())
     }
 
     /// Deletes the group `name` and its committed offsets.
@@ -159,6 +230,15 @@ impl Client {
         }
         Ok(())
     }
+}
+
+fn partitions(assignment: &Assignment) -> Vec<(String, i32)> {
+    let mut all = Vec::new();
+    for topic in &assignment.topic_partitions {
+        let indexes = topic.partitions.iter();
+        all.extend(indexes.map(|index| (topic.topic_name.to_string(), *index)));
+    }
+    all
 }
 
 /// An OffsetCommit request from outside the group, for `offsets` by partition of `topic`.

@@ -108,7 +108,7 @@ enum Command {
     /// List, describe and delete stored MQTT sessions.
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// List, describe, reset and delete consumer groups.
+    /// List, describe, configure, reset and delete consumer groups.
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions.
