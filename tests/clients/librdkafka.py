@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs librdkafka's own test suite on three brokers and lists what passed, failed and was skipped.
 
-    tests/clients/librdkafka.py target/release/highwater [--tests 0030,0113] [--jobs 2]
+    tests/clients/librdkafka.py target/release/highwater [--tests 0030,0113] [--jobs 2] [--protocol consumer]
 
 The suite ships with the rdkafka crate's sources and is built once, in the cache of tests/clients/setup. The tests
 that need TLS or SASL then run on three secured brokers. Each test number runs in its own process, so a hang affects
@@ -42,9 +42,11 @@ BUILD = ("./configure --disable-gssapi --disable-curl --disable-optimization --d
          "make -C tests build")
 
 # (file, old, new). Kafka 4 rejects segments below 1 MiB too. 0077 then needs more records to fill one.
-# 0081 alters a broker setting of Kerberos, and expects the group configs of KIP-848; Highwater has neither.
-PATCHES = (("0081-admin.c", "sasl.kerberos.min.time.before.relogin", "log.segment.delete.delay.ms"),
-           ("0081-admin.c", "(test_broker_version >= TEST_BRKVER(4, 0, 0, 0))", "0"),
+# 0081 alters a broker setting of Kerberos, which Highwater does not have.
+# 0045 expects the topics of a regular expression one heartbeat after the named ones; Highwater assigns both at once.
+ALL_TOPICS = ') {\n                await_assignment("Assignment for topic1, '
+PATCHES = (("0045-subscribe_update.c", "test_consumer_group_protocol_classic()" + ALL_TOPICS, "1" + ALL_TOPICS),
+           ("0081-admin.c", "sasl.kerberos.min.time.before.relogin", "log.segment.delete.delay.ms"),
            ("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576"),
            ("0077-compaction.c", "partition, 20, 1024", "partition, 1100, 1024"),
            ("0129-fetch_aborted_msgs.c", '"segment.bytes", "20000"', '"segment.bytes", "1048576"'))
@@ -93,7 +95,7 @@ def build():
     return suite
 
 
-def run_number(suite, number, brokers):
+def run_number(suite, number, brokers, protocol):
     """Runs all tests with one number and returns the name, state and output of each."""
     own, client = brokers.directory / number, brokers.client()
     own.mkdir()
@@ -103,7 +105,7 @@ def run_number(suite, number, brokers):
     environment = {**os.environ, "TESTS": number, "TEST_KAFKA_VERSION": "4.0.0",
                    "BROKERS": client["bootstrap.servers"],
                    "TEST_REPORT": str(report), "RDKAFKA_TEST_CONF": str(own / "test.conf"),
-                   "KAFKA_PATH": str(suite / "kafka"), "TEST_CONSUMER_GROUP_PROTOCOL": "classic",
+                   "KAFKA_PATH": str(suite / "kafka"), "TEST_CONSUMER_GROUP_PROTOCOL": protocol,
                    "LD_LIBRARY_PATH": f"{suite}/src:{suite}/src-cpp"}
     with open(own / "log", "wb") as log:
         try:
@@ -186,15 +188,15 @@ def is_alive(brokers):
     return all(broker.process and broker.alive() for broker in brokers.nodes.brokers.values())
 
 
-def run_all(suite, chosen, kind, binary, jobs):
+def run_all(suite, chosen, kind, options, jobs):
     """Runs the tests with the numbers `chosen` on new brokers of `kind`; returns the name and state of each."""
     outcomes = []
     with tempfile.TemporaryDirectory(prefix="librdkafka-") as directory:
-        brokers = kind(binary, Path(directory))
+        brokers = kind(options.binary, Path(directory))
 
         def run(number):
             # Without brokers every test would wait for its time limit.
-            return run_number(suite, number, brokers) if is_alive(brokers) else []
+            return run_number(suite, number, brokers, options.protocol) if is_alive(brokers) else []
 
         try:
             brokers.start()
@@ -214,15 +216,16 @@ def main():
     parser.add_argument("binary")
     parser.add_argument("--tests", help="comma-separated test numbers (default: all)")
     parser.add_argument("--jobs", type=int, default=2)
+    parser.add_argument("--protocol", choices=["classic", "consumer"], default="classic", help="the group protocol")
     options = parser.parse_args()
     suite = build()
     chosen = numbers(suite, options.tests)
     try:
-        odd = [name for name, state in run_all(suite, chosen, Open, options.binary, options.jobs) if state == "FAILED"]
+        odd = [name for name, state in run_all(suite, chosen, Open, options, options.jobs) if state == "FAILED"]
         if secured := [number for number in chosen if number in SECURED]:
             print("with TLS and SASL:")
             # One at a time, because 0081 creates ACLs on the cluster.
-            odd += [f"{name} (secured)" for name, state in run_all(suite, secured, Secured, options.binary, 1)
+            odd += [f"{name} (secured)" for name, state in run_all(suite, secured, Secured, options, 1)
                     if state != "PASSED"]
     except Broken as error:
         sys.exit(str(error))

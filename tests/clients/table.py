@@ -49,9 +49,9 @@ def programs():
     """Returns (name, language, version, the values of `Case.client` that run it) for each row."""
     librdkafka = cargo("rdkafka-sys").split("+")[1]
     return [
-        ("Apache Kafka's client", "Java", maven("kafka-clients"), {"java", "cluster"}),
-        ("Apache Kafka's console tools", "Java", maven("kafka-tools"), {"console tools", "tools"}),
-        ("confluent-kafka", "Python", pip("confluent-kafka"), {"confluent-kafka"}),
+        ("Apache Kafka's client", "Java", maven("kafka-clients"), {"java", "cluster", "kip-848 java"}),
+        ("Apache Kafka's console tools", "Java", maven("kafka-tools"), {"console tools", "tools", "kip-848 tools"}),
+        ("confluent-kafka", "Python", pip("confluent-kafka"), {"confluent-kafka", "kip-848 confluent-kafka"}),
         ("kafka-python", "Python", pip("kafka-python"), {"kafka-python"}),
         ("aiokafka", "Python", pip("aiokafka"), {"aiokafka"}),
         ("kafkajs", "JavaScript", npm("kafkajs"), {"kafkajs"}),

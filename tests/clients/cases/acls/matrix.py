@@ -161,6 +161,17 @@ def groups(m):
     m.ask("DeleteGroups", (0, 2), {"GroupsNames": m.groups}, restore=restore)
 
 
+def consumer_groups(m):
+    """The member id is unknown, so an authorized heartbeat fails later and changes nothing."""
+    world, group = m.world, m.world.coordinated("my-consumers", GROUP_KEY)
+    beat = {"GroupId": group, "MemberId": "unknown", "MemberEpoch": 5}
+    world.require("ConsumerGroupHeartbeat", 1, GroupId=group, MemberId="member", MemberEpoch=0,
+                  RebalanceTimeoutMs=60_000, SubscribedTopicNames=ONE, TopicPartitions=[])
+    m.ask("ConsumerGroupDescribe", (0, 1), {"GroupIds": [group, *m.groups], "IncludeAuthorizedOperations": True})
+    for names, note in ((None, ""), (MIXED[:2], "with topics"), (MIXED, "with other topics")):
+        m.ask("ConsumerGroupHeartbeat", (0, 1), {**beat, "SubscribedTopicNames": names}, note)
+
+
 def transactions(m):
     """The producer id is wrong, so an authorized request fails later and changes nothing."""
     producer = {"TransactionalId": m.txn, "ProducerId": 7778, "ProducerEpoch": 0}
@@ -272,5 +283,5 @@ def security(m):
 
 def run(world):
     matrix = Matrix(world)
-    for part in (listings, records, groups, transactions, configs, topics, cluster, security, auto_creation):
+    for part in (listings, records, groups, consumer_groups, transactions, configs, topics, cluster, security, auto_creation):
         part(matrix)

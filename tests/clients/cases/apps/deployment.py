@@ -33,8 +33,13 @@ class Process:
 
     def start(self):
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log, stdin=subprocess.DEVNULL,
+            self.process = subprocess.Popen(self.command, stdout=log, stderr=log, stdin=subprocess.PIPE,
                                             cwd=self.log.parent)
+
+    def send(self, line):
+        """Writes a line to the application's standard input."""
+        self.process.stdin.write(f"{line}\n".encode())
+        self.process.stdin.flush()
 
     def stop(self, how=signal.SIGTERM):
         if self.process:
@@ -54,25 +59,26 @@ class Process:
 class Deployment:
     """One broker or three broker processes, and the applications that use them.
 
-    All settings are defaults, except that three brokers create topics with three replicas.
+    Apart from `settings`, all settings are defaults, except that three brokers create topics with three replicas.
     """
 
-    def __init__(self, binary, count):
-        self.binary, self.count = binary, count
+    def __init__(self, binary, count, settings):
+        self.binary, self.count, self.settings = binary, count, settings
         self.directory = Path(tempfile.mkdtemp(prefix="highwater-apps-"))
         self.processes, self.cluster, self.broker, self.bootstrap = [], None, None, None
 
     # Brokers
 
     def start(self):
+        settings = [f"{key}={value}" for key, value in self.settings.items()]
         if self.binary == APACHE_KAFKA:
             self.broker, self.bootstrap = self.apache_kafka("broker")
         elif self.count == 1:
-            self.broker = Broker(HIGHWATER, self.binary, self.directory)
+            self.broker = Broker(" -c ".join([HIGHWATER, *settings]), self.binary, self.directory)
             self.broker.start()
             self.bootstrap = self.broker.bootstrap
         else:
-            self.cluster = Nodes(self.binary, self.directory, ["default.replication.factor=3"])
+            self.cluster = Nodes(self.binary, self.directory, ["default.replication.factor=3", *settings])
             self.cluster.start(*self.cluster.brokers)
             self.cluster.await_whole(WAIT_S)
             self.bootstrap = self.cluster.bootstrap
@@ -97,7 +103,7 @@ class Deployment:
             "listeners": f"PLAINTEXT://{address},CONTROLLER://{controller}", "controller.listener.names": "CONTROLLER",
             "log.dirs": self.directory / name, "offsets.topic.replication.factor": 1, "offsets.topic.num.partitions": 1,
             "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1,
-            "transaction.state.log.num.partitions": 1})
+            "transaction.state.log.num.partitions": 1, **self.settings})
         program([*JVM, "kafka.tools.StorageTool", "format", "-t", "aGlnaHdhdGVyLXNvdXJjZQ", "-c", file],
                 timeout_s=WAIT_S)
         process = self.run(name, *JVM, "kafka.Kafka", file)
@@ -191,11 +197,12 @@ class Run:
 
     function: object
     count: int
+    settings: dict
 
     def __call__(self, binary):
         signal.signal(signal.SIGALRM, time_out)
         signal.alarm(TIMEOUT_S)
-        deployment = Deployment(binary, self.count)
+        deployment = Deployment(binary, self.count, self.settings)
         try:
             deployment.start()
             self.function(deployment)
@@ -215,12 +222,13 @@ def time_out(*_):
     raise AssertionError(f"no result within {TIMEOUT_S} s")
 
 
-def case(application):
+def case(application, settings=None):
     """Registers the decorated function, which takes a `Deployment`, for one node and for three."""
 
     def register(function):
         for count, size in ((1, "1 node"), (3, "3 nodes")):
-            CASES.append(Case(application, f"{function.__name__}[{size}]", Run(function, count), TIMEOUT_S + 120))
+            run = Run(function, count, settings or {})
+            CASES.append(Case(application, f"{function.__name__}[{size}]", run, TIMEOUT_S + 120))
         return function
 
     return register
