@@ -18,8 +18,8 @@ pub struct Config {
     pub protocols_max: usize,
     /// The maximum size in bytes of one member's metadata, summed over its protocols.
     pub member_bytes_max: usize,
-    /// The maximum total size in bytes of member metadata in all groups; beyond it, new members are
-    /// rejected.
+    /// The maximum total size in bytes of member metadata in all groups, and of the assignments of
+    /// consumer groups; beyond it, new members and changed subscriptions are rejected.
     pub all_members_bytes_max: usize,
     /// The maximum size in bytes of a group's record, including members and assignments. The record
     /// is replicated, together with others, in one message of at most 64 MiB.

@@ -50,7 +50,7 @@ pub enum GroupError {
     #[error("the assignor is not one of group.consumer.assignors")]
     UnsupportedAssignor,
     /// The subscribed regular expression is malformed or too large. The client must be fixed.
-    #[error("the regular expression is not valid, or is too large")]
+    #[error("the regular expression is not valid, or is too complex; simplify it")]
     InvalidRegex,
     /// A member that uses the consumer protocol must use OffsetCommit version 9 or later.
     #[error("members that use the consumer protocol need OffsetCommit version 9 or later")]

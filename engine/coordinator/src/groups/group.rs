@@ -180,10 +180,10 @@ impl Group {
         (self.consumer.as_ref()).map_or(self.members.len(), |it| it.member_count())
     }
 
-    /// Returns the size in bytes of the members' metadata.
+    /// Returns the size in bytes of the members' metadata and, in a consumer group, assignments.
     pub(crate) fn member_bytes(&self) -> usize {
         match &self.consumer {
-            Some(consumer) => consumer.bytes(),
+            Some(consumer) => consumer.bytes() + consumer.topics_bytes(),
             None => self.members.values().map(Member::metadata_bytes).sum(),
         }
     }

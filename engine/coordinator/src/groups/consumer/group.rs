@@ -101,6 +101,18 @@ impl ConsumerGroup {
         members.map(|(id, it)| it.profile.bytes(&self.id, id)).sum()
     }
 
+    /// Returns an estimate of the memory that the subscribed topics and partitions take, in bytes.
+    pub(crate) fn topics_bytes(&self) -> usize {
+        self.topics.bytes
+    }
+
+    /// Whether `admission` adds a member or changes a subscription, and so may add partitions.
+    pub(super) fn subscribes(&self, admission: &Admission) -> bool {
+        let (existing, after) = (admission.existing.as_ref(), &admission.profile);
+        let before = existing.map(|id| &self.members[id].profile);
+        before.is_none_or(|before| before.topics != after.topics || before.regex != after.regex)
+    }
+
     /// Whether too many tombstones are unwritten; see [`UNWRITTEN_TOMBSTONES_MAX`].
     pub(super) fn is_backlogged(&self) -> bool {
         let dirty = self.dirty.members.iter();
@@ -176,6 +188,10 @@ impl ConsumerGroup {
     pub(super) fn remove(&mut self, step: &Step<'_>, id: &Arc<str>, reason: RebalanceReason) {
         self.take(id);
         self.topics.invalidate();
+        if self.members.is_empty() {
+            // No heartbeat will refresh the cache.
+            self.topics = Topics::default();
+        }
         self.header.since_ms = step.now.wall_ms;
         self.bump_epoch(reason);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::group::{Admission, ConsumerGroup};
 use super::member::{Consumer, Profile};
 use super::message::contains;
-use super::topics::compile;
+use super::pattern::Pattern;
 use super::{Assignor, ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::groups::step::Step;
 use crate::groups::{ConsumerConfig, GroupError, RebalanceReason};
@@ -20,7 +20,7 @@ impl ConsumerHeartbeat {
         if self.assignor.as_ref().is_some_and(|name| !is_enabled(name)) {
             return Err(GroupError::UnsupportedAssignor);
         }
-        if (self.regex.as_ref()).is_some_and(|pattern| compile(pattern).is_none()) {
+        if (self.regex.as_ref()).is_some_and(|text| Pattern::compile(text).is_none()) {
             return Err(GroupError::InvalidRegex);
         }
         Ok(())

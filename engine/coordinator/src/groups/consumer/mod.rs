@@ -21,6 +21,7 @@ mod member;
 mod message;
 mod metadata;
 mod offsets;
+mod pattern;
 mod reconcile;
 mod record;
 mod replay;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::group::ConsumerGroup;
 use super::member::Consumer;
-use super::topics::{compile, patterns};
+use super::pattern::Pattern;
+use super::topics::patterns;
 use crate::groups::{Commit, CommitOffset, GroupError, PlantedBugs};
 
 impl ConsumerGroup {
@@ -72,12 +73,12 @@ impl ConsumerGroup {
             members.any(|member| member.profile.topics.contains(*topic))
         };
         let (mut subscribed, mut others): (Vec<_>, Vec<_>) = topics.into_iter().partition(is_named);
-        // The cached matches are not used, because there are none until the first heartbeat.
-        for pattern in patterns(&self.members) {
-            if !others.is_empty()
-                && let Some(regex) = compile(pattern)
-            {
-                subscribed.extend(others.extract_if(.., |topic| regex.is_match(topic)));
+        for text in patterns(&self.members) {
+            // After a failover, nothing is cached until the first heartbeat.
+            let cached = self.topics.pattern(text);
+            let compiled = cached.is_none().then(|| Pattern::compile(text)).flatten();
+            if let Some(pattern) = cached.or(compiled.as_ref()) {
+                subscribed.extend(others.extract_if(.., |topic| pattern.is_match(topic)));
             }
         }
         subscribed.into_iter().cloned().collect()

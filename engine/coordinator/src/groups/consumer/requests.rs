@@ -57,7 +57,8 @@ impl Coordinator {
         let consumer = consumer.expect("a classic group was upgraded");
         let admission = consumer.admission(&config, request)?;
         let growth = consumer.growth(&self.config, &admission)?;
-        if !self.reserve_bytes(growth, growth == 0) || !(exists || self.may_create_group()) {
+        let is_exempt = growth == 0 && !consumer.subscribes(&admission);
+        if !self.reserve_bytes(growth, is_exempt) || !(exists || self.may_create_group()) {
             return Err(GroupError::GroupFull);
         }
         if let Some(upgraded) = &upgraded {
@@ -69,7 +70,13 @@ impl Coordinator {
         if let Some(upgraded) = upgraded {
             group.upgrade(&mut step, upgraded);
         }
-        Ok(group.as_consumer().heartbeat(&mut step, admission, request))
+        let consumer = group.as_consumer();
+        let before = consumer.topics_bytes();
+        let response = consumer.heartbeat(&mut step, admission, request);
+        // The partitions are only known now, so the limit can be exceeded by one subscription.
+        let growth = consumer.topics_bytes().saturating_sub(before);
+        self.reserve_bytes(growth, true);
+        Ok(response)
     }
 
     /// Handles a ConsumerGroupDescribe request for the group `id`.
@@ -133,9 +140,12 @@ impl Coordinator {
         let (groups, mut step) = self.split(now, effects);
         let group = groups.get_mut(&join.group).expect("the group exists");
         let consumer = group.as_consumer();
+        let before = consumer.topics_bytes();
         let response = consumer.classic_join(&mut step, admission, join, &subscription);
+        let growth = consumer.topics_bytes().saturating_sub(before);
         // A static member may have replaced the last member that used the consumer protocol.
         group.maybe_downgrade(&mut step);
+        self.reserve_bytes(growth, true);
         Ok(response)
     }
 

@@ -4,29 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_types::TopicId;
-use regex_lite::{Regex, RegexBuilder};
 
 use super::Metadata;
 use super::member::Consumer;
+use super::pattern::Pattern;
 
-/// The limits of a regular expression as text and compiled. Matching takes time proportional to the
-/// compiled size times the length of a name.
-const REGEX_BYTES_MAX: usize = 4 << 10;
-const REGEX_COMPILED_BYTES_MAX: usize = 128 << 10;
-
-/// Compiles `pattern` so that it matches whole names; `None` if it is malformed or too large.
-pub(super) fn compile(pattern: &str) -> Option<Regex> {
-    if pattern.len() > REGEX_BYTES_MAX {
-        return None;
-    }
-    let build = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        builder.size_limit(REGEX_COMPILED_BYTES_MAX).build().ok()
-    };
-    // On its own first, or `a)|(b` would escape from the anchors.
-    build(pattern)?;
-    build(&format!("^(?:{pattern})$"))
-}
+/// The memory that a group needs for each subscribed partition (its owner and its place in the
+/// target assignment), and for each subscribed topic and each match besides the name.
+const PARTITION_BYTES: usize = 160;
+const TOPIC_BYTES: usize = 512;
+const MATCH_BYTES: usize = 48;
 
 /// A 64-bit FNV-1a hash. It is stored in records, so it must not depend on the release.
 pub(super) struct Fnv(pub(super) u64);
@@ -47,6 +34,8 @@ impl Fnv {
 /// The topics that one regular expression matches, regardless of ACLs.
 #[derive(Debug)]
 struct Matches {
+    /// `None` if a stored expression no longer compiles; it then matches nothing.
+    pattern: Option<Pattern>,
     names: Vec<Arc<str>>,
     /// The latest result of [`Topics::denied`], which members with equal rights share.
     denied: Arc<BTreeSet<Arc<str>>>,
@@ -65,6 +54,8 @@ pub(super) struct Topics {
     regexes: BTreeMap<Arc<str>, Matches>,
     /// The hash of the names of all topics against which `regexes` were matched.
     all_names_hash: u64,
+    /// An estimate of the memory of this cache and of the assignments of its partitions.
+    pub(super) bytes: usize,
 }
 
 impl Topics {
@@ -97,11 +88,16 @@ impl Topics {
         self.ids.clear();
         self.names.clear();
         self.partition_counts.clear();
+        let compiled = self.regexes.values().filter_map(|it| it.pattern.as_ref());
+        self.bytes = compiled.map(Pattern::bytes).sum();
+        let matched = self.regexes.values().flat_map(|it| &it.names);
+        self.bytes += matched.map(|name| MATCH_BYTES + name.len()).sum::<usize>();
         for name in subscribed {
             if let Some((id, partition_count)) = metadata.topic(name) {
                 self.ids.insert(Arc::clone(name), id);
                 self.names.insert(id, Arc::clone(name));
                 self.partition_counts.insert(id, partition_count);
+                self.bytes += TOPIC_BYTES + name.len() + partition_count as usize * PARTITION_BYTES;
                 hash.add(&id.0);
                 hash.add(&partition_count.to_be_bytes());
             }
@@ -117,24 +113,29 @@ impl Topics {
         }
         let mut hash = Fnv::new();
         metadata.for_each_topic(&mut |name| hash.add(name.as_bytes()));
-        if std::mem::replace(&mut self.all_names_hash, hash.0) != hash.0 {
-            known.clear();
-        }
-        for pattern in patterns {
-            let matches = known.remove(pattern).unwrap_or_else(|| {
-                let mut names = Vec::new();
-                if let Some(regex) = compile(pattern) {
-                    metadata.for_each_topic(&mut |name| {
-                        if regex.is_match(name) {
-                            names.push(Arc::from(name));
-                        }
-                    });
-                }
-                let denied = Arc::default();
-                Matches { names, denied }
+        let names_changed = std::mem::replace(&mut self.all_names_hash, hash.0) != hash.0;
+        for text in patterns {
+            let is_stale = names_changed || !known.contains_key(text);
+            let mut matches = known.remove(text).unwrap_or_else(|| Matches {
+                pattern: Pattern::compile(text),
+                names: Vec::new(),
+                denied: Arc::default(),
             });
-            self.regexes.insert(Arc::clone(pattern), matches);
+            if is_stale && let Some(pattern) = &matches.pattern {
+                matches.names.clear();
+                metadata.for_each_topic(&mut |name| {
+                    if pattern.is_match(name) {
+                        matches.names.push(Arc::from(name));
+                    }
+                });
+            }
+            self.regexes.insert(Arc::clone(text), matches);
         }
+    }
+
+    /// Returns the compiled form of `text`, if a member had it at the last refresh.
+    pub(super) fn pattern(&self, text: &str) -> Option<&Pattern> {
+        self.regexes.get(text)?.pattern.as_ref()
     }
 
     /// Returns the topics that match `pattern` and that the requester may not DESCRIBE.

@@ -71,7 +71,7 @@ fn malformed_heartbeats_are_rejected_and_create_no_group() {
     }
     let unknown = with(first("a"), |it| it.assignor = Some(text("nope")));
     assert_eq!(world.beat(unknown), Err(GroupError::UnsupportedAssignor));
-    for pattern in ["(((", "a)|(b", "(a{100}){100}", &"a".repeat(5_000)] {
+    for pattern in ["(((", "a)|(b", "(a{100}){1000}", &"a".repeat(5_000)] {
         let got = world.beat(by_regex("a", pattern));
         assert_eq!(got, Err(GroupError::InvalidRegex));
     }
@@ -239,6 +239,29 @@ fn the_limits_reject_new_members_but_not_existing_ones() {
     let mut world = Harness::with_topic(1);
     world.coordinator.config.member_bytes_max = 1_000;
     assert_eq!(world.beat(first("a")), Err(GroupError::MemberTooLarge));
+}
+
+#[test]
+fn subscribed_partitions_count_towards_the_memory_limit() {
+    let in_group = |group: &str, topic: &str| ConsumerHeartbeat {
+        group: text(group),
+        topics: Some(vec![text(topic)]),
+        ..first("a")
+    };
+    for large in [first("a"), by_regex("a", "t")] {
+        let mut world = Harness::with_topic(1_000);
+        world.cluster.set("u", 1);
+        world.coordinator.config.all_members_bytes_max = 100_000;
+        world.assigned(in_group("small", "u"));
+        let (epoch, _) = world.assigned(large);
+        assert_eq!(world.beat(in_group("h", "u")), Err(GroupError::GroupFull));
+        let resubscribes = in_group("small", "t");
+        assert_eq!(world.beat(resubscribes), Err(GroupError::GroupFull));
+        world.assigned(in_group("small", "u"));
+        world.beat(beat("a", epoch)).unwrap();
+        world.beat(beat("a", -1)).unwrap();
+        world.assigned(in_group("h", "t"));
+    }
 }
 
 #[test]
