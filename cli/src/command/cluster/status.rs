@@ -127,9 +127,10 @@ fn is_settled(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -
 /// Applies the rules of `/health` to the facts that Kafka's protocol provides.
 fn health(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> Report {
     let mut nodes = all_node_ids(view, quorum);
-    if view.topics.topics.is_empty() {
-        // The nodes of a new cluster register one by one, so also count every node in
-        // `cluster.nodes`. Later that list may include nodes that were removed.
+    let hosts: BTreeSet<&i32> = view.partitions().flat_map(|it| &it.1.replicas).collect();
+    if hosts.is_empty() || (hosts.len() == 1 && nodes.len() < 3) {
+        // The nodes of a new cluster register one by one, also if the first has imported topics, so
+        // count every node in `cluster.nodes`. Later that list may include nodes that were removed.
         nodes.extend(&view.listed);
     }
     let is_fenced = |id: &&i32| matches!(view.states.get(id), None | Some(BrokerState::Fenced));
@@ -291,7 +292,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::client::{Brokers, Cluster, QuorumMember};
+    use crate::client::{Brokers, Cluster, Partition, QuorumMember, Topic};
 
     #[test]
     fn a_new_cluster_is_unhealthy_until_every_node_has_joined() {
@@ -329,6 +330,45 @@ mod tests {
         assert!(check(&view, &quorum).is_ok());
         view.states.insert(2, BrokerState::Fenced);
         assert_eq!(check(&view, &quorum).codes(), ["fenced_brokers"]);
+    }
+
+    #[test]
+    fn imported_topics_do_not_hide_the_nodes_that_have_not_joined() {
+        let check = |joined: &[i32], replicas: &[i32]| {
+            let partition = Partition {
+                index: 0,
+                leader: 1,
+                leader_epoch: 0,
+                replicas: replicas.to_vec(),
+                isr: replicas.to_vec(),
+            };
+            let topic = Topic {
+                name: "t".to_owned(),
+                id: Default::default(),
+                internal: false,
+                partitions: vec![partition],
+            };
+            let mut view = View {
+                brokers: Brokers {
+                    cluster_id: "c".to_owned(),
+                    brokers: BTreeMap::new(),
+                },
+                states: joined.iter().map(|id| (*id, BrokerState::Live)).collect(),
+                listed: BTreeSet::from([1, 2, 3, 4]),
+                topics: Cluster::default(),
+            };
+            view.topics.topics.insert("t".to_owned(), topic);
+            let voter = || QuorumMember {
+                is_voter: true,
+                lag: Some(0),
+            };
+            let members = joined.iter().map(|id| (*id, voter())).collect();
+            let quorum = Quorum { leader: 1, members };
+            health(&view, Some(&Default::default()), &quorum).is_ok()
+        };
+        assert!(!check(&[1], &[1]));
+        assert!(!check(&[1, 2], &[1]));
+        assert!(check(&[1, 2, 3], &[1, 2, 3]), "node 4 was removed");
     }
 
     #[test]
