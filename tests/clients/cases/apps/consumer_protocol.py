@@ -70,10 +70,11 @@ def a_regular_expression_follows_new_topics_new_partitions_and_deletions(members
     equal(members.describe().partition_assignor, "range", "the assignor")
     confluent.result(members.admin.create_partitions([cka.NewPartitions("logs-b", 4)]), "logs-b")
     members.await_shares(3, 3)
-    confluent.result(members.admin.delete_topics(["logs-a"]), "logs-a")
-    equal(sorted(members.await_shares(2, 2)), [f"logs-b:{index}" for index in range(4)], "partitions")
+    # Before the deletion, which can stop the Java client's metadata updates (see docs/consumer-groups.md).
     members.produce("logs-b", 4)
     members.await_committed()
+    confluent.result(members.admin.delete_topics(["logs-a"]), "logs-a")
+    equal(sorted(members.await_shares(2, 2)), [f"logs-b:{index}" for index in range(4)], "partitions")
 
 
 @claim
@@ -124,8 +125,19 @@ def eager_members_are_rolled_to_the_consumer_protocol_and_back(members):
 
 
 @claim
-def cooperative_members_are_rolled_to_the_consumer_protocol_and_back(members):
-    roll_to_consumer_and_back(members, {"partition.assignment.strategy": COOPERATIVE[members.client]})
+def cooperative_members_are_converted_unless_their_assignments_have_user_data(members):
+    classic = {"partition.assignment.strategy": COOPERATIVE[members.client]}
+    if members.client == "java":
+        return roll_to_consumer_and_back(members, classic)
+    # librdkafka's assignor stores user data from its second rebalance on. Kafka rejects this conversion too.
+    for name in "ab":
+        members.start(name, "in", "classic", settings=classic)
+    members.await_shares(3, 3)
+    members.start("c", "in")
+    assert "The group id does not exist" in members.failure("c")
+    members.produce("in", PARTITIONS, 5)
+    members.await_committed()
+    equal(members.describe().type, ck.ConsumerGroupType.CLASSIC, "the type")
 
 
 @claim
