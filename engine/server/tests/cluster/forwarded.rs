@@ -58,3 +58,27 @@ fn a_forwarded_produce_request_counts_against_the_quota_on_the_receiving_broker_
         }
     });
 }
+
+#[test]
+fn a_broker_that_is_starting_does_not_judge_a_forwarded_batch_by_its_old_metadata() {
+    let world = TestRuntime::new(3);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        make_on(&world, &[2], Some("1"), "u").await;
+        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
+        // Without a quorum, broker 2 stays the leader, and cannot finish its start.
+        let killed = nodes.drain(1..).map(|node| {
+            drop(node.broker);
+            node.runtime.kill()
+        });
+        let killed: Vec<TestRuntime> = killed.collect();
+        wipe(&killed[0]);
+        let _starting = begin(&killed[0], 2, 3);
+        for _ in 0..10 {
+            world.sleep(Duration::from_millis(100)).await;
+            let response = client.produce("u", &batch_of(&["b"])).await;
+            assert_eq!(response.error_code, 6, "NOT_LEADER_OR_FOLLOWER");
+        }
+    });
+}

@@ -17,7 +17,7 @@ use crate::KafkaFrontend;
 use crate::authorization::denial;
 use crate::client::{Caller, ClientSoftware};
 use crate::context::Context;
-use crate::dispatch::{Reply, dispatch};
+use crate::dispatch::{Reply, dispatch, encoded};
 use crate::handlers::produce::{self, Progress};
 use crate::metrics::api_key;
 use crate::throttles::Throttles;
@@ -150,6 +150,13 @@ impl<R: Runtime> KafkaFrontend<R> {
                 return PeerReply::Rejected(PeerRejection::NotController(
                     self.broker.metadata().controller(),
                 ));
+            }
+            // No topic is open while this broker starts. Its metadata may then be old or empty, and
+            // a denial by its ACLs would be fatal for the producer.
+            Ok((header, Request::Produce(body)))
+                if self.broker.catalog().topics().next().is_none() =>
+            {
+                encoded(&self.broker, &header, &super::produce::not_sent(&body))
             }
             // A Produce is never forwarded twice: the producer's next batch could overtake it.
             Ok((header, ref request @ Request::Produce(ref body))) => {

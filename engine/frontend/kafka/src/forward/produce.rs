@@ -356,7 +356,7 @@ impl<R: Runtime> KafkaFrontend<R> {
 }
 
 /// The response for a `part` that no leader received: NOT_LEADER_OR_FOLLOWER for every partition.
-fn not_sent(part: &ProduceRequest) -> ProduceResponse {
+pub(super) fn not_sent(part: &ProduceRequest) -> ProduceResponse {
     let topics = part.topic_data.iter().map(|topic| {
         let partitions = topic.partition_data.iter();
         let partitions =
