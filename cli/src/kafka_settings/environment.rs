@@ -38,7 +38,12 @@ const SHARED_WITH_CLIENTS: &[&str] = &[
 ];
 
 /// The properties in `variables`, which include variables that turn out to be no settings.
-pub(super) fn read(variables: &Variables, translator: &mut Translator<'_>) -> Vec<Property> {
+/// `file` has the properties that they override.
+pub(super) fn read(
+    variables: &Variables,
+    file: &[Property],
+    translator: &mut Translator<'_>,
+) -> Vec<Property> {
     let mut properties: Vec<Property> = Vec::new();
     let mut problems = Vec::new();
     for (name, value) in variables {
@@ -46,9 +51,7 @@ pub(super) fn read(variables: &Variables, translator: &mut Translator<'_>) -> Ve
         let Some(key) = bitnami.or(name.strip_prefix(PREFIX)).map(key_of) else {
             continue;
         };
-        // An empty cleanup policy retains everything; the default would delete records.
-        let is_unset = value.is_empty() && key != "log.cleanup.policy";
-        if is_unset || is_service_link(name, variables) {
+        if is_service_link(name, variables) {
             continue;
         }
         let property = Property {
@@ -57,6 +60,15 @@ pub(super) fn read(variables: &Variables, translator: &mut Translator<'_>) -> Ve
             may_be_other_variable: bitnami.is_none(),
             key,
         };
+        // An empty cleanup policy retains everything; the default would delete records.
+        if value.is_empty() && property.key != "log.cleanup.policy" {
+            let kept = file.iter().rfind(|it| it.key == property.key);
+            if let Some(kept) = kept.filter(|it| !it.value.is_empty()) {
+                let what = format!("is empty and counts as unset, so {} applies", kept.place);
+                translator.warn(&property, &what);
+            }
+            continue;
+        }
         let twin = properties.iter().find(|it| it.key == property.key);
         if let Some(twin) = twin {
             if twin.value != property.value {
@@ -75,6 +87,13 @@ pub(super) fn read(variables: &Variables, translator: &mut Translator<'_>) -> Ve
             if let Some(meant) = keys::misspelled(&property.key) {
                 let what = format!("is not a setting; did you mean {meant}?");
                 translator.warn(property, &what);
+            } else if translator.has_file
+                && is_setting(&property.key)
+                && security::is_security_key(&property.key)
+            {
+                let what = "is not applied, because clients use this variable too. If it is meant \
+                            for the broker, move it to the file or use the prefix KAFKA_CFG_";
+                translator.warn(property, what);
             } else if is_setting(&property.key) {
                 translator.no_effect(property, "no KAFKA_* variable is specific to a broker");
             }

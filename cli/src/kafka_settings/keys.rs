@@ -173,3 +173,22 @@ pub(super) fn misspelled(key: &str) -> Option<&'static str> {
 pub(super) fn is_critical(key: &str) -> bool {
     security::is_security_key(key) || cluster::KEYS.contains(&key)
 }
+
+/// Replaces the class names of Kafka's own assignors in `group.consumer.assignors`.
+pub(super) fn translate_assignors(translator: &mut Translator<'_>) {
+    const KEY: &str = "group.consumer.assignors";
+    fn short_name(name: &str) -> &str {
+        match name.strip_prefix("org.apache.kafka.coordinator.group.assignor.") {
+            Some("UniformAssignor") => "uniform",
+            Some("RangeAssignor") => "range",
+            _ => name,
+        }
+    }
+    let names = || super::items(translator.value(KEY));
+    let value = names().map(short_name).collect::<Vec<_>>().join(",");
+    if names().any(|name| short_name(name) != name)
+        && let Some(property) = translator.take(KEY)
+    {
+        translator.translated(&property, KEY, &value, "these assignors are built in");
+    }
+}

@@ -82,7 +82,7 @@ pub fn translate(
         report: Report::default(),
         errors: Vec::new(),
     };
-    let environment = environment::read(variables, &mut translator);
+    let environment = environment::read(variables, &file, &mut translator);
     for property in file.into_iter().chain(environment) {
         if let Some(earlier) = translator.take(&property.key) {
             translator.overridden(&earlier, &property.place);
@@ -94,6 +94,7 @@ pub fn translate(
     cluster::translate(&mut translator, controller.as_ref());
     security::translate_inter_broker_protocol(&mut translator, controller.as_ref());
     listeners::default_listeners(&mut translator);
+    keys::translate_assignors(&mut translator);
     for property in mem::take(&mut translator.pending) {
         keys::translate(&mut translator, property);
     }

@@ -280,3 +280,42 @@ fn listeners_default_to_the_advertised_ports_as_in_the_images() {
     assert_sets(&named, "listeners=SASL_SSL://:9092");
     assert_reports("num.partitions=1", "listens on 127.0.0.1:9092 only");
 }
+
+#[test]
+fn a_variable_that_leaves_the_files_security_in_force_gets_a_warning() {
+    for name in [
+        "KAFKA_SSL_TRUSTSTORE_LOCATION",
+        "KAFKA_SSL_ENABLED_PROTOCOLS",
+        "KAFKA_SSL_CIPHER_SUITES",
+        "KAFKA_SASL_OAUTHBEARER_EXPECTED_AUDIENCE",
+        "KAFKA_SASL_OAUTHBEARER_EXPECTED_ISSUER",
+    ] {
+        let warning = format!("warning: environment variable {name}");
+        assert_reports(&format!("node.id=1\n{name}=x"), &warning);
+        let (_, without_file) = outcome(&format!("{name}=x")).expect(name);
+        assert!(!without_file.contains("warning"), "{without_file}");
+    }
+    assert_reports(
+        "super.users=User:old\nKAFKA_SUPER_USERS=",
+        "warning: environment variable KAFKA_SUPER_USERS: super.users is empty and counts as \
+         unset, so file:1 applies",
+    );
+}
+
+#[test]
+fn kafkas_assignors_are_accepted_by_their_class_names() {
+    let (key, package) = (
+        "group.consumer.assignors",
+        "org.apache.kafka.coordinator.group.assignor",
+    );
+    for list in [
+        format!("{package}.RangeAssignor, {package}.UniformAssignor"),
+        format!("range,{package}.UniformAssignor"),
+    ] {
+        assert_sets(&format!("{key}={list}"), &format!("{key}=range,uniform"));
+    }
+    assert_rejected(
+        &format!("{key}={package}.RangeAssignor,com.example.Own"),
+        key,
+    );
+}
