@@ -183,7 +183,7 @@ fn nodes_on_a_network_need_a_secret() {
         "1@10.0.0.1:7001,2@10.0.0.2:7001",
     ];
     insta::assert_snapshot!(refusal(&args, 2, &[]), @r#"
-highwater: the nodes of this cluster use a non-loopback address (10.0.0.1:7001) but have no secret to authenticate each other. Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret.
+highwater: the nodes of this cluster use a non-loopback address (10.0.0.1:7001) but have no secret to authenticate each other. Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret or HIGHWATER_CLUSTER_SECRET_FILE=cluster.secret.
 "#);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("secret");
@@ -191,7 +191,7 @@ highwater: the nodes of this cluster use a non-loopback address (10.0.0.1:7001) 
     let file = text(&file);
     let args = [&args[..], &["--secret-file", &file]].concat();
     insta::assert_snapshot!(refusal(&args, 2, &[(&file, "FILE")]), @r#"
-highwater: the secret in FILE has 7 characters; at least 16 are required to resist guessing. Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret.
+highwater: the secret in FILE has 7 characters; at least 16 are required to resist guessing. Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, copy it to every node, and start each with --secret-file cluster.secret or HIGHWATER_CLUSTER_SECRET_FILE=cluster.secret.
 "#);
 }
 

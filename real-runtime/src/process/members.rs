@@ -15,7 +15,8 @@ use crate::disk::RealDisk;
 const SECRET_BYTES_MIN: usize = 16;
 
 const CREATE_SECRET_HINT: &str = "Create one with `head -c 32 /dev/urandom | base64 > cluster.secret`, \
-    copy it to every node, and start each with --secret-file cluster.secret";
+    copy it to every node, and start each with --secret-file cluster.secret or \
+    HIGHWATER_CLUSTER_SECRET_FILE=cluster.secret";
 
 /// A broker's cluster configuration, derived from its settings.
 pub(super) struct Members {

@@ -150,7 +150,8 @@ pub(super) fn startup_failed(error: &StartError, dir: &str) -> ProcessError {
             (
                 ProcessErrorKind::Failed,
                 "Choose this broker's own directory with --data-dir, or its id with --node-id. A \
-                 directory that was created by mistake and contains no records can be emptied",
+                 directory that was created by mistake and contains no records can be emptied. An \
+                 imported directory has the id that `highwater import --node-id` was given",
             )
         }
         StartError::MetadataMissing { .. } => (ProcessErrorKind::Corrupt, "Nothing was changed"),
