@@ -115,27 +115,77 @@ stage() { # Kafka's log directory, staging directory
 }
 
 finish() {
-  local ends short group groups=()
+  local ends short grown group groups=()
   ends=$(tool kafka-get-offsets --time latest "$@")
   # Resetting a group would silently move its offset to the end of a shorter log.
-  short=$(awk 'part == "kafka" { split($0, field, ":"); ends[field[1] "-" field[2]] = field[3]; next }
-    FNR > 2 && (!(($1 "-" $2) in ends) || ends[$1 "-" $2] + 0 < $3 + 0) { printf " %s-%s", $1, $2 }' \
-    part=kafka - part=export "$export_dir/replication-offset-checkpoint" <<<"$ends")
+  short=$(partitions_that_end '<' <<<"$ends")
   [ -z "$short" ] || fail "Kafka does not serve all exported records of:$short. Was step 2 run on every broker?"
+  grown=$(partitions_that_end '>' <<<"$ends")
+  [ -z "$grown" ] || refuse "clients have already written to:$grown."
   while IFS= read -r group; do
     groups+=("--group=$group")
   done <"$export_dir/groups.txt"
   if [ ${#groups[@]} -gt 0 ]; then
+    check_offsets "${groups[@]}" "$@"
     set_offsets "${groups[@]}" "$@"
   fi
   echo "Kafka serves all exported partitions, and has the offsets of ${#groups[@]} groups. Clients can start."
 }
 
+# Prints the exported partitions whose end in Kafka is below or above that of the export. A
+# partition that Kafka lacks ends at -1.
+partitions_that_end() { # < or >; the output of kafka-get-offsets on standard input
+  awk 'part == "kafka" { split($0, field, ":"); ends[field[1] "-" field[2]] = field[3]; next }
+    FNR > 2 && (($1 "-" $2) in ends ? ends[$1 "-" $2] + 0 : -1) '"$1"' $3 + 0 { printf " %s-%s", $1, $2 }' \
+    part=kafka - part=export "$export_dir/replication-offset-checkpoint"
+}
+
+refuse() {
+  fail "$* This step would reset the offsets of groups that may be in use, so nothing was changed. To set them" \
+    "anyway, run: kafka-consumer-groups.sh --reset-offsets --execute --from-file $export_dir/group-offsets.csv" \
+    "--group GROUP --bootstrap-server HOST:PORT"
+}
+
+# Fails if a group has an offset in Kafka that an earlier run of this step cannot have set. The tool
+# moves an offset outside the log to its nearer end.
+check_offsets() {
+  local current moved
+  current=$(tool kafka-consumer-groups --reset-offsets --to-current --all-topics --dry-run --export "$@" 2>&1) ||
+    fail "cannot read the group offsets: $current"
+  ! grep -q '^Error' <<<"$current" || fail "cannot read the offsets of all groups. Nothing was changed. $current"
+  moved=$(awk 'part == "start" { starts[$1 "-" $2] = $3; next }
+    part == "end" { ends[$1 "-" $2] = $3; next }
+    # [GROUP,]TOPIC,PARTITION,OFFSET: the tool omits the group if there is only one.
+    !match($0, /[^,]+,[0-9]+,[0-9]+$/) { next }
+    {
+      split(substr($0, RSTART), field, ","); gsub(/"/, "", field[1])
+      partition = field[1] "-" field[2]; offset = field[3] + 0
+      if (RSTART > 1) group = substr($0, 1, RSTART - 2)
+      if (group ~ /^".*"$/) group = substr(group, 2, length(group) - 2)
+    }
+    part == "export" { exported[group, partition] = offset; next }
+    (group, partition) in exported {
+      wanted = exported[group, partition]
+      if (wanted < starts[partition] + 0) wanted = starts[partition] + 0
+      if (wanted > ends[partition] + 0) wanted = ends[partition] + 0
+      if (offset != wanted && !seen[group]++) printf " %s", group
+    }' part=start "$export_dir/log-start-offset-checkpoint" part=end "$export_dir/replication-offset-checkpoint" \
+    part=export "$export_dir/group-offsets.csv" part=kafka - <<<"$current")
+  [ -z "$moved" ] || refuse "these groups have already committed other offsets in Kafka:$moved."
+}
+
+# The tool first tries to read the file as that of a single group, and prints why that fails.
+without_format_probes() {
+  awk '/^[a-z.]*InvalidFormatException: Cannot deserialize value of type `int`/ { is_probe = 1; next }
+    is_probe && /^[ \t]+(at |\.\.\. )/ { next }
+    { is_probe = 0; print }'
+}
+
 # The tool exits with 0 after most errors, such as a group that has members.
 set_offsets() {
   local output
-  output=$(tool kafka-consumer-groups --reset-offsets --execute --from-file "$export_dir/group-offsets.csv" "$@" 2>&1) ||
-    fail "cannot set the group offsets: $output"
+  output=$(tool kafka-consumer-groups --reset-offsets --execute --from-file "$export_dir/group-offsets.csv" "$@" 2>&1 |
+    without_format_probes) || fail "cannot set the group offsets: $output"
   echo "$output"
   ! grep -q '^Error' <<<"$output" || fail "cannot set the offsets of all groups."
 }
