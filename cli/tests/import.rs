@@ -2,6 +2,8 @@
 
 mod cases;
 mod kafka_dir;
+mod limits;
+mod losses;
 mod replicas;
 mod safety;
 

@@ -21,7 +21,7 @@ const BATCH_BYTES: usize = 8 << 20;
 /// The most offsets in a chunk before its last batch, and in a placeholder. A segment has at most
 /// 2^31 before its last batch.
 const SPAN_MAX: u64 = 1 << 30;
-/// The largest gap. No checksum covers a base offset, and each 2^31 offsets cost a segment.
+/// The most offsets in all gaps of a log. No checksum covers a base offset, and each 2^31 offsets cost a segment.
 const GAP_MAX: u64 = 1 << 40;
 
 /// Consecutive stored batches.
@@ -41,7 +41,7 @@ pub type ChunkSink<'a> = dyn FnMut(Chunk<'_>) -> Result<(), Box<dyn Error>> + 'a
 #[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
     /// The offsets jump too far. The partition cannot be converted.
-    #[error("its offsets jump from {0} to {1}, which is too far for a gap left by compaction")]
+    #[error("its offsets jump from {0} to {1}, which is too far for the gaps left by compaction")]
     Gap(Offset, Offset),
     /// The sink failed.
     #[error(transparent)]
@@ -76,6 +76,8 @@ pub struct Converter {
     rolls: bool,
     /// The segment of the last batch.
     file: String,
+    /// The number of offsets in the gaps so far.
+    gap_len: u64,
     headers: BytesMut,
     converted: Converted,
 }
@@ -94,6 +96,7 @@ impl Converter {
             base: log_start,
             rolls: false,
             file: String::new(),
+            gap_len: 0,
             headers: BytesMut::new(),
             converted: Converted::default(),
         }
@@ -191,7 +194,8 @@ impl Converter {
             self.base = self.log_start.min(to);
         }
         let mut from = *self.end.get_or_insert(self.base);
-        if to.since(from) > GAP_MAX {
+        self.gap_len += to.since(from);
+        if self.gap_len > GAP_MAX {
             return Err(ConvertError::Gap(from, to));
         }
         while from < to {
@@ -378,6 +382,8 @@ mod tests {
         let found = converted(&[(1 << 32, 0, &[1])], &[], (1 << 32) + 1);
         assert_eq!(found.expect("it converts").len(), 5);
         let found = converted(&[(1 << 62, 0, &[1])], &[], 0);
+        assert!(matches!(found, Err(ConvertError::Gap(..))));
+        let found = converted(&[(1 << 40, 0, &[1]), (2 << 40, 0, &[1])], &[], 0);
         assert!(matches!(found, Err(ConvertError::Gap(..))));
     }
 }

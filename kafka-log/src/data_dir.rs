@@ -7,13 +7,16 @@ use highwater_types::Offset;
 
 use crate::checkpoint::{self, Content};
 use crate::file_name::{self, FileKind, FileName};
-use crate::{Fault, FaultKind, Faults, Partition, ReadError};
+use crate::metadata::METADATA_TOPIC;
+use crate::{Compaction, Fault, FaultKind, Faults, Partition, ReadError};
 
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
+const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
 
 /// The checkpoints with one offset per partition, and the field that each is read into.
 const CHECKPOINTS: [(&str, fn(&mut PartitionDir) -> &mut Option<Offset>); 3] = [
-    ("log-start-offset-checkpoint", |dir| &mut dir.log_start),
+    (LOG_START_CHECKPOINT, |dir| &mut dir.log_start),
     ("recovery-point-offset-checkpoint", |dir| {
         &mut dir.recovery_point
     }),
@@ -27,7 +30,7 @@ const OTHER_NAMES: [&str; 6] = [
     CLEAN_SHUTDOWN,
     ".lock",
     "bootstrap.checkpoint",
-    "cleaner-offset-checkpoint",
+    CLEANER_CHECKPOINT,
     "meta.properties",
     "remote-log-index-cache",
 ];
@@ -43,6 +46,8 @@ pub struct DataDir {
     pub partitions: Vec<PartitionDir>,
     /// Whether `.kafka_cleanshutdown` exists, so that everything was flushed.
     pub is_clean_shutdown: bool,
+    /// Whether `log-start-offset-checkpoint` is unreadable, so that deleted records may reappear.
+    pub has_lost_log_starts: bool,
     /// The faults beside the partition directories. None is of class `corrupt`.
     pub faults: Faults,
 }
@@ -64,6 +69,8 @@ pub struct PartitionDir {
     pub recovery_point: Option<Offset>,
     /// The entry in `replication-offset-checkpoint`. It lags after a crash.
     pub high_watermark: Option<Offset>,
+    /// What `cleaner-offset-checkpoint` says.
+    pub compaction: Compaction,
 }
 
 impl DataDir {
@@ -80,6 +87,7 @@ impl DataDir {
             path: path.to_owned(),
             partitions: Vec::new(),
             is_clean_shutdown: false,
+            has_lost_log_starts: false,
             faults: Faults::default(),
         };
         if !has_own_files && is_partition_directory(path) {
@@ -98,6 +106,7 @@ impl DataDir {
             partition.is_clean_shutdown = dir.is_clean_shutdown;
         }
         dir.read_checkpoints()?;
+        dir.read_cleaner_checkpoint()?;
         dir.faults.sort_by_file();
         Ok(dir)
     }
@@ -161,6 +170,7 @@ impl DataDir {
             log_start: None,
             recovery_point: None,
             high_watermark: None,
+            compaction: Compaction::Unknown,
         });
     }
 
@@ -177,9 +187,38 @@ impl DataDir {
                 })
             })?;
             if let Content::Invalid = content {
-                let detail = "the checkpoint is unreadable; ignored";
+                self.has_lost_log_starts |= name == LOG_START_CHECKPOINT;
+                let detail = match name {
+                    LOG_START_CHECKPOINT => {
+                        "the checkpoint is unreadable; deleted records reappear"
+                    }
+                    _ => "the checkpoint is unreadable; ignored",
+                };
                 let fault = Fault::new(name.to_owned(), 0, FaultKind::Index, detail);
                 self.faults.push(fault);
+            }
+        }
+        Ok(())
+    }
+
+    fn read_cleaner_checkpoint(&mut self) -> Result<(), ReadError> {
+        let partitions = &mut self.partitions;
+        checkpoint::read(&self.path.join(CLEANER_CHECKPOINT), &mut |text| {
+            checkpoint::parse_offsets(text, &mut |_, _, _| {})?;
+            for dir in partitions.iter_mut() {
+                dir.compaction = Compaction::NotCleaned;
+            }
+            checkpoint::parse_offsets(text, &mut |topic, partition, offset| {
+                if let Some(at) = find(partitions, topic, partition) {
+                    partitions[at].compaction = Compaction::Below(offset);
+                }
+            })
+        })?;
+        for dir in partitions {
+            match dir.topic.as_str() {
+                METADATA_TOPIC => dir.compaction = Compaction::Never,
+                "__consumer_offsets" | "__transaction_state" => dir.set_compacted(),
+                _ => {}
             }
         }
         Ok(())
@@ -187,6 +226,19 @@ impl DataDir {
 }
 
 impl PartitionDir {
+    /// Records that the topic has `cleanup.policy=compact`, so that a gap alone is no corruption.
+    pub fn set_compacted(&mut self) {
+        if self.compaction == Compaction::NotCleaned {
+            self.compaction = Compaction::Below(Offset::ZERO);
+        }
+    }
+
+    /// The log end offset by the checkpoints; `None` unless they are from a clean shutdown.
+    #[must_use]
+    pub fn clean_end(&self) -> Option<Offset> {
+        self.recovery_point.filter(|_| self.is_clean_shutdown)
+    }
+
     /// Lists the directory's files and decides which segments make up the log.
     ///
     /// # Errors

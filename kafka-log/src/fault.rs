@@ -34,13 +34,17 @@ pub enum FaultKind {
     Magic,
     /// The checksum matches, but the records do not decode. Reading continues after the batch.
     Records,
-    /// The batch does not start above the previous one, and is dropped.
+    /// The batch does not start above the previous one, or what follows it contradicts its base
+    /// offset. It is dropped.
     Order,
+    /// Offsets are missing at this position. Of class `note` if that may be harmless.
+    Gap,
     /// The segment's name is greater than its first offset. All batches are readable.
     Name,
     /// An index is missing or wrong, or an offset checkpoint or `partition.metadata` is unreadable.
     Index,
-    /// `leader-epoch-checkpoint` is missing or unreadable. Epochs are taken from the batches.
+    /// `leader-epoch-checkpoint` is missing or unreadable, so that epochs are taken from the
+    /// batches; or it contradicts this batch.
     Epochs,
     /// The checksum of a producer snapshot does not match.
     Snapshot,
@@ -59,7 +63,8 @@ pub enum FaultClass {
     Corrupt,
     /// An auxiliary file is wrong. Every record is readable.
     Index,
-    /// A file was ignored, or used in place of another.
+    /// A file was ignored, or used in place of another; or the files do not show whether records
+    /// are lost.
     Note,
 }
 
@@ -111,6 +116,7 @@ impl FaultKind {
             Self::Magic => "magic",
             Self::Records => "records",
             Self::Order => "order",
+            Self::Gap => "gap",
             Self::Name => "name",
             Self::Index => "index",
             Self::Epochs => "epochs",
@@ -173,6 +179,13 @@ impl Faults {
     #[must_use]
     pub fn is_corrupt(&self) -> bool {
         self.is_corrupt
+    }
+
+    /// Whether records may be lost or have a wrong leader epoch, although that is not certain.
+    #[must_use]
+    pub fn is_unconfirmed(&self) -> bool {
+        let is_suspect = |it: &Fault| matches!(it.kind, FaultKind::Gap | FaultKind::Epochs);
+        self.listed.iter().any(is_suspect)
     }
 
     /// Makes the order independent of the order in which the file system lists a directory.

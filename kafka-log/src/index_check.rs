@@ -67,6 +67,21 @@ impl IndexCheck {
         Ok(())
     }
 
+    /// The offset that the offset index has for the batch at `position`, which comes next.
+    pub(crate) fn offset_at(&self, position: u64) -> Option<i64> {
+        let entry = self.pending.filter(|_| self.kind == IndexKind::Offset)?;
+        (u64::from(entry.value) == position).then(|| self.base_offset.saturating_add(entry.key))
+    }
+
+    /// The offset of the first entry that no batch has reached.
+    pub(crate) fn pending_offset(&self) -> Option<i64> {
+        let relative = self.pending.map(|entry| match self.kind {
+            IndexKind::Offset => entry.key,
+            IndexKind::Time => entry.value.into(),
+        });
+        self.base_offset.checked_add(relative?)
+    }
+
     /// Ends the comparison at a fault of the log, which says nothing about the later entries.
     pub(crate) fn on_fault(&mut self) {
         self.pending = None;

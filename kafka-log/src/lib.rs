@@ -12,6 +12,7 @@
 
 mod batch;
 mod checkpoint;
+mod continuity;
 pub mod convert;
 mod data_dir;
 mod decoder;
@@ -36,13 +37,14 @@ mod window;
 pub mod write;
 
 pub use batch::{Batch, Marker, TimestampType};
+pub use continuity::Compaction;
 pub use data_dir::{DataDir, PartitionDir};
 pub use decoder::BATCH_BYTES_MAX;
 pub use error::ReadError;
 pub use fault::{Fault, FaultClass, FaultKind, Faults};
 pub use fields::Malformed;
 pub use file_name::topic_partition;
-pub use partition::{Partition, Segment};
+pub use partition::{LogEnd, Partition, Segment};
 pub use reader::{Reader, Start};
 pub use record::{Header, Headers, Record, Records};
 pub use summary::{AbortedTransaction, EpochStart, OpenTransaction, Summary, SummaryBuilder};

@@ -7,8 +7,11 @@
 //! - so is a `.swap` file at or above the lowest `.cleaned` one, whose renaming did not finish;
 //! - any other `.log.swap` replaces the segments based between its own base and last offset.
 
+mod end;
+
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use highwater_types::{LeaderEpoch, Offset, TopicId};
@@ -18,7 +21,11 @@ use crate::data_dir::for_each_name;
 use crate::file_name::{self, FileKind, FileName, Stage};
 use crate::index::{Index, IndexKind};
 use crate::segment_reader::{Entry, SegmentReader};
-use crate::{EpochStart, Fault, FaultKind, Faults, PartitionDir, ReadError, Reader, Start, lookup};
+use crate::{
+    Compaction, EpochStart, Fault, FaultKind, Faults, PartitionDir, ReadError, Reader, Start,
+};
+pub use end::LogEnd;
+use end::end_of;
 
 const FILES_MAX: usize = 1_000_000;
 
@@ -40,6 +47,11 @@ pub struct Partition {
     /// The name of the directory.
     name: String,
     pub(crate) is_clean_shutdown: bool,
+    /// The greater of the checkpointed recovery point and high watermark; 0 without them.
+    pub(crate) checkpointed_end: Offset,
+    pub(crate) compaction: Compaction,
+    /// The base offsets of the indexes that have no segment, ascending.
+    orphans: Vec<Offset>,
     /// Whether indexes and checkpoints are expected beside the segments.
     pub(crate) has_auxiliary_files: bool,
     pub(crate) producer_snapshots: Vec<FileName>,
@@ -118,26 +130,20 @@ impl Partition {
         }
     }
 
-    /// The log end offset, and the leader epoch of the last valid batch if it has one. Reads only
-    /// from the last index entry on, so it does not see corruption before that.
-    ///
-    /// # Errors
-    /// [`ReadError::Io`].
-    pub fn end(&self) -> Result<(Offset, Option<LeaderEpoch>), ReadError> {
-        let last_base = self.segments.last().map(|segment| segment.base_offset);
-        let end_min = self.log_start.max(last_base.unwrap_or_default());
-        for segment in self.segments.iter().rev() {
-            let mut log = SegmentReader::open(&self.path.join(&segment.name))?;
-            log.position = lookup::position_of_offset(self, segment, &mut log, Offset::MAX)?;
-            if let Some((end, epoch)) = end_of(log)? {
-                return Ok((end.max(end_min), epoch.try_into().ok().map(LeaderEpoch)));
-            }
-        }
-        Ok((end_min, None))
+    /// Whether indexes remain of a segment in `gap`. A crash can leave those of a deleted segment,
+    /// but Kafka removes them when it starts.
+    pub(crate) fn has_lost_segment(&self, gap: &Range<Offset>) -> bool {
+        let at = self.orphans.partition_point(|base| *base < gap.start);
+        self.is_clean_shutdown && self.orphans.get(at).is_some_and(|base| *base < gap.end)
     }
 
     pub(crate) fn open(dir: &PartitionDir) -> Result<Self, ReadError> {
         let mut partition = Self::empty(&dir.path, dir.is_clean_shutdown);
+        partition.checkpointed_end = dir
+            .recovery_point
+            .max(dir.high_watermark)
+            .unwrap_or_default();
+        partition.compaction = dir.compaction;
         let mut files = BTreeSet::new();
         for_each_name(&dir.path, &mut |name| {
             files.extend(partition.add_entry(name));
@@ -147,6 +153,11 @@ impl Partition {
             }
         })?;
         partition.add_segments(&files)?;
+        // The cleaner writes its checkpoint after the swap.
+        let mut pairs = partition.segments.windows(2);
+        if let Some(pair) = pairs.rfind(|pair| pair[0].name.ends_with(Stage::Swap.suffix())) {
+            partition.compaction = Compaction::Below(pair[1].base_offset);
+        }
         partition.add_auxiliary_files(&files)?;
         partition.log_start = partition.first_offset()?;
         partition.log_start = partition.log_start.max(dir.log_start.unwrap_or(Offset(0)));
@@ -178,6 +189,9 @@ impl Partition {
             metadata_snapshot: None,
             name: name.into_owned(),
             is_clean_shutdown,
+            checkpointed_end: Offset::ZERO,
+            compaction: Compaction::Unknown,
+            orphans: Vec::new(),
             has_auxiliary_files: true,
             producer_snapshots: Vec::new(),
             faults: Faults::default(),
@@ -231,7 +245,9 @@ impl Partition {
                 _ if log.offset.0 < replaced_end => continue,
                 Stage::Swap if has_swap => {
                     let swap = SegmentReader::open(&self.path.join(log.name()))?;
-                    replaced_end = end_of(swap)?.map_or(0, |(end, _)| end.0);
+                    replaced_end = end_of(swap, log.offset, true)?
+                        .0
+                        .map_or(0, |(end, _)| end.0);
                     &[Stage::Swap]
                 }
                 // The log file loses its suffix before the indexes do.
@@ -277,6 +293,7 @@ impl Partition {
             if file.kind == FileKind::ProducerSnapshot {
                 self.producer_snapshots.push(*file);
             } else if !has_log {
+                self.orphans.push(file.offset);
                 self.add_fault(&file.name(), FaultKind::Index, "the index has no segment");
             }
         }
@@ -309,17 +326,8 @@ impl Partition {
     }
 }
 
-/// The greatest end offset of the remaining valid batches, and the leader epoch of that batch.
-fn end_of(mut log: SegmentReader) -> Result<Option<(Offset, i32)>, ReadError> {
-    let mut greatest = None;
-    loop {
-        match log.next_entry()? {
-            Entry::Batch(batch) => {
-                let end = Offset::from_wire(batch.last_offset() + 1);
-                greatest = greatest.max(end.map(|end| (end, batch.header.leader_epoch)));
-            }
-            Entry::Invalid(..) => {}
-            Entry::End => return Ok(greatest),
-        }
-    }
+/// The epoch that `epochs` have for `offset`.
+pub(crate) fn epoch_at(epochs: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
+    let started = epochs.partition_point(|entry| entry.start <= offset);
+    epochs[..started].last().map(|entry| entry.epoch)
 }

@@ -3,13 +3,14 @@
 use highwater_types::Offset;
 
 use crate::checkpoint::{self, Content};
+use crate::continuity::Continuity;
 use crate::decoder::Decoded;
 use crate::index::IndexKind;
 use crate::index_check::IndexCheck;
 use crate::segment_reader::{Entry, SegmentReader};
 use crate::{
-    Batch, Fault, FaultClass, FaultKind, Faults, Partition, ReadError, Segment, Summary,
-    SummaryBuilder, file_name, lookup,
+    Batch, Compaction, Fault, FaultClass, FaultKind, Faults, Partition, ReadError, Segment,
+    Summary, SummaryBuilder, file_name, lookup,
 };
 
 /// Where a [`Reader`] starts to return batches.
@@ -58,6 +59,10 @@ pub struct Reader<'a> {
     end_min: Offset,
     /// The size of the segments that have been read to their end, in bytes.
     closed_len: u64,
+    /// The least number of offsets in the corrupt batches after the last valid one.
+    lost_count: u64,
+    /// `None` before the first segment, and if the reader does not verify the whole log.
+    continuity: Option<Continuity<'a>>,
     summary: SummaryBuilder,
     faults: Faults,
 }
@@ -91,6 +96,8 @@ impl<'a> Reader<'a> {
             end: 0,
             end_min: Offset(0),
             closed_len: 0,
+            lost_count: 0,
+            continuity: None,
             summary: SummaryBuilder::default(),
             faults: partition.faults.clone(),
         }
@@ -110,7 +117,7 @@ impl<'a> Reader<'a> {
         }))
     }
 
-    /// The faults found so far. The class of each is final.
+    /// The faults found so far. The class of each is final. [`Reader::finish`] adds most gaps.
     #[must_use]
     pub fn faults(&self) -> &Faults {
         &self.faults
@@ -156,16 +163,30 @@ impl<'a> Reader<'a> {
             }
         }
         let bounds = (partition.log_start, self.end_min);
-        Ok(self.summary.finish(bounds, epochs, self.faults))
+        let mut summary = self.summary.finish(bounds, epochs, self.faults);
+        summary.expected_end = partition.expected_end(summary.log_end, self.lost_count);
+        if let Some(continuity) = self.continuity {
+            continuity.finish(summary.log_end, &mut summary.faults);
+        }
+        Ok(summary)
     }
 
     /// Moves to the next batch to return.
     fn advance(&mut self) -> Result<Option<Decoded>, ReadError> {
         loop {
             let Some(current) = &mut self.current else {
+                let partition = self.partition;
+                if self.continuity.is_none() && !self.is_seek && partition.has_auxiliary_files {
+                    let epochs = partition.checkpointed_epochs()?.unwrap_or_default();
+                    self.continuity = Some(Continuity::new(partition, epochs));
+                }
                 let Some(segment) = self.unread.split_off_first() else {
                     return Ok(None);
                 };
+                if let Some(continuity) = &mut self.continuity {
+                    continuity.on_segment(segment, &mut self.faults);
+                }
+                self.lost_count = 0;
                 self.current = Some(self.open_segment(segment)?);
                 self.end_min = segment.base_offset;
                 continue;
@@ -178,7 +199,10 @@ impl<'a> Reader<'a> {
                     self.on_fault(position, FaultKind::Order, &detail)?;
                 }
                 Entry::Batch(batch) => {
-                    if self.on_batch(position, &batch)? {
+                    if let Some(detail) = self.contradiction(position, &batch)? {
+                        self.on_fault(position, FaultKind::Order, &detail)?;
+                        self.lost_count += (batch.last_offset() - batch.header.base_offset) as u64;
+                    } else if self.on_batch(position, &batch)? {
                         return Ok(Some(batch));
                     }
                 }
@@ -186,6 +210,10 @@ impl<'a> Reader<'a> {
                 Entry::End => {
                     self.closed_len = self.closed_len.saturating_add(current.segment.len);
                     for check in current.index_checks.drain(..) {
+                        let beyond = check.pending_offset().and_then(Offset::from_wire);
+                        if let Some((continuity, offset)) = self.continuity.as_mut().zip(beyond) {
+                            continuity.on_index_beyond(offset);
+                        }
                         if let Some(fault) = check.finish() {
                             self.faults.push(fault);
                         }
@@ -225,6 +253,45 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Why the base offset of a batch after a gap must be too high. No checksum covers it, and if
+    /// it were believed, the intact batches after it would be dropped as out of order.
+    fn contradiction(
+        &mut self,
+        position: u64,
+        batch: &Decoded,
+    ) -> Result<Option<String>, ReadError> {
+        let current = self.current.as_mut().expect("the batch is from it");
+        let (base, last) = (batch.header.base_offset, batch.last_offset());
+        let from = self.end.max(current.segment.base_offset.0 as i64);
+        if base <= from {
+            return Ok(None);
+        }
+        // Where the batch would end without the gap.
+        let end_min = from + (last - base) + 1;
+        let overlaps = |next: i64| (end_min..=last).contains(&next);
+        let (next, next_segment) = (current.log.next_offset(batch)?, self.unread.first());
+        let is_last = next.is_none() && next_segment.is_none();
+        let is_cleaned = matches!(self.partition.compaction, Compaction::Below(_));
+        let indexed = current
+            .index_checks
+            .first()
+            .and_then(|it| it.offset_at(position));
+        let witness = if next.is_some_and(overlaps) {
+            "the next batch"
+        } else if next_segment.is_some_and(|next| overlaps(next.base_offset.0 as i64)) {
+            "the next segment"
+        } else if is_last && self.partition.flushed_end().0 == end_min as u64 {
+            "the checkpoints"
+        } else if !is_cleaned && indexed == Some(end_min - 1) && end_min <= base {
+            "the index"
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(format!(
+            "the batch starts at offset {base}, which contradicts {witness}"
+        )))
+    }
+
     /// Accounts for a valid batch. Returns whether it is at or after the start.
     fn on_batch(&mut self, position: u64, decoded: &Decoded) -> Result<bool, ReadError> {
         let current = self.current.as_mut().expect("the batch is from it");
@@ -240,7 +307,10 @@ impl<'a> Reader<'a> {
                 .for_each(IndexCheck::on_fault);
         }
         current.has_batch = true;
-        self.end = decoded.last_offset() + 1;
+        (self.end, self.lost_count) = (decoded.last_offset() + 1, 0);
+        if let Some(continuity) = &mut self.continuity {
+            continuity.on_batch(&batch, &current.file, &mut self.faults);
+        }
         for check in &mut current.index_checks {
             check.on_batch(position, decoded)?;
         }
@@ -290,6 +360,11 @@ impl<'a> Reader<'a> {
         if is_tail {
             fault.class = FaultClass::Tail;
             current.log.skip_rest();
+        } else {
+            self.lost_count += 1;
+            self.continuity
+                .iter_mut()
+                .for_each(Continuity::on_corruption);
         }
         self.faults.push(fault);
         Ok(())

@@ -108,6 +108,13 @@ impl SegmentReader {
         }
     }
 
+    /// The offset field that follows the batch `decoded`, which remains available.
+    pub(crate) fn next_offset(&mut self, decoded: &Decoded) -> Result<Option<i64>, ReadError> {
+        let size = decoded.header.wire_len();
+        let bytes = self.window.read(self.position - size as u64, size + 8)?;
+        Ok(take(&mut &bytes[size..]).map(i64::from_be_bytes))
+    }
+
     /// Moves to the end of the file.
     pub(crate) fn skip_rest(&mut self) {
         self.position = self.window.len();
@@ -147,6 +154,11 @@ impl SegmentReader {
             start = at + 1;
         }
         Ok(None)
+    }
+
+    /// Whether [`SegmentReader::find_batch_after`] still verifies what it finds.
+    pub(crate) fn may_search(&self) -> bool {
+        self.search_budget > 0
     }
 
     /// The fault at `start`, where no batch with a usable length starts.

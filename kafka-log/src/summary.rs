@@ -19,6 +19,8 @@ pub struct Summary {
     /// The offset after the last batch; at least the base offset of the last segment, and the log
     /// start offset.
     pub log_end: Offset,
+    /// The least offset that the log once reached: greater than `log_end` if its end is corrupt.
+    pub expected_end: Offset,
     /// The first offset of the earliest open transaction, else `log_end`.
     pub last_stable: Offset,
     /// The leader epochs, ascending, as Kafka has them after loading the log.
@@ -154,6 +156,7 @@ impl SummaryBuilder {
         Summary {
             log_start,
             log_end,
+            expected_end: log_end,
             last_stable: self.open.values().copied().min().unwrap_or(log_end),
             epochs,
             open: open.collect(),

@@ -6,6 +6,7 @@
 //! The design is in ADR 28.
 
 mod coordinators;
+mod internal_topic;
 mod metadata;
 mod partition;
 mod replicas;
@@ -16,7 +17,7 @@ mod topics;
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use highwater_metadata::settings::Configs;
 use highwater_metadata::state::ConfigChange;
 use highwater_metadata::{MetadataRecord, MetadataState, Topic};
@@ -25,7 +26,7 @@ use highwater_types::BrokerId;
 
 use super::failure::{Failure, exit};
 use super::interrupt;
-use super::output::{self, Output};
+use super::output;
 use super::staging::{Layout, Staging};
 use replicas::ReplicaReader;
 use report::Report;
@@ -78,17 +79,25 @@ pub struct ImportArgs {
     /// Import the readable records of corrupt partitions, and accept missing partitions.
     #[arg(long)]
     salvage: bool,
-    /// Format of the faults; json is one object per line.
+    /// Format of the faults.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
+#[derive(Clone, Copy, ValueEnum)]
+enum Output {
+    /// One line of text per fault.
+    Table,
+    /// One JSON object per fault, each on its own line.
+    Json,
+}
+
 pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     interrupt::catch()?;
-    let mut source = Source::open(&args.kafka_log_dir)?;
+    let mut source = Source::open(&args.kafka_log_dir, args.salvage)?;
     let staging = Staging::create(&LAYOUT, &args.data_dir, &args.kafka_log_dir)?;
     let report = Report::new(args.output, args.salvage, source.log_len());
-    let imported = import(args, &source, &staging, &report);
+    let imported = import(args, &mut source, &staging, &report);
     report.end_progress();
     let summary = imported.and_then(|summary| source.lock().map(|()| summary));
     let summary = summary.map_err(|failure| Failure {
@@ -103,7 +112,8 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let (dir, node) = (args.data_dir.display(), args.node_id);
     output::note(&format!(
         "Imported {summary}. Users, ACLs and quotas are not imported.\n\
-         Start the broker with: highwater start --data-dir {dir} --node-id {node}"
+         Start the broker with: highwater start --data-dir {dir} --node-id {node}\n\
+         Add --config server.properties to keep the settings of the Kafka broker."
     ));
     match report.left_out() {
         Some(message) => Err(Failure {
@@ -117,7 +127,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
 /// Writes a complete data directory into `staging`. Returns what it has, for the user.
 fn import(
     args: &ImportArgs,
-    source: &Source,
+    source: &mut Source,
     staging: &Staging,
     report: &Report,
 ) -> Result<String, Failure> {
@@ -125,8 +135,11 @@ fn import(
         report.faults(&dir.path, None, &dir.faults)?;
     }
     let node = BrokerId(args.node_id);
+    let kafka = metadata::read(&ReplicaReader { source, report })?;
+    if let Some(kafka) = &kafka {
+        source.mark_compacted(kafka);
+    }
     let reader = ReplicaReader { source, report };
-    let kafka = metadata::read(&reader)?;
     let defaults = settings::cluster_defaults(kafka.as_ref(), report);
     let loader = BulkLoader::create(staging.path(), node)?;
     let mut importer = Importer::new(&reader, kafka.as_ref(), &defaults, loader, node);

@@ -11,7 +11,7 @@ use super::{consume, dump, import, partition_of};
 use crate::harness::{Broker, eventually, run_with_input};
 
 /// The values in a partition of the data directory `out`.
-fn values(out: &Path, partition: &str) -> Vec<String> {
+pub fn values(out: &Path, partition: &str) -> Vec<String> {
     let mut lines = dump(out);
     lines.retain(|line| line["kind"] == "record" && partition_of(line) == partition);
     let values = lines.iter().filter_map(|line| line["value"].as_str());

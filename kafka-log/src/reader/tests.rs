@@ -1,5 +1,6 @@
 //! Builds small partition directories and reads them back.
 
+mod continuity;
 mod faults;
 mod files;
 mod formats;

@@ -120,7 +120,7 @@ fn marker(base: i64, producer: i64, outcome: TransactionOutcome) -> WireBatch {
 }
 
 #[test]
-fn the_reader_finds_the_same_batches_and_no_fault() {
+fn the_reader_finds_the_same_batches_and_no_corruption() {
     let first: Vec<_> = (0..9).map(|n| data(5 * n, 3, 100 - n)).collect();
     let second = [
         transactional(50, 5),
@@ -148,7 +148,14 @@ fn the_reader_finds_the_same_batches_and_no_fault() {
         (Offset(1), Offset(71))
     );
     assert_eq!(summary.aborted.len(), 1);
-    assert!(summary.faults.listed().is_empty() && dir.faults.listed().is_empty());
+    // An export has no cleaner checkpoint that would explain the gap between the segments.
+    let faults = summary
+        .faults
+        .listed()
+        .iter()
+        .map(|it| (it.kind.name(), it.class.name()));
+    assert_eq!(Vec::from_iter(faults), [("gap", "note")]);
+    assert_eq!(dir.faults.listed(), []);
 }
 
 #[test]

@@ -5,26 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_coordinator::groups::Committed;
-use highwater_coordinator::machine::Record;
 use highwater_coordinator::transactions::{TransactionMetadata, TransactionState};
 use highwater_kafka_log::offsets::{GroupOffset, GroupOffsets, OffsetKey};
 use highwater_kafka_log::prepared::PreparedCommits;
 use highwater_kafka_log::{Batch, Malformed, Partition};
-use highwater_metadata::Topic;
-use highwater_metadata::settings::{Configs, InternalTopicSettings};
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use highwater_real_runtime::bulk_load::partition_of;
-use highwater_record::{BatchBuilder, CrcSeed, Flags, NewRecord, TransactionOutcome};
+use highwater_record::TransactionOutcome;
 use highwater_types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicPartition,
 };
 
 use super::Failure;
+use super::internal_topic::InternalTopic;
 use super::replicas::{Outcome, Stop, Target};
 use super::topics::{Importer, TopicReplicas};
 
-/// The most records in one batch of an internal topic.
-const BATCH_RECORDS: usize = 100;
+/// The most memory for the offsets in one partition of `__consumer_offsets`: about 400,000 offsets.
+const OFFSETS_BYTES_MAX: usize = 128 << 20;
 
 /// A committed offset with a larger leader epoch was not written by an ordinary consumer.
 const COMMITTED_EPOCH_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
@@ -37,14 +34,20 @@ pub(super) fn import(importer: &mut Importer<'_>) -> Result<usize, Failure> {
     for index in 0..replicas.partitions.len() {
         prepared.merge(replay(importer, &replicas, index, false)?.prepared);
     }
-    let mut transactions = InternalTopic::new(&replicas, settings.transactions.topic);
+    let mut transactions = InternalTopic::new(
+        importer,
+        TRANSACTIONS_TOPIC,
+        &replicas,
+        settings.transactions.topic,
+    );
     end_transactions(importer, &prepared, &mut transactions);
     // A partition rejects a marker from a coordinator with a lower epoch than its last one.
     let epoch = LeaderEpoch::from_wire(importer.coordinator_epoch).unwrap_or_default();
-    transactions.write(importer, TRANSACTIONS_TOPIC, epoch)?;
+    transactions.finish(importer, epoch)?;
 
     let replicas = importer.replicas_of(OFFSETS_TOPIC);
-    let mut offsets = InternalTopic::new(&replicas, settings.offsets_topic);
+    let mut offsets =
+        InternalTopic::new(importer, OFFSETS_TOPIC, &replicas, settings.offsets_topic);
     for index in 0..replicas.partitions.len() {
         let mut found = replay(importer, &replicas, index, true)?.offsets;
         let (topic, partition) = (OFFSETS_TOPIC.into(), index as u32);
@@ -54,10 +57,11 @@ pub(super) fn import(importer: &mut Importer<'_>) -> Result<usize, Failure> {
         }
         for (key, offset) in found.committed {
             add_offset(importer, &key, offset, &mut offsets);
+            offsets.write_if_full(importer)?;
         }
     }
-    let count = offsets.records.iter().map(Vec::len).sum();
-    offsets.write(importer, OFFSETS_TOPIC, LeaderEpoch(0))?;
+    let count = offsets.record_count;
+    offsets.finish(importer, LeaderEpoch(0))?;
     Ok(count)
 }
 
@@ -209,92 +213,11 @@ impl Target for Replay {
                 Err(Malformed) if self.salvage => self.has_skipped = true,
                 Err(error) => return Err(Stop::Unusable(format!("at offset {at}: {error}"))),
             }
-        }
-        Ok(())
-    }
-}
-
-/// The content of one of our internal topics.
-struct InternalTopic {
-    id: Option<TopicId>,
-    configs: Configs,
-    /// The leader epoch and the records of each partition.
-    epochs: Vec<LeaderEpoch>,
-    records: Vec<Vec<Record>>,
-}
-
-impl InternalTopic {
-    /// Has the id and the partition count of Kafka's topic, where they are known.
-    fn new(kafka: &TopicReplicas<'_>, settings: InternalTopicSettings) -> Self {
-        let count = match kafka.known {
-            Some(_) if !kafka.partitions.is_empty() => kafka.partitions.len() as u32,
-            _ => settings.partitions,
-        };
-        let mut configs = Configs::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
-        for (key, value) in settings.configs {
-            configs.insert(key.to_owned(), value);
-        }
-        Self {
-            id: kafka.id,
-            configs,
-            epochs: (0..count).map(|index| kafka.leader_epoch(index)).collect(),
-            records: vec![Vec::new(); count as usize],
-        }
-    }
-
-    /// Adds `record` to the partition of the group or transactional id `key`.
-    fn push(&mut self, key: &str, record: Record) {
-        let index = partition_of(key, self.records.len());
-        self.records[index].push(record);
-    }
-
-    /// Creates the topic with leader epochs above `epoch_min`, unless it has no records: the broker
-    /// then creates it on demand, with as many replicas as its cluster allows.
-    fn write(
-        self,
-        importer: &mut Importer<'_>,
-        name: &str,
-        epoch_min: LeaderEpoch,
-    ) -> Result<(), Failure> {
-        if self.records.iter().all(Vec::is_empty) {
-            return Ok(());
-        }
-        let states = self.epochs.iter();
-        let states = states.map(|epoch| importer.partition_state(epoch_min.max(*epoch)));
-        let topic = Topic {
-            name: name.into(),
-            partitions: states.collect(),
-            id: importer.claim_id(self.id),
-            internal: true,
-            configs: self.configs,
-        };
-        let settings = importer.defaults.layers().topic_settings(&topic.configs);
-        let loader = &mut importer.loader;
-        for (partition, records) in (0..).zip(self.records).filter(|it| !it.1.is_empty()) {
-            let (seed, mut end) = (CrcSeed::new(topic.id, partition), Offset::ZERO);
-            let name = TopicPartition {
-                topic: topic.name.clone(),
-                partition,
-            };
-            let mut log = loader.create_log(&name, topic.id, settings.segment_bytes)?;
-            for records in records.chunks(BATCH_RECORDS) {
-                let mut builder = BatchBuilder::new(Flags(0), 0, None, 0);
-                for record in records {
-                    builder.push(&NewRecord {
-                        timestamp: loader.now_ms(),
-                        key: Some(&record.key),
-                        value: record.value.as_deref(),
-                        headers: &[],
-                    });
-                }
-                let mut batch = builder.finish();
-                batch.assign(seed, end, LeaderEpoch(0));
-                loader.append(&mut log, end, batch.bytes(), false)?;
-                end = end.plus(records.len() as u64);
+            if self.offsets.size() > OFFSETS_BYTES_MAX {
+                let why = format!("its offsets take more than {} MiB", OFFSETS_BYTES_MAX >> 20);
+                return Err(Stop::Unusable(why));
             }
-            loader.close_log(log, Offset::ZERO, Offset::ZERO, None)?;
         }
-        importer.topics.insert(name.to_owned(), topic);
         Ok(())
     }
 }

@@ -66,7 +66,9 @@ impl Target for Replay {
         if let Some((end, path)) = &partition.metadata_snapshot {
             match self.load_snapshot(path) {
                 Ok(()) => self.from = *end,
-                Err(_) if partition.log_start == Offset::ZERO && partition.end()?.0 >= *end => {
+                Err(_)
+                    if partition.log_start == Offset::ZERO && partition.end()?.readable >= *end =>
+                {
                     *self = Self::default();
                 }
                 Err(stop) => return Err(stop),

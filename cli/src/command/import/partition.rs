@@ -4,7 +4,7 @@ use highwater_kafka_log::convert::{Chunk, ConvertError, Converted, Converter};
 use highwater_kafka_log::{Batch, Partition, Summary};
 use highwater_real_runtime::bulk_load::{BulkLoader, BulkLog};
 use highwater_record::CrcSeed;
-use highwater_types::{TopicId, TopicPartition};
+use highwater_types::{Offset, TopicId, TopicPartition};
 
 use super::replicas::{Stop, Target};
 use super::{Failure, write_failure};
@@ -16,6 +16,8 @@ pub(super) struct PartitionWriter<'a> {
     topic_id: TopicId,
     segment_bytes: u64,
     open: Option<(BulkLog, Converter)>,
+    /// The offsets below this one were used, even if their records are lost.
+    end_min: Offset,
     /// What the conversion saw and the size of the log in bytes, once it is complete.
     pub(super) written: (Converted, u64),
 }
@@ -33,6 +35,7 @@ impl<'a> PartitionWriter<'a> {
             topic_id,
             segment_bytes,
             open: None,
+            end_min: Offset::ZERO,
             written: Default::default(),
         }
     }
@@ -49,6 +52,7 @@ impl<'a> PartitionWriter<'a> {
 impl Target for PartitionWriter<'_> {
     fn begin(&mut self, partition: &Partition) -> Result<(), Stop> {
         self.discard().map_err(Stop::Failed)?;
+        self.end_min = partition.flushed_end();
         let epochs = partition.checkpointed_epochs()?.unwrap_or_default();
         let seed = CrcSeed::new(self.topic_id, self.name.partition);
         let log = (self.loader).create_log(self.name, self.topic_id, self.segment_bytes);
@@ -65,7 +69,7 @@ impl Target for PartitionWriter<'_> {
     fn end(&mut self, summary: &Summary) -> Result<(), Stop> {
         let (log, converter) = self.open.as_mut().expect("a replica has begun");
         let sink = &mut |chunk: Chunk<'_>| append(self.loader, log, &chunk);
-        let converted = converter.finish(summary.log_end, sink)?;
+        let converted = converter.finish(summary.log_end.max(self.end_min), sink)?;
         let (log, _) = self.open.take().expect("a replica has begun");
         let epoch = summary.epochs.last().map(|it| it.epoch);
         let len = (self.loader).close_log(log, summary.log_start, converted.gaps_end, epoch);

@@ -2,11 +2,14 @@
 //!
 //! The replica whose last record has the newest leader epoch wins, then the one with the highest log
 //! end offset. A longer log of an older epoch has diverged, and Kafka would truncate it (KIP-101).
+//! A corrupt replica counts with the end that it once had, so a lagging one never replaces it.
 
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use highwater_kafka_log::{Batch, Partition, ReadError, Start, Summary};
+use highwater_kafka_log::{
+    Batch, FaultClass, FaultKind, LogEnd, Partition, ReadError, Start, Summary,
+};
 use highwater_types::{LeaderEpoch, Offset};
 
 use super::Failure;
@@ -61,10 +64,32 @@ pub(super) struct ReplicaReader<'a> {
 struct Candidate<'a> {
     replica: &'a Replica,
     partition: Partition,
-    /// The last leader epoch and the log end offset; not determined for an only replica.
+    /// The last leader epoch and the end offset that the log once had. For an only replica, the
+    /// offset is determined by reading it.
     rank: (Option<LeaderEpoch>, Offset),
-    /// The log end offset and the number of readable records, once the replica was read.
-    scanned: Option<(Offset, u64)>,
+    /// As in [`LogEnd`].
+    readable_epoch: Option<LeaderEpoch>,
+    disputed_epoch: Option<LeaderEpoch>,
+    state: State,
+    /// The number of readable records, once the replica was read.
+    record_count: Option<u64>,
+}
+
+/// What is known of a replica, in the order of preference.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Untried,
+    /// It may have lost records, so it is taken only if no other one is certainly intact.
+    Unconfirmed,
+    Unusable,
+}
+
+/// The worst fault with which a replica is taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Accept {
+    Nothing,
+    Unconfirmed,
+    Corruption,
 }
 
 impl ReplicaReader<'_> {
@@ -85,6 +110,16 @@ impl ReplicaReader<'_> {
         {
             let text = "salvaged; the records that are unreadable are lost";
             self.report.note(&name_of(replica), text);
+        } else if let Outcome::Read(replica, summary) = &outcome
+            && summary
+                .faults
+                .listed()
+                .iter()
+                .any(|it| it.kind == FaultKind::Gap)
+        {
+            let text = "offsets are missing, and the files do not show whether records are lost; \
+                        see the faults of kind gap";
+            self.report.note(&name_of(replica), text);
         }
         Ok(outcome)
     }
@@ -96,16 +131,29 @@ impl ReplicaReader<'_> {
         target: &mut dyn Target,
     ) -> Result<Outcome<'r>, Failure> {
         let (mut candidates, mut reasons) = (Vec::new(), Vec::new());
+        // The offset that the replicas that cannot be opened may have reached.
+        let (mut unopened_end, mut known_end) = (Offset::ZERO, Offset::ZERO);
         for replica in replicas {
             match Candidate::open(replica, replicas.len() > 1) {
                 Ok(candidate) => candidates.push(candidate),
-                Err(error) => reasons.push(error.to_string()),
+                Err(error) => {
+                    let end = replica.dir.clean_end();
+                    unopened_end = unopened_end.max(end.unwrap_or(Offset::MAX));
+                    known_end = known_end.max(end.unwrap_or_default());
+                    reasons.push(error.to_string());
+                }
             }
         }
-        candidates.sort_by_key(|it| (Reverse(it.rank), it.partition.log_start));
-        let (best, is_only) = (candidates.first().map(|it| it.rank), candidates.len() == 1);
-        for candidate in candidates.iter_mut().take_while(|it| Some(it.rank) == best) {
-            match self.pass(candidate, salvage && is_only, Some(&mut *target)) {
+        self.settle_epochs(&mut candidates);
+        let is_only = replicas.len() == 1;
+        while let Some((candidate, has_rival)) = next_candidate(&mut candidates, unopened_end) {
+            let accept = match salvage && is_only {
+                true => Accept::Corruption,
+                false if has_rival && candidate.state == State::Untried => Accept::Nothing,
+                false => Accept::Unconfirmed,
+            };
+            candidate.state = State::Unusable;
+            match self.pass(candidate, accept, Some(&mut *target)) {
                 Ok(summary) => {
                     for reason in reasons {
                         let text = format!("another replica was imported: {reason}");
@@ -113,22 +161,24 @@ impl ReplicaReader<'_> {
                     }
                     return Ok(Outcome::Read(candidate.replica, summary));
                 }
+                Err(_) if candidate.state == State::Unconfirmed => {}
                 Err(stop) => reasons.push(stop.reason()?),
             }
         }
+        let best = candidates.iter().map(|it| it.rank).max();
         if salvage && !is_only {
-            for candidate in candidates.iter_mut().filter(|it| it.scanned.is_none()) {
-                if let Err(stop) = self.pass(candidate, true, None) {
+            for candidate in candidates.iter_mut().filter(|it| it.record_count.is_none()) {
+                if let Err(stop) = self.pass(candidate, Accept::Corruption, None) {
                     reasons.push(stop.reason()?);
                 }
             }
-            let scanned = candidates.iter_mut().filter(|it| it.scanned.is_some());
-            let most = scanned.max_by_key(|it| (it.rank.0, it.scanned.map(|(_, count)| count)));
+            let scanned = candidates.iter_mut().filter(|it| it.record_count.is_some());
+            let most = scanned.max_by_key(|it| (it.readable_epoch, it.record_count));
             if let Some(candidate) = most {
-                match self.pass(candidate, true, Some(target)) {
+                match self.pass(candidate, Accept::Corruption, Some(target)) {
                     Ok(summary) => {
-                        if Some(candidate.rank) != best {
-                            let text = "salvaged from a replica that lacks the newest records";
+                        if Some(candidate.rank) != best || candidate.rank.1 < unopened_end {
+                            let text = "salvaged from a replica that may lack the newest records";
                             self.report.note(&name_of(candidate.replica), text);
                         }
                         return Ok(Outcome::Read(candidate.replica, summary));
@@ -136,26 +186,46 @@ impl ReplicaReader<'_> {
                     Err(stop) => reasons.push(stop.reason()?),
                 }
             }
-        } else if candidates.iter().any(|it| Some(it.rank) != best) {
-            reasons.push("the other replicas lack its newest records".to_owned());
+        } else if candidates.iter().any(|it| it.state != State::Unusable) {
+            reasons.push("the other replicas may lack its newest records".to_owned());
         }
-        let offsets = candidates.first().map(|it| {
-            let end = it.scanned.map_or(it.rank.1, |(end, _)| end);
-            it.partition.log_start..end.max(it.partition.log_start)
-        });
-        let offsets = offsets.unwrap_or_default();
+        let first = candidates.iter().find(|it| Some(it.rank) == best);
+        let (start, end) = first
+            .map(|it| (it.partition.log_start, it.rank.1))
+            .unwrap_or_default();
+        let offsets = start..end.max(start).max(known_end);
         Ok(Outcome::LeftOut(reasons.join("; "), offsets))
     }
 
-    /// Reads a whole replica, and prints its faults the first time. Unless `salvage` is set,
-    /// `target` gets no batch after the first corruption.
+    /// Where the last batch of a replica and its checkpoint have different leader epochs, believes
+    /// the batch only if another replica ends in the same epoch.
+    fn settle_epochs(&self, candidates: &mut [Candidate<'_>]) {
+        let undisputed = candidates.iter().filter(|it| it.disputed_epoch.is_none());
+        let confirmed: Vec<_> = undisputed.map(|it| it.rank.0).collect();
+        for candidate in candidates
+            .iter_mut()
+            .filter(|it| it.disputed_epoch.is_some())
+        {
+            if !confirmed.contains(&candidate.rank.0) {
+                candidate.rank.0 = candidate.disputed_epoch;
+                candidate.readable_epoch = candidate.readable_epoch.min(candidate.disputed_epoch);
+            }
+            let text = "the leader epoch of the last batch contradicts leader-epoch-checkpoint";
+            self.report
+                .note(&candidate.replica.dir.path.display().to_string(), text);
+        }
+    }
+
+    /// Reads a whole replica, and prints its faults the first time. Unless corruption is accepted,
+    /// `target` gets no batch after it.
     fn pass(
         &self,
         candidate: &mut Candidate<'_>,
-        salvage: bool,
+        accept: Accept,
         mut target: Option<&mut dyn Target>,
     ) -> Result<Summary, Stop> {
         let (replica, partition) = (candidate.replica, &candidate.partition);
+        let salvage = accept == Accept::Corruption;
         let (name, mut progress_at) = (name_of(replica), 0);
         let mut result = target.as_mut().map_or(Ok(()), |it| it.begin(partition));
         let mut reader = partition.read(Start::FirstBatch);
@@ -179,8 +249,17 @@ impl ReplicaReader<'_> {
             return Err(failed);
         }
         let summary = reader.finish()?;
-        let scanned = (summary.log_end, summary.record_count);
-        if candidate.scanned.replace(scanned).is_none() {
+        // The rank falls only if the base offset of the last batch has proved to be wrong.
+        let last = (summary.faults.listed().iter()).rfind(|it| it.class == FaultClass::Corrupt);
+        candidate.rank.1 = match last.map(|it| it.kind) {
+            Some(FaultKind::Order) if summary.faults.omitted_count() == 0 => summary.expected_end,
+            _ => summary.expected_end.max(candidate.rank.1),
+        };
+        if candidate
+            .record_count
+            .replace(summary.record_count)
+            .is_none()
+        {
             let dir = &self.source.dirs[replica.source].path;
             let place = (replica.dir.topic.as_str(), replica.dir.partition);
             let printed = self.report.faults(dir, Some(place), &summary.faults);
@@ -189,6 +268,10 @@ impl ReplicaReader<'_> {
         let path = replica.dir.path.display();
         if !salvage && summary.faults.is_corrupt() {
             return Err(Stop::Unusable(format!("{path} is corrupt")));
+        }
+        if accept == Accept::Nothing && summary.faults.is_unconfirmed() {
+            candidate.state = State::Unconfirmed;
+            return Err(Stop::Unusable(format!("{path} may be corrupt")));
         }
         match result.and_then(|()| target.map_or(Ok(()), |it| it.end(&summary))) {
             Ok(()) => Ok(summary),
@@ -210,23 +293,36 @@ impl Stop {
 impl<'a> Candidate<'a> {
     fn open(replica: &'a Replica, has_rivals: bool) -> Result<Self, ReadError> {
         let partition = replica.dir.open()?;
-        let mut rank = (None, Offset::ZERO);
-        if has_rivals {
-            let (end, mut epoch) = partition.end()?;
-            if epoch.is_none() {
-                // Retention may have deleted all records of a replica that is up to date.
-                let epochs = partition.checkpointed_epochs()?.unwrap_or_default();
-                epoch = epochs.iter().rfind(|it| it.start <= end).map(|it| it.epoch);
-            }
-            rank = (epoch, end);
-        }
+        let end = match has_rivals {
+            true => partition.end()?,
+            false => LogEnd::default(),
+        };
         Ok(Self {
             replica,
+            rank: (end.epoch, end.expected.max(partition.flushed_end())),
+            readable_epoch: end.readable_epoch,
+            disputed_epoch: end.disputed_epoch,
             partition,
-            rank,
-            scanned: None,
+            state: State::Untried,
+            record_count: None,
         })
     }
+}
+
+/// The next replica to read among those of the best rank, and whether there is another such one.
+/// `None` if there is none that reaches `end_min`.
+fn next_candidate<'c, 'a>(
+    candidates: &'c mut [Candidate<'a>],
+    end_min: Offset,
+) -> Option<(&'c mut Candidate<'a>, bool)> {
+    let best = candidates.iter().map(|it| it.rank).max()?;
+    let is_eligible =
+        |it: &Candidate<'_>| it.rank == best && it.rank.1 >= end_min && it.state != State::Unusable;
+    let has_rival = candidates.iter().filter(|it| is_eligible(it)).count() > 1;
+    let eligible = candidates.iter_mut().filter(|it| is_eligible(it));
+    let next =
+        eligible.min_by_key(|it| (it.state, Reverse(it.record_count), it.partition.log_start));
+    Some((next?, has_rival))
 }
 
 fn name_of(replica: &Replica) -> String {

@@ -9,8 +9,8 @@ use highwater_kafka_log::Faults;
 use highwater_kafka_log::json::JsonLines;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::Failure;
-use crate::command::output::{self, Output};
+use super::{Failure, Output};
+use crate::command::output;
 
 /// A note names at most this many topics or partitions.
 const SUBJECTS_MAX: usize = 20;

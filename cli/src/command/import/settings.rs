@@ -135,7 +135,7 @@ impl Defaults<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::output::Output;
+    use crate::command::import::Output;
 
     const DAY_MS: i64 = 24 * 3_600_000;
 

@@ -1,15 +1,20 @@
 //! The Kafka data directories of an import, and the replicas in them.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use highwater_kafka_log::metadata::ClusterMetadata;
 use highwater_kafka_log::{DataDir, Faults, PartitionDir};
 use highwater_types::TopicId;
 
 use super::Failure;
+
+/// How much of `meta.properties` is read. Kafka writes about 150 bytes.
+const META_BYTES_MAX: u64 = 64 << 10;
 
 /// The data directories of one Kafka cluster.
 pub(super) struct Source {
@@ -43,7 +48,8 @@ impl Source {
     ///
     /// # Errors
     /// A directory is not Kafka's, is in use, or belongs to another cluster than the others.
-    pub(super) fn open(paths: &[PathBuf]) -> Result<Self, Failure> {
+    /// Its log start offsets are unreadable, and `salvage` is not set.
+    pub(super) fn open(paths: &[PathBuf], salvage: bool) -> Result<Self, Failure> {
         let mut source = Self {
             dirs: Vec::new(),
             topics: BTreeMap::new(),
@@ -52,8 +58,24 @@ impl Source {
         let mut cluster: Option<(String, &Path)> = None;
         for path in paths {
             let dir = DataDir::open(path).map_err(|error| Failure::failed(error.to_string()))?;
+            if dir.path != *path {
+                return Err(Failure::usage(format!(
+                    "{} is the directory of one partition. Specify a directory of the broker's \
+                     log.dirs, such as {}.",
+                    path.display(),
+                    dir.path.display()
+                )));
+            }
             source.locks.extend(lock(&dir.path)?);
-            let meta = fs::read_to_string(dir.path.join("meta.properties")).unwrap_or_default();
+            if dir.has_lost_log_starts && !salvage {
+                return Err(Failure::failed(format!(
+                    "log-start-offset-checkpoint in {} is unreadable, so deleted records could \
+                     reappear. Restore the file, leave this directory out, or accept that with \
+                     --salvage.",
+                    path.display()
+                )));
+            }
+            let meta = read_meta(&dir.path).unwrap_or_default();
             if let Some(id) = property(&meta, "cluster.id") {
                 let (first_id, first) = cluster.get_or_insert_with(|| (id.to_owned(), path));
                 if first_id != id {
@@ -88,6 +110,23 @@ impl Source {
         Ok(())
     }
 
+    /// Marks the replicas of the topics that are compacted by Kafka's metadata.
+    pub(super) fn mark_compacted(&mut self, kafka: &ClusterMetadata) {
+        let default = kafka.cluster_configs.get("log.cleanup.policy");
+        for (name, replicas) in &mut self.topics {
+            let own = kafka
+                .topic_configs
+                .get(name)
+                .and_then(|it| it.get("cleanup.policy"));
+            if own
+                .or(default)
+                .is_some_and(|policy| policy.contains("compact"))
+            {
+                replicas.iter_mut().for_each(|it| it.dir.set_compacted());
+            }
+        }
+    }
+
     /// The size of the largest replica of every partition, in bytes.
     pub(super) fn log_len(&self) -> u64 {
         let mut total = 0;
@@ -116,6 +155,18 @@ impl Source {
     }
 }
 
+/// Opens a file for reading, without blocking if it is a FIFO.
+fn open(path: &Path) -> io::Result<File> {
+    File::options()
+        .read(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open(path)
+}
+
+fn read_meta(dir: &Path) -> io::Result<String> {
+    io::read_to_string(open(&dir.join("meta.properties"))?.take(META_BYTES_MAX))
+}
+
 /// The value of `key` in `meta.properties`, which has no escapes.
 fn property<'a>(meta: &'a str, key: &str) -> Option<&'a str> {
     let value = |line: &'a str| line.strip_prefix(key)?.strip_prefix('=');
@@ -126,7 +177,7 @@ fn property<'a>(meta: &'a str, key: &str) -> Option<&'a str> {
 /// of a broker, and does not change the file.
 fn lock(dir: &Path) -> Result<Option<File>, Failure> {
     let path = dir.join(".lock");
-    let file = match File::open(&path) {
+    let file = match open(&path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {

@@ -94,13 +94,22 @@ impl<'a> Importer<'a> {
         let mut names = BTreeSet::new();
         names.extend(self.reader.source.topics.keys().map(String::as_str));
         names.extend(self.known.keys().copied());
+        let (mut total, total_max) = (0, Limits::default().partitions_max);
         for name in names {
             if SKIPPED_TOPICS.contains(&name) {
                 report.note(name, "this internal topic is not imported");
             } else if let Err(error) = check_topic_name(name) {
                 report.leave_out(name, &error.to_string());
             } else if ![METADATA_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
-                self.import_topic(name, &self.replicas_of(name))?;
+                let replicas = self.replicas_of(name);
+                total += replicas.partitions.len() as u64;
+                if total > total_max {
+                    return Err(Failure::failed(format!(
+                        "the topics have more than {total_max} partitions, which is the limit of \
+                         a Highwater cluster."
+                    )));
+                }
+                self.import_topic(name, &replicas)?;
             }
         }
         Ok(())
@@ -117,6 +126,11 @@ impl<'a> Importer<'a> {
             partitions: Vec::new(),
         };
         let count = topic.known.map_or(0, |it| it.partitions.len());
+        let count_max = Limits::default().topic_partitions_max;
+        if count as u64 > count_max {
+            report.leave_out(name, &format!("it has more than {count_max} partitions"));
+            return topic;
+        }
         topic.partitions.resize(count, Vec::new());
         for replica in source.topics.get(name).into_iter().flatten() {
             let (path, index) = (replica.dir.path.display(), replica.dir.partition as usize);
@@ -136,8 +150,9 @@ impl<'a> Importer<'a> {
                     topic.partitions.clear();
                     return topic;
                 }
-                _ if index as u64 >= Limits::default().partitions_max => {
-                    report.leave_out(&path.to_string(), "the partition number is too large");
+                _ if index as u64 >= count_max => {
+                    let why = format!("a topic can have at most {count_max} partitions");
+                    report.leave_out(&path.to_string(), &why);
                 }
                 id => {
                     topic.id = topic.id.or(id);

@@ -130,9 +130,14 @@ fn epochs_are_trimmed_to_the_log_or_taken_from_the_batches() {
         [(0, FaultKind::Epochs, FaultClass::Index)]
     );
     let end = fixture.open().end().expect("it is readable");
+    let end = (end.readable, end.epoch);
     assert_eq!(end, (Offset(6), Some(LeaderEpoch(5))));
 
     fixture.write("leader-epoch-checkpoint", b"0\n4\n0 0\n2 2\n6 5\n7 6\n");
     assert_eq!(fixture.summary().epochs, epochs([(2, 3), (6, 5)]));
-    assert_eq!(fixture.faults(), []);
+    // The checkpoint is used although it contradicts the batches.
+    assert_eq!(
+        fixture.faults(),
+        [(170, FaultKind::Epochs, FaultClass::Index)]
+    );
 }
