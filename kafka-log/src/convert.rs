@@ -21,7 +21,8 @@ const BATCH_BYTES: usize = 8 << 20;
 /// The most offsets in a chunk before its last batch, and in a placeholder. A segment has at most
 /// 2^31 before its last batch.
 const SPAN_MAX: u64 = 1 << 30;
-/// The most offsets in all gaps of a log. No checksum covers a base offset, and each 2^31 offsets cost a segment.
+/// The most offsets in all gaps of a log. No checksum covers a base offset, and each 2^31 offsets
+/// cost a segment.
 const GAP_MAX: u64 = 1 << 40;
 
 /// Consecutive stored batches.
