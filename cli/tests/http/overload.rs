@@ -1,4 +1,4 @@
-//! Clients that flood the listener or do not read its responses lock nobody out.
+//! Clients that flood the listener or do not read its responses do not block others.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

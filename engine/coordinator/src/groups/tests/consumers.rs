@@ -283,7 +283,7 @@ fn an_older_epoch_commits_only_partitions_that_the_member_has_owned_since() {
         let got = world.commit(at(member, epoch, moved));
         assert_eq!(got, Err(GroupError::StaleMemberEpoch), "{member} {epoch}");
     }
-    for (member, epoch) in [("nobody", 3), ("", -1)] {
+    for (member, epoch) in [("unknown", 3), ("", -1)] {
         let got = world.commit(at(member, epoch, 0));
         assert_eq!(got, Err(GroupError::UnknownMember));
     }
@@ -309,7 +309,7 @@ fn an_older_epoch_commits_only_partitions_that_the_member_has_owned_since() {
     let fetch = |member, epoch| world.coordinator.validate_fetch("g", member, epoch);
     assert_eq!((fetch(Some("a"), 3), fetch(None, -1)), (Ok(()), Ok(())));
     assert_eq!(fetch(Some("a"), 2), Err(GroupError::StaleMemberEpoch));
-    assert_eq!(fetch(Some("nobody"), 3), Err(GroupError::UnknownMember));
+    assert_eq!(fetch(Some("unknown"), 3), Err(GroupError::UnknownMember));
 }
 
 #[test]
