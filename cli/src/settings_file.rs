@@ -45,7 +45,7 @@ pub enum FileError {
         hint: &'static str,
     },
     /// A properties file has a `\u` that four hexadecimal digits do not follow.
-    #[error("{place}: malformed \\uXXXX escape; write a backslash as \\\\")]
+    #[error("{place}: \\u needs four hexadecimal digits; write a backslash as \\\\")]
     BadEscape {
         /// File and line.
         place: String,
