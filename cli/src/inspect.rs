@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use highwater_kafka_log::{Fault, FaultClass, FaultKind};
-use highwater_log::stored_crc_seed;
+use highwater_log::{self as log, stored_crc_seed};
 use highwater_record::{BatchKind, Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 use highwater_types::{Offset, Position};
 
-use highwater_real_runtime::disk::{OpenError, RealDisk};
+use highwater_real_runtime::disk::{OpenError, RealDisk, RealFile};
 
 /// The file name suffix of a segment.
 const SEGMENT_SUFFIX: &str = ".msg";
@@ -54,7 +54,9 @@ impl SegmentFile {
         let kind = match corrupt.reason {
             CorruptReason::Lengths => FaultKind::Length,
             CorruptReason::Version(_) => FaultKind::Magic,
-            CorruptReason::FrameCrc | CorruptReason::DataCrc => FaultKind::Crc,
+            CorruptReason::FrameCrc | CorruptReason::DataCrc | CorruptReason::Block => {
+                FaultKind::Crc
+            }
             _ => FaultKind::Records,
         };
         self.fault(corrupt.at, kind, &corrupt.to_string())
@@ -134,16 +136,43 @@ impl Logs {
         if next.partition != segment.partition {
             return None;
         }
-        let bytes = self.read(next).ok()?;
-        Some(SegmentHeader::decode(&bytes).ok()??.start_offset)
+        Some(self.header(next)?.start_offset)
     }
 
-    /// The bytes of `segment`.
+    /// The header of `segment`, if it is readable.
+    #[must_use]
+    pub fn header(&self, segment: &SegmentFile) -> Option<SegmentHeader> {
+        read_header(&self.disk, &segment.path)
+    }
+
+    /// Opens `segment`, whether it is plain or packed.
+    ///
+    /// # Errors
+    /// If the file cannot be opened or read.
+    pub fn open_segment(
+        &self,
+        segment: &SegmentFile,
+    ) -> Result<log::SegmentFile<RealFile>, DiskError> {
+        log::SegmentFile::open(&self.disk, &segment.path)
+    }
+
+    /// The corruption in the block table of `segment`, if it is packed.
+    #[must_use]
+    pub fn layout_fault(&self, segment: &SegmentFile) -> Option<Fault> {
+        let corrupt = self
+            .open_segment(segment)
+            .ok()?
+            .layout_corruption()
+            .ok()??;
+        Some(segment.fault(corrupt.at, FaultKind::Crc, &corrupt.reason.to_string()))
+    }
+
+    /// The bytes of `segment`. A packed segment is unpacked into memory.
     ///
     /// # Errors
     /// If the file cannot be opened or read.
     pub fn read(&self, segment: &SegmentFile) -> Result<Bytes, DiskError> {
-        let file = self.disk.open(&segment.path)?;
+        let file = self.open_segment(segment)?;
         let len = usize::try_from(file.len()).expect("a segment fits into the address space");
         file.view(0, len)
     }
@@ -199,8 +228,11 @@ fn segments_of(disk: &RealDisk, dir: &str, partition: &str) -> Result<Vec<Segmen
 }
 
 fn read_header(disk: &RealDisk, path: &str) -> Option<SegmentHeader> {
-    let mut header = [0; SegmentHeader::LEN];
-    let len = disk.open(path).ok()?.read_at(0, &mut header).ok()?;
+    let (file, mut header) = (
+        log::SegmentFile::open(disk, path).ok()?,
+        [0; SegmentHeader::LEN],
+    );
+    let len = file.read_at(0, &mut header).ok()?;
     SegmentHeader::decode(&header[..len]).ok()?
 }
 
@@ -254,7 +286,12 @@ pub fn parts(bytes: &[u8], seed: CrcSeed) -> impl Iterator<Item = Part<'_>> {
                     (Part::Batch(batch), len)
                 }
                 Ok(None) => (tail, rest.len()),
-                Err(corrupt) => (Part::Corruption(corrupt), rest.len()),
+                Err(mut corrupt) => {
+                    if log::is_corrupt_block(rest) {
+                        corrupt.reason = CorruptReason::Block;
+                    }
+                    (Part::Corruption(corrupt), rest.len())
+                }
             }
         };
         at += len;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use highwater_log::{
     Corruption, CorruptionKind, LogCheckpoint, ReplaceError, Replacement, SegmentDigest,
-    SegmentVerifier, read_checkpoints, stored_is_compacted, stored_start,
+    SegmentFile, SegmentVerifier, read_checkpoints, stored_is_compacted, stored_start,
 };
 use highwater_metadata::{MetadataState, read_state};
 use highwater_record::{CrcSeed, SegmentHeader};
@@ -216,7 +216,7 @@ impl Sealed {
                 continue;
             };
             let mut header = [0; SegmentHeader::LEN];
-            let found = match self.disk.open(&format!("{dir}/{}", entry.name)) {
+            let found = match SegmentFile::open(&self.disk, &format!("{dir}/{}", entry.name)) {
                 // Deleted by a running broker.
                 Err(error) if error.kind == DiskErrorKind::NotFound => continue,
                 file => file.and_then(|file| file.read_at(0, &mut header)),
@@ -253,15 +253,13 @@ impl Sealed {
             _ => corruption(CorruptionKind::Disk(error)),
         };
         let no = no.ok_or_else(|| corruption(CorruptionKind::Missing(end)))?;
-        let file = self
-            .disk
-            .open(&format!("{dir}/{no}.msg"))
-            .map_err(rejected)?;
+        let file = SegmentFile::open(&self.disk, &format!("{dir}/{no}.msg")).map_err(rejected)?;
+        file.verify_layout(start)?;
         let mut check = SegmentVerifier::new(start, end, seed);
         let (mut at, mut piece) = (0, vec![0; PIECE_BYTES]);
         while !check.is_done() {
             let found = file.read_at(at, &mut piece).map_err(rejected)?;
-            check.add(&piece[..found])?;
+            check.add(&piece[..found]).map_err(|it| it.in_file(&file))?;
             at += found as u64;
             if found < piece.len() {
                 break;
@@ -406,7 +404,7 @@ pub async fn copy(
     of: &Compared,
     record: SealedSegment,
 ) -> Result<(), ReplaceError> {
-    let file = from.open(&format!("{}/{}.msg", of.directory, record.no))?;
+    let file = SegmentFile::open(from, &format!("{}/{}.msg", of.directory, record.no))?;
     match to.create_dir(&of.directory) {
         Err(error) if error.kind != DiskErrorKind::Exists => return Err(error.into()),
         _ => to.sync_dir("").await?,

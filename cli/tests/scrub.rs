@@ -4,7 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use crate::harness::{failure_of, run, stdout_of, text};
-use highwater_log::{DataDir, DataDirOptions, Log, LogConfig, OpenOptions, SegmentDigest};
+use highwater_log::{
+    DataDir, DataDirOptions, Log, LogConfig, OpenOptions, PackStep, SegmentCompression,
+    SegmentDigest,
+};
 use highwater_metadata::state::Registration;
 use highwater_metadata::{
     BrokerState, Metadata, MetadataOptions, NewTopic, StaticSettings, read_state,
@@ -42,6 +45,11 @@ fn two_replicas_of_which_one_knows_less() -> (TempDir, String, String) {
 /// Fills `dir`, and copies it to `before` just before the sealed segments are recorded in the
 /// metadata.
 fn fill(dir: &Path, before: Option<&Path>) {
+    fill_padded(dir, before, b"");
+}
+
+/// Like [`fill`], with `padding` after each value.
+fn fill_padded(dir: &Path, before: Option<&Path>, padding: &[u8]) {
     let disk = RealDisk::open(dir).expect("a new directory");
     let runtime = RealRuntime::new(disk).expect("random bytes");
     let filled = async {
@@ -76,12 +84,12 @@ fn fill(dir: &Path, before: Option<&Path>) {
         let mut log = log.expect("a new partition");
         for segment in 0..4 {
             for value in ["a", "b", "c"] {
-                let value = format!("{segment}{value}");
+                let value = [format!("{segment}{value}").as_bytes(), padding].concat();
                 let mut batch = BatchBuilder::new(Flags::default(), 0, None, 64);
                 batch.push(&NewRecord {
                     timestamp: 1,
                     key: None,
-                    value: Some(value.as_bytes()),
+                    value: Some(&value),
                     headers: &[],
                 });
                 let appended = log.append(&mut batch.finish(), LeaderEpoch(0), NOW_MS);
@@ -97,7 +105,7 @@ fn fill(dir: &Path, before: Option<&Path>) {
         let mut sealed = Vec::new();
         for (no, start, end) in log.sealed_segments() {
             let mut reading = log
-                .begin_scrub(no)
+                .begin_scrub(&runtime, no)
                 .expect("it opens")
                 .expect("it is sealed");
             let content = reading.step().await.expect("it is good");
@@ -389,4 +397,53 @@ fn a_segment_recorded_in_neither_directory_is_left_to_the_broker() {
     assert!(message.contains("Start the broker"), "{message}");
     assert!(!message.contains("Try another"), "{message}");
     assert_eq!(content(&one), before);
+}
+
+/// Packs the sealed segments in `dir`.
+fn pack(dir: &str) {
+    with_log(dir, async |_, _, mut log| {
+        let mut config = LogConfig::default();
+        config.packing.compression = SegmentCompression::Zstd;
+        log.reconfigure(config);
+        while let Some(job) = log.begin_sync() {
+            log.finish_sync(job.run().await.expect("the disk syncs"));
+        }
+        while let Some(mut packer) = log.begin_packing(log.end(), NOW_MS).expect("it opens") {
+            assert_eq!(packer.step(), Ok(PackStep::Done));
+            log.create_packed_file(&mut packer).expect("space");
+            packer.write().await.expect("space");
+            let new = packer.finish(true).await.expect("the disk syncs");
+            log.swap_packed(new).expect("nothing changed");
+        }
+    });
+}
+
+#[test]
+fn packed_segments_are_dumped_compared_verified_and_repaired() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (one, two) = (root.path().join("one"), root.path().join("two"));
+    fill_padded(&one, None, &[b'k'; 500]);
+    copy_dir(&one, &two);
+    let (file, one, two) = (one.join("orders-0/1.msg"), text(&one), text(&two));
+    let dump = |dir: &str| stdout_of(&["log", "dump", dir, "-o", "json"]);
+    pack(&one);
+    assert_eq!(dump(&one), dump(&two));
+    assert!(stdout_of(&["log", "dump", &one]).contains("packed into"));
+    stdout_of(&["log", "diff", &one, &two]);
+    pack(&two);
+
+    let good = fs::read(&file).expect("it exists");
+    for (at, what) in [(210, "compressed block"), (good.len() - 9, "block table")] {
+        let mut bad = good.clone();
+        bad[at] ^= 1;
+        fs::write(&file, bad).expect("space");
+        for command in ["verify", "scrub"] {
+            let output = run(&["log", command, &one]);
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert!(message.contains(what), "{command}: {message}");
+            assert_eq!(output.status.code(), Some(6));
+        }
+        stdout_of(&["log", "repair", &one, "--from", &two]);
+        stdout_of(&["log", "verify", &one]);
+    }
 }

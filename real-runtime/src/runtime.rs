@@ -41,6 +41,8 @@ struct Shared {
     disk: RealDisk,
     /// Runs the jobs of [`Runtime::compute`].
     compute: Blocking,
+    /// Runs the jobs of [`Runtime::compute_when_idle`].
+    idle: Blocking,
     clock: Clock,
     incarnation: u64,
     streams: Mutex<Streams>,
@@ -85,6 +87,7 @@ impl RealRuntime {
             net,
             disk,
             compute: Blocking::named("compute", core_count().div_ceil(2)),
+            idle: Blocking::named("idle", core_count().div_ceil(2)),
             clock: Clock::start(),
             incarnation,
             streams: Mutex::new(streams),
@@ -223,14 +226,22 @@ impl Runtime for RealRuntime {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + 'static {
-        let slot = Arc::new(Mutex::new(Some(job)));
-        let run = move || {
-            let job = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
-            job.expect("a compute job panicked")()
-        };
-        let pooled = self.shared.compute.run(run.clone());
-        // If no thread can be spawned, the job runs on this core.
-        async move { pooled.await.unwrap_or_else(|_| run()) }
+        run_on(&self.shared.compute, job)
+    }
+
+    fn compute_when_idle<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        let core = std::thread::current().id();
+        run_on(&self.shared.idle, move || {
+            if std::thread::current().id() != core {
+                // SAFETY: `sched_param` is plain data, and the call changes only this thread. If it
+                // fails, the job runs at the normal priority.
+                unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
+            }
+            job()
+        })
     }
 
     fn incarnation(&self) -> u64 {
@@ -240,6 +251,20 @@ impl Runtime for RealRuntime {
     fn node_id(&self) -> Option<BrokerId> {
         self.shared.node
     }
+}
+
+/// Runs `job` on `pool`, or on this core if no thread can be spawned.
+fn run_on<T: Send + 'static, J: FnOnce() -> T + Send + 'static>(
+    pool: &Blocking,
+    job: J,
+) -> impl Future<Output = T> + use<T, J> {
+    let slot = Arc::new(Mutex::new(Some(job)));
+    let run = move || {
+        let job = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        job.expect("a compute job panicked")()
+    };
+    let pooled = pool.run(run.clone());
+    async move { pooled.await.unwrap_or_else(|_| run()) }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_log::LogCheckpoint;
+use highwater_log::{LogCheckpoint, is_packed};
 use highwater_record::{Flags, FrameView, SegmentHeader};
 use highwater_runtime::Disk;
 use highwater_sim_disk::SimDisk;
@@ -105,6 +105,9 @@ pub fn corrupt_tail(disk: &SimDisk, dir: &str, checkpoint: &LogCheckpoint) -> Op
 /// Sector size in bytes: the unit in which a device reads.
 const SECTOR: u64 = 512;
 
+/// The position of the first block of a packed file. Source: `docs/format/packed.md`.
+const PACKED_BLOCKS_AT: usize = 150;
+
 /// The corrupted files, each with its original checksum and the checksum of its header. The repair
 /// of a compacted segment does not restore the original bytes, but it writes a new header.
 #[derive(Debug, Default)]
@@ -140,6 +143,18 @@ impl CorruptionTracker {
                 let at = disk.peek(&path, <[u8]>::len)? as u64 / 2;
                 disk.corrupt(&path, at, 3);
                 format!("flipped a bit in {path} at byte {at}")
+            }
+            Corruption::Misplaced if disk.peek(&path, is_packed)? => {
+                // A packed file has no batch boundaries, so the write begins with its first block.
+                let other = format!("{dir}/{next}.msg");
+                let len = disk.peek(&path, <[u8]>::len)?;
+                let blocks = |bytes: &[u8]| {
+                    let blocks = bytes.get(PACKED_BLOCKS_AT..len.min(bytes.len()));
+                    blocks.filter(|it| !it.is_empty()).map(<[u8]>::to_vec)
+                };
+                let stray = disk.peek(&other, blocks)??;
+                disk.misdirect_write(&path, PACKED_BLOCKS_AT as u64, &stray);
+                format!("wrote a part of {other} into {path} at byte {PACKED_BLOCKS_AT}")
             }
             Corruption::Misplaced => {
                 let other = format!("{dir}/{next}.msg");

@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod compression;
 mod consumer_group;
 mod controller;
 mod describe;
@@ -28,6 +29,7 @@ use crate::runtime::{Buggify, Clock};
 
 pub use clients::{ClientsPlan, ExtraClient};
 pub use cluster::kind;
+pub use compression::CompressionPlan;
 pub use consumer_group::{ASSIGNORS, CONSUMER_GROUP, ConsumerGroupPlan, GroupProtocol, MemberPlan};
 pub use describe::counted;
 pub use fault::{Fault, SequentialFault};
@@ -213,6 +215,8 @@ pub struct Plan {
     pub checkpoint: Duration,
     /// Size of the tail cache, in bytes.
     pub tail_bytes: usize,
+    /// The compression of segments and of replication.
+    pub compression: CompressionPlan,
     /// The longest allowed gap between two acknowledgements of a partition.
     pub unavailability_max: Option<Duration>,
     /// A planted bug.
@@ -237,6 +241,7 @@ impl Plan {
         plan.add_consumer_group();
         plan.add_staged();
         plan.add_secure();
+        plan.add_compression();
         plan
     }
 

@@ -122,6 +122,12 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ms(plan.checkpoint),
         ),
         ("log.index.interval.bytes", "256".to_owned()),
+        ("log.segment.compression", plan.compression.segments.clone()),
+        (
+            "log.segment.compression.delay.ms",
+            ms(plan.compression.delay),
+        ),
+        ("peer.compression", plan.compression.replication.clone()),
     ];
     if plan.brokers > 1 {
         pairs.extend([

@@ -3,7 +3,7 @@
 import os
 import sys
 
-from cases.apps import connect, consumer_protocol, mirror, quix, streams  # noqa: F401 - they register cases
+from cases.apps import connect, consumer_protocol, logs, mirror, quix, streams  # noqa: F401 - they register cases
 from cases.apps.deployment import APACHE_KAFKA, CASES
 from runner import parser_of, run_concurrently, select, summarise
 

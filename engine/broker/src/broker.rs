@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use highwater_log::{DataDir, PageCacheTrust};
+use highwater_log::{BlockCache, DataDir, PageCacheTrust};
 use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::{Partition, TailBudget};
@@ -38,6 +38,7 @@ pub struct Broker<R: Runtime> {
     pub(crate) cluster: Cluster<R>,
     pub(crate) endpoints: Vec<highwater_types::Endpoint>,
     pub(crate) tails: Arc<TailBudget>,
+    pub(crate) blocks: BlockCache,
     pub(crate) response_memory: ResponseMemory,
     pub(crate) request_memory: RequestMemory,
     pub(crate) connections: AtomicUsize,

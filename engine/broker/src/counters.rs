@@ -14,6 +14,8 @@ pub struct BrokerCounters {
     pub partitions: Arc<PartitionCounters>,
     /// Those of the log cleaner.
     pub cleaner: CleanerCounters,
+    /// Those of the packer.
+    pub packer: PackerCounters,
     /// How long opening and recovering the logs took at startup, in microseconds.
     pub recovery_us: Counter,
     /// The bytes of torn writes that this recovery truncated.
@@ -34,6 +36,17 @@ pub struct CleanerCounters {
     pub written_bytes: Counter,
     /// The duration of the completed passes, in microseconds.
     pub busy_us: Counter,
+}
+
+/// The work of the packer.
+#[derive(Debug, Default)]
+pub struct PackerCounters {
+    /// The plain size of the segments that were packed.
+    pub read_bytes: Counter,
+    /// The size of their packed files.
+    pub written_bytes: Counter,
+    /// Attempts that ended with corruption or an I/O error.
+    pub failures: Counter,
 }
 
 /// The connections of one listener.

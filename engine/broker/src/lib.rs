@@ -38,6 +38,7 @@ mod frontend;
 mod lifecycle;
 mod limits;
 mod membership;
+mod packer;
 mod peer;
 mod publisher;
 mod quotas;

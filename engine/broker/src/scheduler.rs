@@ -129,6 +129,7 @@ impl<R: Runtime> Broker<R> {
             self.catalog()
                 .partitions()
                 .for_each(|partition| partition.release_tail());
+            self.blocks.release_idle();
             self.frontends.notify(|frontend| frontend.release_idle());
         }
         if due(

@@ -2,7 +2,7 @@
 
 use highwater_types::TopicId;
 
-use crate::LogCheckpoint;
+use crate::{BlockCache, LogCheckpoint};
 
 /// The settings of one log. All durations are milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,31 @@ pub struct LogConfig {
     pub file_delete_delay_ms: u64,
     /// The cleaner's settings; `None` unless `cleanup.policy` includes `compact`.
     pub compaction: Option<CompactionConfig>,
+    /// Which sealed segments are packed.
+    pub packing: PackingConfig,
+}
+
+/// The settings for packed segments (ADR 29).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PackingConfig {
+    /// `segment.compression`.
+    pub compression: SegmentCompression,
+    /// A segment is packed this many milliseconds after its roll (`segment.compression.delay.ms`).
+    pub delay_ms: u64,
+    /// The cache through which packed segments are read.
+    pub blocks: BlockCache,
+}
+
+/// Which sealed segments are packed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SegmentCompression {
+    /// Those in which most bytes arrived in compressed batches.
+    Producer,
+    /// All of them.
+    Zstd,
+    /// None. Segments that are packed already stay packed.
+    #[default]
+    None,
 }
 
 /// The cleaner's settings for one log. All durations are milliseconds.
@@ -55,6 +80,7 @@ impl Default for LogConfig {
             producer_expiry_ms: 24 * 3_600_000,
             file_delete_delay_ms: 60_000,
             compaction: None,
+            packing: PackingConfig::default(),
         }
     }
 }

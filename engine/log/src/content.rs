@@ -3,9 +3,10 @@
 //! The verifier needs no file, so it serves both local reads and bytes from another replica.
 
 use highwater_record::{Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
-use highwater_runtime::DiskError;
+use highwater_runtime::{DiskError, File};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
+use crate::SegmentFile;
 use crate::segment::{FIRST_BATCH_AT, SEGMENT_BYTES_MAX};
 
 /// The header, length and checksum of an intact segment.
@@ -29,6 +30,17 @@ pub struct Corruption {
     pub at: Position,
     /// The kind of corruption.
     pub reason: CorruptionKind,
+}
+
+impl Corruption {
+    /// Names the cause more exactly, given that the verified bytes were read from `file`.
+    #[must_use]
+    pub fn in_file<F: File>(mut self, file: &SegmentFile<F>) -> Self {
+        if let CorruptionKind::Record(reason) = &mut self.reason {
+            *reason = file.cause_of(*reason);
+        }
+        self
+    }
 }
 
 /// The kind of corruption found in a segment.

@@ -13,6 +13,7 @@ use highwater_types::{Offset, TopicId};
 
 use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
+use crate::packed::SegmentFile;
 use crate::producer_state;
 use crate::scan::{BatchScanner, ScanError, is_zero_tail, verify_batch};
 use crate::segment::{FIRST_BATCH_AT, name, read_header};
@@ -87,9 +88,9 @@ pub fn stored_crc_seed<D: Disk>(disk: &D, dir: &str) -> Result<CrcSeed, DiskErro
         return Ok(CrcSeed::new(meta.topic_id, meta.partition));
     }
     let segments = Files::of(&disk.list(dir)?).segments;
-    let header = segments.iter().find_map(|(no, len)| {
-        let file = disk.open(&path_in(dir, &name(*no))).ok()?;
-        read_header(&file, *len).ok()?
+    let header = segments.iter().find_map(|(no, _)| {
+        let file = SegmentFile::open(disk, &path_in(dir, &name(*no))).ok()?;
+        read_header(&file, file.len()).ok()?
     });
     // If no file identifies the partition, no batch can be verified.
     let owner = header.map(|header| (header.topic_id, header.partition));
@@ -114,7 +115,8 @@ fn walk<D: Disk>(disk: &D, dir: &str, out: &mut String) -> Result<Vec<Finding>, 
             );
             continue;
         }
-        let opened = disk.open(&path_in(dir, &file))?;
+        let opened = SegmentFile::open(disk, &path_in(dir, &file))?;
+        let len = opened.packed_len().map_or(len, |_| opened.len());
         merged_to = read_header(&opened, len)
             .ok()
             .flatten()
@@ -162,7 +164,7 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
 
 /// Prints one segment. Returns the expected start offset of the next segment.
 fn segment_lines<F: File>(
-    file: F,
+    file: SegmentFile<F>,
     file_name: &str,
     len: u64,
     seed: CrcSeed,
@@ -170,7 +172,8 @@ fn segment_lines<F: File>(
     out: &mut String,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Offset>, DiskError> {
-    let corrupt_line = |corrupt: Corrupt, out: &mut String, findings: &mut Vec<Finding>| {
+    let corrupt_line = |mut corrupt: Corrupt, out: &mut String, findings: &mut Vec<Finding>| {
+        corrupt.reason = file.cause_of(corrupt.reason);
         line(out, format_args!("  {corrupt}"));
         findings.push(Finding::Corrupt {
             file: file_name.to_owned(),
@@ -207,7 +210,13 @@ fn segment_lines<F: File>(
             name(last)
         );
     }
+    if let Some(packed_len) = file.packed_len() {
+        let _ = write!(out, ", packed into {packed_len} bytes");
+    }
     out.push('\n');
+    if let Some(corrupt) = file.layout_corruption()? {
+        corrupt_line(corrupt, out, findings);
+    }
     if let Some(expected) = expected
         && expected < start
     {

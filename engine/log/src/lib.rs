@@ -22,6 +22,7 @@ mod index;
 mod inspect;
 mod log;
 mod meta;
+mod packed;
 mod producer_state;
 mod report;
 mod scan;
@@ -33,7 +34,7 @@ pub use cleaner::{
     CleanError, CleanerPass, GroupRewrite, PassInput, RewrittenSegment, SegmentId, SegmentWriter,
     Tally,
 };
-pub use config::{CompactionConfig, LogConfig, OpenOptions};
+pub use config::{CompactionConfig, LogConfig, OpenOptions, PackingConfig, SegmentCompression};
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
     DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
@@ -50,6 +51,10 @@ pub use log::{
     SyncedReplacement, UnverifiedSlice,
 };
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};
+pub use packed::{
+    BlockCache, BlockCodec, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,
+    decompress_batches, is_corrupt_block, is_packed, unpack_intact_prefix,
+};
 pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,
 };

@@ -20,6 +20,7 @@ mod follow;
 mod leftovers;
 mod offsets;
 mod open;
+mod pack;
 mod read;
 mod recover;
 mod replace;
@@ -46,6 +47,7 @@ use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
 use crate::index::KvIndex;
+use crate::packed::SegmentFile;
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 
@@ -69,7 +71,9 @@ use snapshots::Snapshots;
 use state::{Active, Leftover, LeftoverKind, PendingDelete, SyncPoint};
 
 /// The file type of a runtime's disk.
-pub(crate) type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
+pub(crate) type DiskFileOf<R> = <<R as Runtime>::Disk as Disk>::File;
+/// The file of a segment on that disk.
+pub(crate) type FileOf<R> = SegmentFile<DiskFileOf<R>>;
 
 /// The log of one partition. Kafka: `UnifiedLog`.
 ///
@@ -92,7 +96,7 @@ pub struct Log<R: Runtime> {
     start: Offset,
     epochs: LeaderEpochCache,
     producers: ProducerState,
-    snapshots: Snapshots<FileOf<R>>,
+    snapshots: Snapshots<DiskFileOf<R>>,
     compaction: Compaction,
     /// The point up to which the log is durable.
     synced: SyncPoint,
@@ -166,6 +170,12 @@ impl<R: Runtime> Log<R> {
             .segments
             .partition_point(|segment| segment.start <= offset);
         after.saturating_sub(1)
+    }
+
+    /// Opens the file of segment `no`, whichever format it has.
+    fn open_segment_file(&self, no: SegmentNo) -> Result<FileOf<R>, DiskError> {
+        let path = crate::segment::path(&self.dir, no);
+        SegmentFile::detect(self.disk.open(&path)?, &path, &self.config.packing.blocks)
     }
 
     /// Takes the log offline after a failed write or fsync. I/O on its files is never retried.

@@ -9,6 +9,7 @@ use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 use crate::cleaner::SegmentId;
 use crate::index::PositionIndex;
 use crate::log::SegmentAborts;
+use crate::packed::{BlockCache, SegmentFile};
 use crate::scan::ScanError;
 use crate::verified::VerifiedRanges;
 
@@ -35,7 +36,22 @@ pub(crate) struct Segment<F> {
     pub(crate) last_no: SegmentNo,
     /// Set if the header is unreadable, in which case the segment is not served.
     pub(crate) broken: Option<Corrupt>,
+    /// Set if the file is packed. It is then durable, and is never appended to or shortened.
+    pub(crate) packed: Option<Packed>,
+    /// Whether most bytes arrived in compressed batches; `None` unless this process sealed it.
+    pub(crate) arrived_compressed: Option<bool>,
+    /// Packing was tried, and is not worthwhile or not possible.
+    pub(crate) stays_plain: bool,
+    /// Replaced together with the file, so that a packed copy of the old file is not swapped in.
+    pub(crate) version: Arc<()>,
     cache: Mutex<Cache<F>>,
+}
+
+/// What is needed to open a packed file again without reading it.
+pub(crate) struct Packed {
+    stored_len: u64,
+    plain_len: u64,
+    blocks: BlockCache,
 }
 
 /// A segment's cached state. For a sealed segment it can be dropped at any time.
@@ -56,11 +72,17 @@ pub(crate) struct Cache<F> {
     pub(crate) used: bool,
 }
 
-impl<F: File> Segment<F> {
-    /// A segment of `len` bytes in the open file `file`.
-    pub(crate) fn new(no: SegmentNo, start: Offset, created_ms: i64, len: u64, file: F) -> Self {
+impl<F: File> Segment<SegmentFile<F>> {
+    /// A segment of `len` plain bytes in the open file `file`.
+    pub(crate) fn new(
+        no: SegmentNo,
+        start: Offset,
+        created_ms: i64,
+        len: u64,
+        file: SegmentFile<F>,
+    ) -> Self {
         let cache = Cache {
-            file: Some(file),
+            file: None,
             index: None,
             is_partial: false,
             max_timestamp: None,
@@ -68,7 +90,7 @@ impl<F: File> Segment<F> {
             verified: VerifiedRanges::default(),
             used: true,
         };
-        Self {
+        let mut segment = Self {
             no,
             start,
             end: start,
@@ -77,8 +99,50 @@ impl<F: File> Segment<F> {
             generation: 0,
             last_no: no,
             broken: None,
+            packed: None,
+            arrived_compressed: None,
+            stays_plain: false,
+            version: Arc::default(),
             cache: Mutex::new(cache),
+        };
+        segment.set_file(file);
+        segment
+    }
+
+    /// Makes `file` the segment's file.
+    pub(crate) fn set_file(&mut self, file: SegmentFile<F>) {
+        self.packed = file.as_packed().map(|packed| Packed {
+            stored_len: packed.file.len(),
+            plain_len: file.len(),
+            blocks: packed.cache.clone(),
+        });
+        self.cache_mut().file = Some(file);
+    }
+
+    /// Returns the segment's file, opening it if necessary.
+    pub(crate) fn file<D: Disk<File = F>>(
+        &self,
+        disk: &D,
+        dir: &str,
+    ) -> Result<SegmentFile<F>, DiskError> {
+        let mut cache = self.cache();
+        if let Some(file) = &cache.file {
+            return Ok(file.clone());
         }
+        let path = self.path(dir);
+        let file = match (disk.open(&path)?, &self.packed) {
+            (file, Some(it)) => SegmentFile::packed(file, &path, it.plain_len, &it.blocks),
+            (file, None) => SegmentFile::plain(file),
+        };
+        cache.file = Some(file.clone());
+        Ok(file)
+    }
+}
+
+impl<F: File> Segment<F> {
+    /// The bytes that the segment takes on disk.
+    pub(crate) fn stored_len(&self) -> u64 {
+        self.packed.as_ref().map_or(self.len, |it| it.stored_len)
     }
 
     pub(crate) fn path(&self, dir: &str) -> String {
@@ -127,17 +191,6 @@ impl<F: File> Segment<F> {
 
     pub(crate) fn cache_mut(&mut self) -> &mut Cache<F> {
         self.cache.get_mut().expect("the lock is not poisoned")
-    }
-
-    /// Returns the segment's file, opening it if necessary.
-    pub(crate) fn file<D: Disk<File = F>>(&self, disk: &D, dir: &str) -> Result<F, DiskError> {
-        let mut cache = self.cache();
-        if let Some(file) = &cache.file {
-            return Ok(file.clone());
-        }
-        let file = disk.open(&self.path(dir))?;
-        cache.file = Some(file.clone());
-        Ok(file)
     }
 
     /// Marks the current content as unverified, so that the next read verifies it again.

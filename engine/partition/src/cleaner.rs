@@ -244,7 +244,7 @@ impl<R: Runtime> State<R> {
     }
 
     /// Checks that a pass may go on. The last free space of the disk is reserved for metadata.
-    fn check_writable(&self) -> Result<(), CleanError> {
+    pub(crate) fn check_writable(&self) -> Result<(), CleanError> {
         self.check_online()?;
         match self.config.disk_full.load(Ordering::Relaxed) {
             true => Err(self.no_space()),

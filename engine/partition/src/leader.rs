@@ -168,7 +168,7 @@ impl<R: Runtime> Partition<R> {
             }
             return is_there;
         }
-        let Some(fetching) = state.log.prefetch(from, bytes_max) else {
+        let Some(fetching) = state.log.prefetch(&self.runtime, from, bytes_max) else {
             return true;
         };
         self.runtime.mark("replica.cold-read");

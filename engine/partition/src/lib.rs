@@ -20,6 +20,7 @@ mod leader;
 mod lost_range;
 mod metrics;
 mod offsets;
+mod packing;
 mod partition;
 mod read;
 mod read_replica;

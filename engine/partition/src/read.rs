@@ -208,8 +208,8 @@ impl<R: Runtime> Partition<R> {
         }
         let mut from = from;
         loop {
-            if !stall && let Some(fetching) = state.log.prefetch(from, max_bytes) {
-                let fetching = Fetching(Box::pin(fetching));
+            if !stall && let Some(fetching) = state.log.prefetch(&self.runtime, from, max_bytes) {
+                let fetching = Fetching(fetching);
                 return Ok(Lookup::Cold { fetching, offsets });
             }
             let next = state.log.skip_removed(from, limit);

@@ -44,4 +44,10 @@ pub enum CorruptReason {
     /// The key or header lengths do not fit the frame metadata.
     #[error("the metadata is malformed")]
     Metadata,
+    /// A block of a packed segment fails its checksum.
+    #[error("the compressed block is corrupt")]
+    Block,
+    /// The preamble or the block table of a packed segment fails its checksum.
+    #[error("the block table of the packed file is corrupt")]
+    BlockTable,
 }

@@ -147,6 +147,8 @@ impl BatchKind {
 impl BatchFacts {
     /// The bit of `attributes` that marks a batch as part of a transaction.
     pub const TRANSACTIONAL: u16 = 1 << 4;
+    /// The bits of `attributes` with the producer's codec: 1 gzip, 2 snappy, 3 lz4, 4 zstd.
+    pub const CODEC: u16 = 0b111;
     /// The timestamp type bit of `attributes`; set for `LogAppendTime`.
     pub const APPEND_TIME: u16 = 1 << 3;
     /// The bit of `attributes` that marks a control batch.

@@ -6,6 +6,7 @@
 //! truncation, replication and reads all operate on whole stored batches.
 
 mod builder;
+mod columns;
 mod compact;
 mod corrupt;
 pub mod crc;
@@ -23,6 +24,7 @@ mod stored;
 mod wire_len;
 
 pub use builder::{BatchBuilder, NewRecord};
+pub use columns::{from_columns, to_columns};
 pub use compact::{BatchEdit, BatchRewriter, write_placeholder};
 pub use corrupt::{Corrupt, CorruptReason};
 pub use crc_seed::CrcSeed;

@@ -74,6 +74,15 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + 'static;
 
+    /// Like [`Runtime::compute`], but `job` gets only CPU time that no other thread wants, so it may
+    /// be delayed without limit. It must not take a lock that a serving core needs.
+    fn compute_when_idle<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> + 'static {
+        self.compute(job)
+    }
+
     /// Returns the broker's incarnation id, which is unique among all startups on the same data
     /// directory.
     fn incarnation(&self) -> u64;

@@ -47,6 +47,7 @@ impl Plan {
             mqtt: None,
             keyed: None,
             secure: None,
+            compression: Default::default(),
             producers,
             consumers: pick(rng, 1, 2) as u16,
             clients: ClientsPlan::default(),

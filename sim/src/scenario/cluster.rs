@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fields::Fields;
-use crate::plan::{ClientsPlan, Durability, Plan, Timeouts, TopicPlan};
+use crate::plan::{ClientsPlan, CompressionPlan, Durability, Plan, Timeouts, TopicPlan};
 use crate::runtime::{Buggify, Clock};
 
 /// Builds a plan without clients or faults from the `[cluster]` table.
@@ -23,6 +23,11 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         Ok::<u32, String>(cluster.number_in(key, 0..=1_000)?.unwrap_or(default) as u32)
     };
     let brokers = cluster.number_in("brokers", 1..=9)?.unwrap_or(3) as u8;
+    let choice = |key, known: &[&str]| match cluster.text(key)? {
+        Some(text) if known.contains(&text.as_str()) => Ok(text),
+        Some(text) => Err(super::fields::unknown(key, &text, known)),
+        None => Ok(known[0].to_owned()),
+    };
     let defaults = TopicPlan {
         partitions: 1,
         durability: Durability::Fsync,
@@ -47,6 +52,11 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         mqtt: None,
         keyed: None,
         secure: None,
+        compression: CompressionPlan {
+            segments: choice("segment_compression", &CompressionPlan::SEGMENTS)?,
+            delay: time("segment_compression_delay", 0)?,
+            replication: choice("peer_compression", &CompressionPlan::REPLICATION)?,
+        },
         producers: Vec::new(),
         consumers: 0,
         clients: ClientsPlan {

@@ -84,6 +84,9 @@ fn cluster(plan: &Plan) -> Table {
                 "keeps"
             },
         )
+        .text("segment_compression", &plan.compression.segments)
+        .time("segment_compression_delay", plan.compression.delay)
+        .text("peer_compression", &plan.compression.replication)
         .plain("half_open", plan.half_open)
         .plain("any_segment", plan.any_segment)
         .plain("write_back_permille", plan.write_back_permille)

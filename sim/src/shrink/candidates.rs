@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::history::{MQTT_TOPIC, TopicPartition};
-use crate::plan::{Plan, Target, TopicPlan};
+use crate::plan::{CompressionPlan, Plan, Target, TopicPlan};
 
 /// How long the safety phase continues after the violation, which another schedule may delay.
 const CUT_MARGIN: Duration = Duration::from_millis(500);
@@ -12,7 +12,8 @@ const CUT_MARGIN: Duration = Duration::from_millis(500);
 const SHORT: Duration = Duration::from_millis(800);
 
 /// The reductions of the topology, largest first. Each returns `None` if nothing is left to reduce.
-pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 9] = [
+pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 10] = [
+    without_compression,
     without_secure,
     without_keyed_workload,
     without_mqtt,
@@ -23,6 +24,14 @@ pub(super) const TOPOLOGY: [fn(&Plan) -> Option<Plan>; 9] = [
     |plan| with_partitions(plan, 2),
     with_three_brokers,
 ];
+
+fn without_compression(plan: &Plan) -> Option<Plan> {
+    let compression = CompressionPlan::default();
+    (plan.compression != compression).then(|| Plan {
+        compression,
+        ..plan.clone()
+    })
+}
 
 /// Whether the brokers can run `plan`. A plan that they cannot run may fail for that reason alone.
 pub(super) fn is_valid(plan: &Plan) -> bool {

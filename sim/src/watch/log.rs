@@ -1,6 +1,6 @@
 //! Incremental reading of a replica's batches directly from its simulated disk.
 
-use highwater_log::SegmentInfo;
+use highwater_log::{SegmentInfo, is_packed, unpack_intact_prefix};
 use highwater_record::{BatchKind, CrcSeed, SegmentHeader, StoredBatch};
 use highwater_sim_disk::SimDisk;
 use highwater_types::Position;
@@ -80,6 +80,8 @@ pub fn read_batches(
         // A file may be longer than its segment if the log was truncated.
         let to = to.min(segment.end.0);
         disk.peek(&path, |bytes| {
+            let unpacked = is_packed(bytes).then(|| unpack_intact_prefix(bytes));
+            let bytes = unpacked.as_deref().unwrap_or(bytes);
             let header_crc = header_crc(bytes);
             if (cursor.segment, cursor.header_crc) != (Some(segment.no.0), header_crc) {
                 (cursor.segment, cursor.header_crc) = (Some(segment.no.0), header_crc);

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use clap::Args;
 use highwater_log::{Comparison, Difference, DifferenceKind, Side, diff};
 use highwater_metadata::read_state;
-use highwater_record::SegmentHeader;
 use highwater_runtime::DiskError;
 use highwater_types::{Offset, TopicId};
 use serde_json::{Value, json};
@@ -181,8 +180,7 @@ fn read_head(logs: &Logs, starts: &LogStarts, dir: &str) -> Result<Option<LogHea
     let failed = |error: DiskError| Failure::failed(error.to_string());
     let segments = logs.segments().iter();
     for segment in segments.filter(|segment| directory_of(&segment.path) == dir) {
-        let bytes = logs.read(segment).unwrap_or_default();
-        if let Ok(Some(header)) = SegmentHeader::decode(&bytes) {
+        if let Some(header) = logs.header(segment) {
             let of = (header.topic_id, header.partition);
             let log_start = starts.of(dir, of);
             let first = header.start_offset;

@@ -244,10 +244,18 @@ impl Dump<'_> {
                 false => "active",
             };
             let (partition, number, len) = (&segment.partition, segment.number, bytes.len());
+            let packed = logs
+                .open_segment(segment)
+                .ok()
+                .and_then(|file| file.packed_len());
+            let packed = packed.map_or(String::new(), |len| format!("  packed into {len} bytes"));
             writeln!(
                 self.out,
-                "{partition}  segment {number}  {state}  {len} bytes"
+                "{partition}  segment {number}  {state}  {len} bytes{packed}"
             )?;
+            if let Some(fault) = logs.layout_fault(segment) {
+                writeln!(self.out, "{fault}")?;
+            }
             for part in inspect::parts(&bytes, segment.seed) {
                 self.out.write_all(text::part(&part).as_bytes())?;
                 let Part::Batch(batch) = part else { continue };

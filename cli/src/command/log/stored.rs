@@ -7,7 +7,7 @@ use highwater_kafka_log::{
 use highwater_log::stored_epochs;
 use highwater_protocol_kafka::batch;
 use highwater_record::{BatchFacts, BatchKind, SegmentHeader, StoredBatch};
-use highwater_runtime::{Disk, DiskErrorKind};
+use highwater_runtime::{Disk, DiskErrorKind, File};
 use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 use super::super::failure::Failure;
@@ -61,6 +61,7 @@ impl<'a> StoredLog<'a> {
                         let fault = detail.map(|detail| segment.fault(Position(0), kind, &detail));
                         verdict.corruption.extend(fault);
                     }
+                    verdict.corruption.extend(self.logs.layout_fault(segment));
                     verdict
                 }
                 // A running broker deleted or merged the segment after the directory was listed.
@@ -82,14 +83,10 @@ impl<'a> StoredLog<'a> {
         all
     }
 
-    fn header(&self, segment: &SegmentFile) -> Option<SegmentHeader> {
-        SegmentHeader::decode(&self.logs.read(segment).ok()?).ok()?
-    }
-
     fn first_header(&self) -> Option<SegmentHeader> {
         self.segments
             .iter()
-            .find_map(|segment| self.header(segment))
+            .find_map(|segment| self.logs.header(segment))
     }
 
     fn log_start(&self) -> Result<Offset, Failure> {
@@ -128,11 +125,7 @@ impl PartitionLog for StoredLog<'_> {
     }
 
     fn log_len(&self) -> u64 {
-        let len = |segment| {
-            self.logs
-                .read(segment)
-                .map_or(0, |bytes| bytes.len() as u64)
-        };
+        let len = |segment| self.logs.open_segment(segment).map_or(0, |file| file.len());
         self.segments.iter().map(len).sum()
     }
 
@@ -158,7 +151,7 @@ impl PartitionLog for StoredLog<'_> {
             .segments
             .iter()
             .rev()
-            .find_map(|last| self.header(last));
+            .find_map(|last| self.logs.header(last));
         let end_min = last.map_or(Offset::ZERO, |last| last.start_offset);
         // The batches have all epochs; `partition.meta` may lag behind them.
         let epochs = is_empty.then(|| self.stored_epochs());
@@ -174,10 +167,12 @@ impl PartitionLog for StoredLog<'_> {
             // A later segment supersedes the records from its start offset on.
             let next = self.segments[index + 1..]
                 .iter()
-                .find_map(|next| self.header(next));
+                .find_map(|next| self.logs.header(next));
             let next = next.map_or(Offset::MAX, |next| next.start_offset);
+            if next <= from {
+                continue;
+            }
             let bytes = match self.logs.read(segment) {
-                _ if next <= from => continue,
                 Err(error) if error.kind == DiskErrorKind::NotFound => continue,
                 read => read.map_err(|error| Failure::failed(error.to_string()))?,
             };

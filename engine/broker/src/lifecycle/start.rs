@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use highwater_log::{DataDir, DataDirError, DataDirOptions, RecoveryReport};
+use highwater_log::{BlockCache, DataDir, DataDirError, DataDirOptions, RecoveryReport};
 use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
 use highwater_partition::TailBudget;
@@ -21,6 +21,7 @@ use crate::limits::disk_space::DiskSpace;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
 use crate::membership::bootstrap::{BootstrapAction, PeerDispatcher, discover_cluster};
+use crate::packer::Packer;
 use crate::peer::{Identity, Peers, Secret, serve};
 use crate::publisher::mismatch_log::MismatchLog;
 use crate::publisher::no_effect_log::NoEffectLog;
@@ -173,6 +174,7 @@ impl<R: Runtime> Broker<R> {
             catalog: Mutex::new(Arc::new(Catalog::default())),
             endpoints: config.endpoints.clone(),
             tails: TailBudget::new(config.tail_bytes),
+            blocks: BlockCache::for_broker(!runtime.planted_bug("bug.packed-block-unchecked")),
             response_memory: ResponseMemory::default(),
             request_memory: RequestMemory::default(),
             connections: AtomicUsize::new(0),
@@ -251,6 +253,7 @@ impl<R: Runtime> Broker<R> {
             .spawn("scheduler", async move { sweeper.run_scheduler().await });
         self.runtime
             .spawn("log-cleaner", LogCleaner::run(Arc::clone(self)));
+        self.runtime.spawn("packer", Packer::run(Arc::clone(self)));
     }
 
     /// Whether no data was lost since the previous run, including records acknowledged before an

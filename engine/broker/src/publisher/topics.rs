@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_log::{CompactionConfig, LogConfig};
+use highwater_log::{CompactionConfig, LogConfig, PackingConfig, SegmentCompression};
 use highwater_metadata::Commit;
-use highwater_metadata::settings::{Durability, TopicSettings};
+use highwater_metadata::settings::{Compression, Durability, TopicSettings};
 use highwater_metadata::state::{MetadataRecord, PartitionState, Topic};
 use highwater_partition::{Partition, PartitionConfig};
 use highwater_runtime::{DiskError, Runtime, error, warn};
@@ -364,6 +364,15 @@ impl<R: Runtime> Broker<R> {
                 producer_expiry_ms: self.settings().producer_id_expiration_ms,
                 file_delete_delay_ms: settings.file_delete_delay_ms,
                 compaction,
+                packing: PackingConfig {
+                    compression: match settings.segment_compression {
+                        Compression::Producer => SegmentCompression::Producer,
+                        Compression::Uncompressed => SegmentCompression::None,
+                        _ => SegmentCompression::Zstd,
+                    },
+                    delay_ms: settings.segment_compression_delay_ms,
+                    blocks: self.blocks.clone(),
+                },
             },
             fsync: settings.durability == Durability::Fsync,
             min_in_sync: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),

@@ -433,7 +433,8 @@ impl<R: Runtime> Broker<R> {
         {
             return reply;
         }
-        let piece = partition.map(|one| one.with_log(|log| log.read_chunk(place, fetch.at)));
+        let piece =
+            partition.map(|one| one.with_log(|log| log.read_chunk(&self.runtime, place, fetch.at)));
         match piece {
             Some(Ok(Some(piece))) => match piece.await {
                 Ok(bytes) => Reply::Chunk(bytes.into()),

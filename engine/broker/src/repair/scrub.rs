@@ -78,7 +78,7 @@ impl<R: Runtime> Broker<R> {
         pace: Duration,
     ) -> Option<Result<SegmentDigest, Corruption>> {
         let (from, _) = partition.sealed_range(no)?;
-        let mut reading = match partition.with_log(|log| log.begin_scrub(no)) {
+        let mut reading = match partition.with_log(|log| log.begin_scrub(&self.runtime, no)) {
             Ok(reading) => reading?,
             Err(error) => {
                 return Some(Err(Corruption {

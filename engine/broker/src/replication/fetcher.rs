@@ -17,6 +17,7 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::{BrokerId, FetchResult, ReplicaPosition};
 
+use super::compression::decompress;
 use super::throttle::is_throttled_follower;
 use crate::Broker;
 use crate::peer::Link;
@@ -158,7 +159,7 @@ impl<R: Runtime> Broker<R> {
                 }
             };
             *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
-            self.apply_fetch_response(update, ready_set);
+            self.apply_fetch_response(decompress(&self.runtime, update).await, ready_set);
         }
     }
 

@@ -11,6 +11,7 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{FetchResult, ReplicaPosition, TopicId};
 
+use super::compression::compress;
 use super::throttle::{Budget, Deferred, Throttled};
 use crate::Broker;
 use crate::peer::Caller;
@@ -213,7 +214,8 @@ impl<R: Runtime> Broker<R> {
             let needs_allowance = is_stale && supply.awaits_follower_allowance();
             if !update.is_empty() || left.is_zero() || needs_allowance || self.is_stopping() {
                 self.resend_expired(&supply);
-                return Reply::Fetched(update);
+                let setting = self.settings().peer_compression;
+                return Reply::Fetched(compress(&self.runtime, setting, update).await);
             }
             let left = left.min(allowance.retry_in);
             timeout(&self.runtime, left, supply.ready.notified()).await;
@@ -287,6 +289,7 @@ impl<R: Runtime> Broker<R> {
                 partition: key.1,
                 leader_epoch: position.leader_epoch,
                 result: lacks,
+                is_compressed: false,
             });
             of.known.remove(&key);
             of.sent.insert(key, (position, now));

@@ -22,8 +22,8 @@ use crate::ReadError;
 pub(crate) use filter::{PlantedBugs, ProducerWindow, Rules};
 pub use pass::{CleanerPass, GroupRewrite, PassInput, Tally};
 pub(crate) use reader::SegmentReader;
-pub(crate) use writer::SUFFIX;
 pub use writer::{RewrittenSegment, SegmentId, SegmentWriter};
+pub(crate) use writer::{SUFFIX, UNSYNCED_BYTES_MAX};
 
 /// Why a segment was not rewritten. The log is intact; segments that were swapped earlier stay.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

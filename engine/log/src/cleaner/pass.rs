@@ -11,6 +11,7 @@ use super::filter::{Aborts, Filter};
 use super::offset_map::OffsetMap;
 use super::{CleanError, Rules, SegmentId, SegmentReader, SegmentWriter};
 use crate::AbortedTransaction;
+use crate::packed::SegmentFile;
 
 /// One pass over a log. Created by [`crate::Log::plan_cleaning`].
 pub struct CleanerPass {
@@ -30,7 +31,7 @@ pub struct CleanerPass {
 
 /// A segment that a pass reads, with the aborted transactions in it.
 pub struct PassInput<F> {
-    reader: SegmentReader<F>,
+    reader: SegmentReader<SegmentFile<F>>,
     aborts: Aborts,
 }
 
@@ -69,7 +70,10 @@ impl Tally {
 }
 
 impl<F> PassInput<F> {
-    pub(crate) fn new(reader: SegmentReader<F>, aborted: Vec<AbortedTransaction>) -> Self {
+    pub(crate) fn new(
+        reader: SegmentReader<SegmentFile<F>>,
+        aborted: Vec<AbortedTransaction>,
+    ) -> Self {
         let aborts = Aborts::new(aborted);
         Self { reader, aborts }
     }

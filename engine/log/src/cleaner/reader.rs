@@ -45,13 +45,13 @@ impl<F: File> SegmentReader<F> {
     }
 
     /// Whether all batches were read.
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.next >= self.segment.end
     }
 
     /// Reads a chunk and calls `see` for each whole batch in it, of which only the first frame is
     /// verified. The reader must not be used after an error.
-    pub(super) fn read<'a>(
+    pub(crate) fn read<'a>(
         &'a mut self,
         mut see: impl FnMut(&StoredBatch<'a>) -> Result<(), Corrupt>,
     ) -> Result<(), ReadError> {

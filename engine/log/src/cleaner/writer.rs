@@ -17,7 +17,7 @@ use crate::segment::FIRST_BATCH_AT;
 pub(crate) const SUFFIX: &str = ".cleaned";
 
 /// An fsync is due after this many bytes. One long fsync would delay those of producers.
-const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
+pub(crate) const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 
 /// The maximum number of offsets in one batch.
 const BATCH_OFFSETS_MAX: u64 = 1 << 31;

@@ -13,6 +13,7 @@ use highwater_types::{LeaderEpoch, Offset, Position};
 use super::{path_in, stored_crc_seed};
 use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
+use crate::packed::SegmentFile;
 use crate::scan::{BatchScanner, ScanError};
 use crate::segment::{FIRST_BATCH_AT, name, read_header};
 
@@ -171,18 +172,18 @@ struct Part<F> {
     end: Offset,
 }
 
-impl<F: File> Replica<F> {
+impl<F: File> Replica<SegmentFile<F>> {
     fn open<D: Disk<File = F>>(disk: &D, dir: &str) -> Result<Self, DiskError> {
         let files = Files::of(&disk.list(dir)?);
         let seed = stored_crc_seed(disk, dir)?;
-        let mut segments: Vec<Part<F>> = Vec::new();
+        let mut segments: Vec<Part<_>> = Vec::new();
         let mut merged_to = None;
-        for (no, len) in &files.segments {
+        for (no, _) in &files.segments {
             if Some(*no) <= merged_to {
                 continue;
             }
-            let file = disk.open(&path_in(dir, &name(*no)))?;
-            let start = match read_header(&file, *len) {
+            let file = SegmentFile::open(disk, &path_in(dir, &name(*no)))?;
+            let start = match read_header(&file, file.len()) {
                 Ok(Some(header)) => {
                     merged_to = Some(header.last_no);
                     header.start_offset
@@ -228,7 +229,7 @@ impl<F: File> Replica<F> {
         starts.filter(|at| *at > start && *at <= end).collect()
     }
 
-    fn records(self, start: Offset, end: Offset, compacted_end: Offset) -> Records<F> {
+    fn records(self, start: Offset, end: Offset, compacted_end: Offset) -> Records<SegmentFile<F>> {
         let segments = self.segments.into_iter();
         let segments = segments.filter(|segment| segment.end > start && segment.start < end);
         Records {

@@ -181,6 +181,7 @@ impl<R: Runtime> Log<R> {
             active.first_timestamp = head.facts.max_timestamp;
         }
         active.max_timestamp = active.max_timestamp.max(head.facts.max_timestamp);
+        active.compression_balance += head.compression_balance();
         self.producers.appended(head, now_ms);
         self.snapshots.since_bytes += head.len() as u64;
         let segment = self.last_mut();

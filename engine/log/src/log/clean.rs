@@ -8,7 +8,7 @@ use highwater_runtime::Runtime;
 use highwater_types::{CleanOffsets, CompactionState, Offset, ProducerId};
 
 use super::roll::SEGMENT_OFFSETS_MAX;
-use super::{FileOf, Log};
+use super::{DiskFileOf, FileOf, Log};
 use crate::cleaner::{
     self, CleanError, CleanerPass, PassInput, PlantedBugs, ProducerWindow, Rules, SegmentId,
     SegmentReader, SegmentWriter, Tally,
@@ -95,7 +95,7 @@ impl<R: Runtime> Log<R> {
         &self,
         pass: &CleanerPass,
         id: SegmentId,
-    ) -> Result<PassInput<FileOf<R>>, CleanError> {
+    ) -> Result<PassInput<DiskFileOf<R>>, CleanError> {
         self.check_version(pass)?;
         let segment = &self.segments[self.position_of(&[id])?];
         let file = self.healthy_file(segment)?;

@@ -9,6 +9,7 @@ use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::index::{KvIndex, PositionIndex};
+use crate::packed::SegmentFile;
 use crate::producer_state::ProducerState;
 use crate::segment::{FIRST_BATCH_AT, Segment, path};
 use crate::verified::VerifiedRanges;
@@ -161,7 +162,7 @@ impl<R: Runtime> Log<R> {
             let _ = self.disk.remove(&path);
             return Err(error);
         }
-        Ok(file)
+        Ok(SegmentFile::plain(file))
     }
 
     /// Builds the header for a segment of this log.

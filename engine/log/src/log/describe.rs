@@ -20,6 +20,8 @@ pub struct SegmentInfo {
     pub end: Offset,
     /// The length in bytes. After a restart it may include truncated records still in the file.
     pub bytes: u64,
+    /// The length of the file in bytes, if it is packed. `bytes` is then the length unpacked.
+    pub packed_bytes: Option<u64>,
     /// The creation time, in wall-clock ms.
     pub created_ms: i64,
     /// Whether the segment is sealed, that is, no longer appended to.
@@ -73,10 +75,13 @@ impl<R: Runtime> Log<R> {
         &self.config
     }
 
-    /// The total size of all segments in bytes.
+    /// The total size of all segments on disk, in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.len).sum()
+        self.segments
+            .iter()
+            .map(|segment| segment.stored_len())
+            .sum()
     }
 
     /// The end offset of the segment that holds `offset`, beyond which one read does not go.
@@ -93,6 +98,7 @@ impl<R: Runtime> Log<R> {
             start: segment.start,
             end: segment.end,
             bytes: segment.len,
+            packed_bytes: segment.packed.as_ref().map(|_| segment.stored_len()),
             created_ms: segment.created_ms,
             sealed: segment.no != active,
             broken: segment.broken.is_some(),

@@ -44,7 +44,8 @@ impl<R: Runtime> Log<R> {
         let last = self.segments.len() - 1;
         let (len, is_broken) = (self.last().len, self.last().broken.is_some());
         let is_whole = self.file_len(last) == len && recovery.report.truncated_segments == 0;
-        if is_whole && !is_broken && lost.is_none() && self.last().generation == 0 {
+        let is_appendable = self.last().generation == 0 && self.last().packed.is_none();
+        if is_whole && !is_broken && lost.is_none() && is_appendable {
             return Ok(());
         }
         let (active, start) = (self.active, lost.unwrap_or(self.end()));
@@ -114,6 +115,7 @@ impl<R: Runtime> Log<R> {
         }
     }
 
+    /// A packed file cannot be shortened. Its tail stays, as after `truncate_keeping_files`.
     fn truncate_tail(&mut self, no: SegmentNo, len: u64) {
         let Some(segment) = self.segments.iter().find(|segment| segment.no == no) else {
             return;

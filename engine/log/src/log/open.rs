@@ -17,6 +17,7 @@ use crate::report::RecoveryReport;
 use crate::scan::{BatchScanner, ScanError, has_batch_at};
 use crate::segment::{FIRST_BATCH_AT, Segment, parse_name, read_header};
 use crate::verified::VerifiedRanges;
+use crate::{cleaner, packed};
 
 /// The files in a partition directory, grouped by kind and sorted by number.
 #[derive(Debug, Default)]
@@ -24,7 +25,7 @@ pub(crate) struct Files {
     pub(crate) segments: Vec<(SegmentNo, u64)>,
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) meta: bool,
-    /// Temporary files of repairs and cleaning passes that a crash interrupted.
+    /// Temporary files of repairs, cleaning passes and packing that a crash interrupted.
     pub(crate) temporaries: Vec<String>,
 }
 
@@ -39,8 +40,9 @@ impl Files {
                 files.snapshots.push(Offset(offset));
             } else if name == meta::FILE {
                 files.meta = true;
-            } else if parse_name(name, super::replace::SUFFIX).is_some()
-                || parse_name(name, crate::cleaner::SUFFIX).is_some()
+            } else if [super::replace::SUFFIX, cleaner::SUFFIX, packed::SUFFIX]
+                .iter()
+                .any(|suffix| parse_name(name, suffix).is_some())
             {
                 files.temporaries.push(name.to_owned());
             }
@@ -352,7 +354,8 @@ impl<R: Runtime> Log<R> {
         is_last: bool,
     ) -> Result<Result<Segment<FileOf<R>>, Corrupt>, LogError> {
         let path = crate::segment::path(&self.dir, no);
-        let file = self.disk.open(&path)?;
+        let file = self.open_segment_file(no)?;
+        let len = file.packed_len().map_or(len, |_| file.len());
         let corrupt = |reason| {
             Ok(Err(Corrupt {
                 at: Position(0),
@@ -406,7 +409,14 @@ impl<R: Runtime> Log<R> {
         corrupt: Corrupt,
         epochs: Option<&LeaderEpochCache>,
     ) -> Result<Segment<FileOf<R>>, LogError> {
-        let file = self.disk.open(&crate::segment::path(&self.dir, no))?;
+        let file = match self.open_segment_file(no) {
+            Ok(file) => file,
+            // The first sector is unreadable. The format is detected again after a repair.
+            Err(_) => {
+                packed::SegmentFile::plain(self.disk.open(&crate::segment::path(&self.dir, no))?)
+            }
+        };
+        let len = file.packed_len().map_or(len, |_| file.len());
         let first = BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).next();
         let first = first.ok().flatten().map(|(_, head)| head.base_offset());
         // The first segment may start before the log start.
@@ -455,7 +465,7 @@ impl<R: Runtime> Log<R> {
             return false;
         };
         let is_whole = last.no == point.segment && last.len == point.position;
-        marker && point.clean && is_whole && last.broken.is_none()
+        marker && point.clean && is_whole && last.broken.is_none() && last.packed.is_none()
     }
 
     /// Restores the log's state from the checkpoint of a clean shutdown.

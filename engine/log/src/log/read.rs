@@ -2,6 +2,7 @@
 //! offset up to a limit.
 
 use std::future::Future;
+use std::pin::Pin;
 
 use bytes::Bytes;
 use highwater_record::{CrcSeed, StoredBatch};
@@ -153,20 +154,24 @@ impl<R: Runtime> Log<R> {
         Ok(UnverifiedSlice { slice, unchecked })
     }
 
-    /// Loads the bytes that [`Log::find`] would read at `from` into the page cache. Returns `None`
-    /// if they are already cached or there is nothing to read. The future does not need the log's
-    /// lock.
+    /// Loads the bytes that [`Log::find`] would read at `from` into the page cache, or for a packed
+    /// segment into the block cache. Returns `None` if they are already cached or there is nothing
+    /// to read. The future does not need the log's lock.
     pub fn prefetch(
         &self,
+        rt: &R,
         from: Offset,
         max_bytes: usize,
-    ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<R>> {
+    ) -> Option<Pin<Box<dyn Future<Output = Result<(), DiskError>>>>> {
         if from < self.start || from >= self.end() {
             return None;
         }
         let segment = &self.segments[self.segment_at(from)];
         // The read itself will report any error.
         let file = self.healthy_file(segment).ok()?;
+        if let Some(packed) = file.as_packed() {
+            return Some(Box::pin(packed.unpack_ahead(rt, from, max_bytes)?));
+        }
         self.ensure_index(segment, &file).ok()?;
         let wanted = delta(from, segment.start);
         let (at, next) = segment.cache().index.as_ref()?.position_bounds(wanted);
@@ -180,7 +185,7 @@ impl<R: Runtime> Log<R> {
             // range and in the read-ahead after it, may differ from those that were verified.
             segment.reset_verified();
         }
-        fetching
+        Some(Box::pin(fetching?))
     }
 
     /// The end of the last batch from `first` on that fits, as position and offset.

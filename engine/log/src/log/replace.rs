@@ -7,6 +7,8 @@
 //! startup removes an unfinished file. Readers that have the old file open or mapped can keep using
 //! it.
 
+use std::sync::Arc;
+
 use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
@@ -14,7 +16,7 @@ use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 use super::Log;
 use crate::content::{Corruption, SegmentVerifier};
 use crate::scan::BatchScanner;
-use crate::segment::{FIRST_BATCH_AT, path, read_header};
+use crate::segment::{FIRST_BATCH_AT, Segment, path, read_header};
 use crate::verified::VerifiedRanges;
 
 /// The suffix of the temporary file, until it is complete.
@@ -249,13 +251,23 @@ impl<R: Runtime> Log<R> {
     /// header was unreadable, it is served from now on.
     pub fn segment_verified(&mut self, no: SegmentNo) {
         let mut segments = self.segments.iter();
-        let broken = segments.find(|one| one.no == no && one.broken.is_some());
+        let is_packed = self
+            .open_segment_file(no)
+            .map(|it| it.packed_len().is_some());
+        // After I/O errors during a swap or a repair, the format may have been mistaken.
+        let is_mistaken = |one: &Segment<_>| is_packed == Ok(one.packed.is_none());
+        let broken =
+            segments.find(|one| one.no == no && (one.broken.is_some() || is_mistaken(one)));
         if let Some((len, start, end)) = broken.map(|one| (one.len, one.start, one.end)) {
             self.reload_segment(no, Some(len));
+            let len = self.sealed(no).map_or(len, |one| one.len);
             // The epoch cache was loaded without this segment.
             let epochs = self.epochs_of(no, len, end);
             self.merge_epochs(&epochs, no, start, end);
         }
+        // Packing may have found corruption that was only a bad read.
+        let verified = self.segments.iter_mut().filter(|one| one.no == no);
+        verified.for_each(|one| one.stays_plain = false);
         self.rebuild_transactions(no);
     }
 
@@ -263,7 +275,7 @@ impl<R: Runtime> Log<R> {
     /// first offset there.
     fn epochs_of(&self, no: SegmentNo, len: u64, end: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
-        if let Ok(file) = self.disk.open(&path(&self.dir, no)) {
+        if let Ok(file) = self.open_segment_file(no) {
             let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).until(end);
             while let Ok(Some((_, head))) = hops.next() {
                 let epoch = head.facts.leader_epoch;
@@ -302,12 +314,22 @@ impl<R: Runtime> Log<R> {
     /// Drops all cached state of segment `no`, whose file may have been replaced. `len` is the
     /// length of its valid data, if known.
     fn reload_segment(&mut self, no: SegmentNo, len: Option<u64>) {
-        let file = self.disk.open(&path(&self.dir, no));
+        let file = self.open_segment_file(no);
         let header = file
             .as_ref()
             .map(|file| read_header(file, file.len()).ok().flatten());
         let segment = self.segments.iter_mut().find(|one| one.no == no);
         let segment = segment.expect("the caller checked that the segment exists");
+        let mut len = len;
+        match file.clone() {
+            Ok(file) => {
+                len = file.packed_len().map_or(len, |_| Some(file.len()));
+                segment.set_file(file);
+            }
+            // A repair writes a plain file. If this is wrong, reads fail and cause a scrub.
+            Err(_) => segment.packed = None,
+        }
+        (segment.version, segment.stays_plain) = (Arc::default(), false);
         if let Some(len) = len
             && let Ok(Some(header)) = header
         {

@@ -103,7 +103,7 @@ impl<R: Runtime> Log<R> {
     ) -> bool {
         let is_known = self.ensure_snapshot_covers(self.segments[1].start, limit);
         if is_known {
-            retained.bytes += self.segments[0].len;
+            retained.bytes += self.segments[0].stored_len();
             retained.segments += 1;
             self.delete_first(now_ms);
         }
@@ -118,7 +118,7 @@ impl<R: Runtime> Log<R> {
         if first.end <= self.start {
             return Some(Cause::Start);
         }
-        let is_large = |most: u64| self.size() - first.len >= most;
+        let is_large = |most: u64| self.size() - first.stored_len() >= most;
         if self.config.retention_bytes.is_some_and(is_large) {
             return Some(Cause::Size);
         }
@@ -267,7 +267,7 @@ impl<R: Runtime> Log<R> {
             return None;
         }
         let over_size = self.config.retention_bytes.is_some_and(|most| {
-            self.segments.len() > 1 && self.size() - self.segments[0].len >= most
+            self.segments.len() > 1 && self.size() - self.segments[0].stored_len() >= most
         });
         let first = &self.segments[0];
         let is_deleted = !first.is_empty() && first.end <= self.start;
@@ -298,6 +298,11 @@ impl<R: Runtime> Log<R> {
 
     /// Replaces the settings. They apply from the next append, roll or retention pass.
     pub fn reconfigure(&mut self, config: crate::LogConfig) {
+        if config.packing != self.config.packing {
+            self.segments
+                .iter_mut()
+                .for_each(|it| it.stays_plain = false);
+        }
         self.config = config;
     }
 }

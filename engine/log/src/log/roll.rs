@@ -2,7 +2,8 @@
 //!
 //! An append first rolls the active segment if: (a) 10,000 offsets were written since the last size
 //! check and the segment is over 90 % of its size limit; (b) the batch would exceed the limit; or
-//! (c) `segment.ms` has elapsed, measured by record timestamps or, without them, by the clock.
+//! (c) `segment.ms` has elapsed, measured by record timestamps or, without them, by the clock. A
+//! segment that will be packed rolls earlier: see `pack`.
 
 use highwater_record::StagedBatch;
 use highwater_runtime::{DiskError, DiskErrorKind, File, Runtime};
@@ -36,6 +37,10 @@ impl<R: Runtime> Log<R> {
         if !self.may_roll() {
             return false;
         }
+        // The limit takes a pass over the segments, so it is checked once per MiB.
+        if len >> 20 != grown >> 20 && self.packed_roll_bytes().is_some_and(|max| grown >= max) {
+            return true;
+        }
         if end.since(self.active.roll_checked) >= CHECK_OFFSETS {
             self.active.roll_checked = end;
             if len > self.config.segment_bytes / 10 * 9 {
@@ -61,7 +66,9 @@ impl<R: Runtime> Log<R> {
     /// empty.
     pub(super) fn idle_roll_due_ms(&self) -> Option<i64> {
         let first_ms = self.active.first_append_ms?;
-        Some(first_ms.saturating_add(i64::try_from(self.config.segment_ms).unwrap_or(i64::MAX)))
+        let age_ms = self.packed_roll_ms().unwrap_or(u64::MAX);
+        let age_ms = age_ms.min(self.config.segment_ms);
+        Some(first_ms.saturating_add(i64::try_from(age_ms).unwrap_or(i64::MAX)))
     }
 
     /// Rolls the active segment if `segment.ms` has elapsed by the clock. The new segment contains
@@ -115,7 +122,7 @@ impl<R: Runtime> Log<R> {
             return Err(self.no_space("roll"));
         }
         let old = self.segments.len() - 1;
-        let max_timestamp = self.active.max_timestamp;
+        let (max_timestamp, balance) = (self.active.max_timestamp, self.active.compression_balance);
         self.add_segment(no, self.end(), created_ms)?;
         // A log with a second segment needs `partition.meta`. Without it, recovery could not
         // distinguish a first segment deleted by retention from one that was never durable.
@@ -131,6 +138,7 @@ impl<R: Runtime> Log<R> {
         }
         let segment = &mut self.segments[old];
         let (no, len) = (segment.no, segment.len);
+        segment.arrived_compressed = (balance != 0).then_some(balance > 0);
         let cache = segment.cache_mut();
         cache.max_timestamp = Some(max_timestamp);
         if let Some(index) = &mut cache.index {

@@ -2,11 +2,12 @@
 
 use std::future::Future;
 
-use highwater_runtime::{DiskError, File, Runtime};
+use highwater_runtime::{Disk, DiskError, File, Runtime};
 use highwater_types::{Offset, Position, SegmentNo};
 
-use super::{FileOf, Log};
+use super::{DiskFileOf, FileOf, Log};
 use crate::content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
+use crate::packed::{BlockCache, SegmentFile};
 use crate::segment::Segment;
 use crate::verified::VerifiedRanges;
 
@@ -16,7 +17,14 @@ const CHUNK_BYTES: u64 = 1 << 20;
 /// A scrub that verifies every byte of one sealed segment. It does not need the log's lock.
 #[must_use = "a segment is verified only after every chunk has been read"]
 pub struct SegmentScrub<R: Runtime> {
-    file: FileOf<R>,
+    runtime: R,
+    file: DiskFileOf<R>,
+    path: String,
+    /// A cache of its own, so that every block of a packed file is read from the file.
+    blocks: BlockCache,
+    /// `file` in the format that its first bytes show, after the first step.
+    detected: Option<FileOf<R>>,
+    start: Offset,
     len: u64,
     at: u64,
     verifier: SegmentVerifier,
@@ -28,14 +36,18 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// The file cannot be opened.
-    pub fn begin_scrub(&self, no: SegmentNo) -> Result<Option<SegmentScrub<R>>, DiskError> {
+    pub fn begin_scrub(&self, rt: &R, no: SegmentNo) -> Result<Option<SegmentScrub<R>>, DiskError> {
         let Some(segment) = self.sealed(no) else {
             return Ok(None);
         };
-        let file = segment.file(&self.disk, &self.dir)?;
         Ok(Some(SegmentScrub {
-            len: segment.len.min(file.len()),
-            file,
+            runtime: rt.clone(),
+            file: self.disk.open(&segment.path(&self.dir))?,
+            path: segment.path(&self.dir),
+            blocks: self.config.packing.blocks.private(),
+            detected: None,
+            start: segment.start,
+            len: segment.len,
             at: 0,
             verifier: SegmentVerifier::new(segment.start, segment.end, self.crc_seed),
             chunk: Vec::new(),
@@ -61,6 +73,7 @@ impl<R: Runtime> Log<R> {
     #[allow(clippy::type_complexity, reason = "a future inside a result")]
     pub fn read_chunk(
         &self,
+        rt: &R,
         (no, start, end): (SegmentNo, Offset, Offset),
         at: u64,
     ) -> Result<Option<impl Future<Output = Result<Vec<u8>, DiskError>> + use<R>>, DiskError> {
@@ -70,10 +83,9 @@ impl<R: Runtime> Log<R> {
         };
         let file = segment.file(&self.disk, &self.dir)?;
         let left = segment.len.min(file.len()).saturating_sub(at);
+        let (rt, bytes) = (rt.clone(), vec![0; left.min(CHUNK_BYTES) as usize]);
         Ok(Some(async move {
-            let mut bytes = vec![0; left.min(CHUNK_BYTES) as usize];
-            prefetch_and_read(&file, at, &mut bytes).await?;
-            Ok(bytes)
+            prefetch_and_read(&rt, file, at, bytes).await
         }))
     }
 
@@ -99,16 +111,41 @@ impl<R: Runtime> SegmentScrub<R> {
     /// # Errors
     /// [`Corruption`] on corruption or an I/O error.
     pub async fn step(&mut self) -> Result<Option<SegmentDigest>, Corruption> {
+        let file = match self.detected.clone() {
+            Some(file) => file,
+            None => self.detect_format().await?,
+        };
         let want = (self.len - self.at).min(CHUNK_BYTES) as usize;
-        self.chunk.resize(want, 0);
-        let found = prefetch_and_read(&self.file, self.at, &mut self.chunk).await;
-        let found = found.map_err(|error| self.io_corruption(error))?;
-        self.verifier.add(&self.chunk[..found])?;
-        self.at += found as u64;
-        if self.verifier.is_done() || found < want || self.at == self.len {
+        let mut chunk = std::mem::take(&mut self.chunk);
+        chunk.resize(want, 0);
+        let found = prefetch_and_read(&self.runtime, file.clone(), self.at, chunk).await;
+        self.chunk = found.map_err(|error| self.io_corruption(error))?;
+        self.verifier
+            .add(&self.chunk)
+            .map_err(|it| it.in_file(&file))?;
+        self.at += self.chunk.len() as u64;
+        if self.verifier.is_done() || self.chunk.len() < want || self.at == self.len {
             return self.verifier.clone().finish().map(Some);
         }
         Ok(None)
+    }
+
+    /// Finds out whether the file is packed, and if so verifies its block table.
+    async fn detect_format(&mut self) -> Result<FileOf<R>, Corruption> {
+        if let Some(cold) = self.file.prefetch(0, self.file.len().min(1) as usize) {
+            cold.await.map_err(|error| self.io_corruption(error))?;
+        }
+        let file = SegmentFile::detect(self.file.clone(), &self.path, &self.blocks);
+        let file = file.map_err(|error| self.io_corruption(error))?;
+        self.len = self.len.min(file.len());
+        if file.packed_len().is_some() {
+            self.len = file.len();
+            let (file, start) = (file.clone(), self.start);
+            self.runtime
+                .compute(move || file.verify_layout(start))
+                .await?;
+        }
+        Ok(self.detected.insert(file).clone())
     }
 
     fn io_corruption(&self, error: DiskError) -> Corruption {
@@ -120,14 +157,25 @@ impl<R: Runtime> SegmentScrub<R> {
     }
 }
 
-/// Reads at `at` without blocking the executor on I/O. Returns the number of bytes read.
-async fn prefetch_and_read<F: File>(
-    file: &F,
+/// Fills `into` from `at` without blocking the executor on I/O or on unpacking. It is shortened at
+/// the end of the file.
+async fn prefetch_and_read<R: Runtime>(
+    rt: &R,
+    file: FileOf<R>,
     at: u64,
-    into: &mut [u8],
-) -> Result<usize, DiskError> {
+    mut into: Vec<u8>,
+) -> Result<Vec<u8>, DiskError> {
     if let Some(fetched) = file.prefetch(at, into.len()) {
         fetched.await?;
     }
-    file.read_at(at, into)
+    let is_packed = file.packed_len().is_some();
+    let read = move || {
+        let found = file.read_at(at, &mut into)?;
+        into.truncate(found);
+        Ok(into)
+    };
+    match is_packed {
+        true => rt.compute(read).await,
+        false => read(),
+    }
 }

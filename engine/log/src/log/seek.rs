@@ -62,7 +62,9 @@ impl<R: Runtime> Log<R> {
             done => done?,
         }
         let mut picked = segment.cache().index.as_ref().and_then(&pick);
+        // A packed file's index is its block table, which a corrupt block does not invalidate.
         if let Some(entry) = picked
+            && segment.packed.is_none()
             && !self.entry_is_valid(segment, &file, entry)?
         {
             if let Some(kv) = &self.kv {
@@ -126,6 +128,18 @@ impl<R: Runtime> Log<R> {
                 false => (None, false),
             }
         };
+        if let Some(packed) = file.as_packed() {
+            let table = packed.table()?;
+            let (index, max_timestamp) = table.index(segment.start..segment.end);
+            if table.end_offset() != Some(segment.end) {
+                // The segment was truncated, or its last blocks are lost.
+                return self.build_index(segment, file, index);
+            }
+            let mut cache = segment.cache();
+            (cache.index, cache.is_partial) = (Some(index), false);
+            cache.max_timestamp = Some(max_timestamp.max(-1));
+            return Ok(());
+        }
         let mut index = known.unwrap_or_default();
         if let Some(kv) = self.kv.as_ref().filter(|_| !is_partial) {
             index = self.kv_index.load(kv, segment.no, segment.len);
@@ -256,7 +270,10 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    pub(super) fn corrupt(&self, segment: &Segment<FileOf<R>>, corrupt: Corrupt) -> ReadError {
+    pub(super) fn corrupt(&self, segment: &Segment<FileOf<R>>, mut corrupt: Corrupt) -> ReadError {
+        if let Some(file) = &segment.cache().file {
+            corrupt.reason = file.cause_of(corrupt.reason);
+        }
         ReadError::Corrupt {
             segment: segment.no,
             file: segment.path(&self.dir),

@@ -7,7 +7,7 @@
 use highwater_runtime::{Disk, DiskErrorKind, File, Runtime};
 use highwater_types::Offset;
 
-use super::{FileOf, Log};
+use super::{DiskFileOf, Log};
 use crate::producer_state;
 
 pub(crate) const SUFFIX: &str = ".producers";
@@ -51,7 +51,7 @@ impl<R: Runtime> Log<R> {
     pub(super) fn take_snapshot(&mut self) {
         self.snapshots.since_bytes = 0;
         let offset = self.end();
-        let known = |file: &(Offset, FileOf<R>)| file.0 == offset;
+        let known = |file: &(Offset, DiskFileOf<R>)| file.0 == offset;
         if self.producers.never_wrote()
             || self.snapshots.durable.contains(&offset)
             || self.snapshots.pending.iter().any(known)

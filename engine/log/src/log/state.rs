@@ -17,6 +17,8 @@ pub(crate) struct Active {
     pub(crate) kv_due: u64,
     /// The fingerprint of the log's last batch. It ties a producer snapshot to that batch.
     pub(crate) last_fingerprint: u32,
+    /// The sum of `BatchHead::compression_balance` over the batches that this process appended.
+    pub(crate) compression_balance: i64,
 }
 
 impl Active {
@@ -29,6 +31,7 @@ impl Active {
             roll_checked: start,
             kv_due: 0,
             last_fingerprint: 0,
+            compression_balance: 0,
         }
     }
 }

@@ -18,6 +18,7 @@ use highwater_types::SegmentNo;
 
 use super::{Leftover, LeftoverKind, Log, TempFile};
 use crate::cleaner::{CleanError, RewrittenSegment, SegmentId, SegmentWriter};
+use crate::packed::SegmentFile;
 use crate::segment::Segment;
 
 impl<R: Runtime> Log<R> {
@@ -61,6 +62,7 @@ impl<R: Runtime> Log<R> {
             self.fail(error.clone());
             CleanError::Write(error)
         })?;
+        let file = SegmentFile::plain(file);
         let mut segment = Segment::new(no, offsets.start, header.created_ms, new.len, file);
         (segment.end, segment.generation) = (offsets.end, header.generation);
         segment.last_no = header.last_no;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Kv, KvOp, Runtime};
 use highwater_types::{Offset, SegmentNo};
 
-use super::{FileOf, Log, SyncPoint};
+use super::{DiskFileOf, FileOf, Log, SyncPoint};
 use crate::meta::PartitionMeta;
 
 /// The I/O that must finish before `synced` may advance. A log has at most one job in progress.
@@ -22,7 +22,7 @@ pub struct SyncJob<R: Runtime> {
     sync_dir: bool,
     sync_root: bool,
     files: Vec<FileOf<R>>,
-    snapshots: Vec<(Offset, FileOf<R>)>,
+    snapshots: Vec<(Offset, DiskFileOf<R>)>,
     meta: Option<(Bytes, Offset, SegmentNo)>,
     /// The log was reset, so nothing is durable without `partition.meta`. A full disk is then an
     /// error.

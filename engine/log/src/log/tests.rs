@@ -11,6 +11,7 @@ mod faults;
 mod lookups;
 mod misdirected;
 mod model;
+mod packed;
 mod random_ops;
 mod random_truncation;
 mod recovery;
@@ -148,7 +149,7 @@ pub(super) fn append_until_rolled(log: &mut TestLog, count: usize) {
 
 /// Scrubs segment `no`. Returns `None` if it is not sealed.
 pub(super) fn content_of(rt: &TestRuntime, log: &TestLog, no: SegmentNo) -> Option<SegmentDigest> {
-    let mut reading = log.begin_scrub(no).expect("it opens")?;
+    let mut reading = log.begin_scrub(rt, no).expect("it opens")?;
     rt.block_on(async {
         loop {
             if let Some(content) = reading.step().await.expect("it is good") {

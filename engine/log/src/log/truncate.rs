@@ -316,6 +316,7 @@ impl<R: Runtime> Log<R> {
             roll_checked: self.active.roll_checked.min(cut),
             kv_due: position,
             last_fingerprint: 0,
+            ..self.active
         };
         self.truncations += 1;
         self.truncated_files.push(no);

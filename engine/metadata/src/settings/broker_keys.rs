@@ -4,8 +4,8 @@
 use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
 use super::topic_keys::{
-    COMPRESSION, DURABILITY, LONG_MAX, RATIO, RETENTION_SYNONYMS, ROLL_SYNONYMS, TIMESTAMP_TYPE,
-    ZSTD_LEVEL,
+    COMPRESSION, DURABILITY, LONG_MAX, RATIO, RETENTION_SYNONYMS, ROLL_SYNONYMS,
+    SEGMENT_COMPRESSION, TIMESTAMP_TYPE, ZSTD_LEVEL,
 };
 
 /// The broker keys that have an effect, sorted by name.
@@ -226,6 +226,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "How often a broker in a cluster reads all its sealed segments, at up to 20 MiB/s, and verifies them against what their leader reported. A corrupt segment is fetched from another in-sync replica. With 0, a segment is checked only when a read finds corruption. Specific to Highwater.",
     ),
     key("log.segment.bytes", int(1 << 20), Some("1073741824"), "Default of the topic setting `segment.bytes`.").aliases(&["max_segment_size"]),
+    key("log.segment.compression", SEGMENT_COMPRESSION, Some("producer"), "Default of the topic setting `segment.compression`."),
+    key("log.segment.compression.delay.ms", long(0), Some("60000"), "Default of the topic setting `segment.compression.delay.ms`."),
     key("log.segment.delete.delay.ms", long(0), Some("60000"), "Default of the topic setting `file.delete.delay.ms`."),
     key(
         "max.connections",
@@ -331,6 +333,12 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The replication factor of `__consumer_offsets`. A smaller cluster starts with the brokers it has and adds replicas as brokers join.",
     ),
     key("offsets.topic.segment.bytes", int(1 << 20), Some("16777216"), "The `segment.bytes` with which `__consumer_offsets` is created. The active segment is not compacted, so a small one shortens coordinator failover. Kafka's default is 104857600.").at_start(),
+    key(
+        "peer.compression",
+        Kind::Choice { supported: &["producer", "lz4", "zstd", "none"] },
+        Some("producer"),
+        "How a leader compresses records for its followers, if a partition has at least 4 KiB to send. `producer`: with lz4 if most of them arrived in lz4 or Snappy batches, with zstd if in zstd or gzip batches, else not at all. `none` saves CPU time where the network is free. Specific to Highwater.",
+    ),
     key(
         "producer.id.expiration.ms",
         int(1),

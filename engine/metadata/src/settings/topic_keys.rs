@@ -23,6 +23,10 @@ pub(super) const COMPRESSION: Kind = Kind::Choice {
     supported: &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"],
 };
 
+pub(super) const SEGMENT_COMPRESSION: Kind = Kind::Choice {
+    supported: &["producer", "zstd", "none"],
+};
+
 pub(super) const ZSTD_LEVEL: Kind = Kind::Int {
     min: -131_072,
     max: 22,
@@ -57,7 +61,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "The codec in which consumers receive batches; the log itself is not compressed. With `producer`, recent batches keep the producer's codec and older ones are sent uncompressed. With a codec, the broker compresses on each fetch, except recent batches that the producer sent in that codec. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
+        "The codec in which consumers receive batches; for the disk, see `segment.compression`. With `producer`, recent batches keep the producer's codec and older ones are sent uncompressed. With a codec, the broker compresses on each fetch, except recent batches that the producer sent in that codec. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
     )
     .synonyms(&[same("compression.type")]),
     key(
@@ -175,7 +179,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "retention.bytes",
         long(-1),
         Some("-1"),
-        "The partition size above which the oldest segments are deleted; -1 for no limit.",
+        "The size of a partition on disk above which the oldest segments are deleted; -1 for no limit.",
     )
     .synonyms(&[same("log.retention.bytes")]),
     key(
@@ -189,10 +193,24 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.bytes",
         int(1 << 20),
         Some("1073741824"),
-        "The size at which the log rolls to a new segment. Retention deletes whole segments.",
+        "The size at which the log rolls to a new segment. Retention deletes whole segments. A segment that will be packed (`segment.compression`) rolls earlier: at an eighth of the size of the partition, but at least 8 MiB.",
     )
     .aliases(&["max_segment_size"])
     .synonyms(&[same("log.segment.bytes")]),
+    key(
+        "segment.compression",
+        SEGMENT_COMPRESSION,
+        Some("producer"),
+        "Which sealed segments are packed, that is, compressed on disk with zstd. `producer`: those in which most bytes arrived in compressed batches. `zstd`: all. `none`: no further ones. The active segment is never compressed. Specific to Highwater.",
+    )
+    .synonyms(&[same("log.segment.compression")]),
+    key(
+        "segment.compression.delay.ms",
+        long(0),
+        Some("60000"),
+        "How long a sealed segment stays uncompressed, so that consumers that lag a little need no decompression. Specific to Highwater.",
+    )
+    .synonyms(&[same("log.segment.compression.delay.ms")]),
     key(
         "segment.ms",
         long(1),

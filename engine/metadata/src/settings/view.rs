@@ -25,7 +25,7 @@ pub enum Durability {
     Replicated,
 }
 
-/// The codec in which consumers receive a topic's batches.
+/// The codec in which consumers receive a topic's batches, or in which brokers store or send them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     /// The producer's codec while its batch is cached, then none.
@@ -107,6 +107,10 @@ pub struct TopicSettings {
     pub retention_ms: Option<u64>,
     /// `segment.bytes`.
     pub segment_bytes: u64,
+    /// `segment.compression`: `Producer`, `Zstd` or `Uncompressed`.
+    pub segment_compression: Compression,
+    /// `segment.compression.delay.ms`.
+    pub segment_compression_delay_ms: u64,
     /// `segment.ms`.
     pub segment_ms: u64,
     /// `follower.replication.throttled.replicas`.
@@ -204,6 +208,8 @@ pub struct BrokerSettings {
     pub transactions: TransactionSettings,
     /// The settings of quotas, connection limits by address and replication throttles.
     pub quotas: QuotaSettings,
+    /// `peer.compression`: `Producer`, `Lz4`, `Zstd` or `Uncompressed`.
+    pub peer_compression: Compression,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_ms_max: u64,
     /// `producer.id.expiration.ms`.
@@ -302,6 +308,8 @@ impl Layers<'_> {
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
             retention_ms: limit("retention.ms").filter(|_| deletes),
             segment_bytes: count("segment.bytes"),
+            segment_compression: block_compression(&text("segment.compression")),
+            segment_compression_delay_ms: count("segment.compression.delay.ms"),
             segment_ms: count("segment.ms"),
             throttled_followers: self
                 .throttled_replicas("follower.replication.throttled.replicas", overrides),
@@ -410,11 +418,22 @@ impl Layers<'_> {
                 },
             },
             quotas: self.quota_settings(),
+            peer_compression: block_compression(&text("peer.compression")),
             replica_lag_ms_max: count("replica.lag.time.max.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             request_bytes_max: count("socket.request.max.bytes"),
             security: self.security_settings(),
         }
+    }
+}
+
+/// Parses `segment.compression` or `peer.compression`. Neither has a setting for the level.
+fn block_compression(text: &str) -> Compression {
+    match text {
+        "producer" => Compression::Producer,
+        "lz4" => Compression::Lz4,
+        "zstd" => Compression::Zstd { level: 0 },
+        _ => Compression::Uncompressed,
     }
 }
 

@@ -535,6 +535,7 @@ fields!(PartitionFetchResponse {
     topic: TopicId,
     partition: u32,
     leader_epoch: LeaderEpoch,
+    is_compressed: bool,
     result: FetchResult,
 });
 

@@ -398,4 +398,6 @@ pub struct PartitionFetchResponse {
     pub leader_epoch: LeaderEpoch,
     /// The result of the fetch.
     pub result: FetchResult,
+    /// The bytes of [`FetchResult::Records`] are one compressed block (`docs/format/packed.md`).
+    pub is_compressed: bool,
 }

@@ -145,6 +145,7 @@ fn a_declared_length_alone_allocates_nothing() {
 #[test]
 fn a_list_of_minimal_items_allocates_a_small_multiple_of_its_size() {
     let one = PartitionFetchResponse {
+        is_compressed: false,
         topic: TopicId([1; 16]),
         partition: 0,
         leader_epoch: LeaderEpoch(0),
@@ -165,6 +166,7 @@ fn a_list_of_minimal_items_allocates_a_small_multiple_of_its_size() {
 fn records_are_not_copied_by_encode_or_decode() {
     let records = Bytes::from(vec![7; 100_000]);
     let update = PartitionFetchResponse {
+        is_compressed: false,
         topic: TopicId([1; 16]),
         partition: 0,
         leader_epoch: LeaderEpoch(0),

@@ -178,6 +178,12 @@ metrics! {
         "The duration of the completed passes.";
     DirtyRatio: Gauge "compaction_dirty_ratio_max" []
         "The largest share of a compacted log's sealed segments that the cleaner has not processed.";
+    PackingRead: Counter "packing_read_bytes_total" []
+        "The size of the sealed segments that were packed (compressed).";
+    PackingWritten: Counter "packing_written_bytes_total" []
+        "The size of those segments afterwards.";
+    PackingFailures: Counter "packing_failures_total" []
+        "Attempts to pack a segment that ended with corruption or an I/O error.";
 
     Groups: Gauge "groups" [state group_type]
         "Groups that this broker coordinates. The type is `classic` or `consumer` (KIP-848).";

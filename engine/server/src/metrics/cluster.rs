@@ -64,6 +64,9 @@ pub(super) fn add_counters(scrape: &mut Scrape, counters: &BrokerCounters) {
         (M::CompactionFailures, &cleaner.failures),
         (M::CompactionRead, &cleaner.read_bytes),
         (M::CompactionWritten, &cleaner.written_bytes),
+        (M::PackingRead, &counters.packer.read_bytes),
+        (M::PackingWritten, &counters.packer.written_bytes),
+        (M::PackingFailures, &counters.packer.failures),
     ] {
         scrape.count(metric, &[], counter.get());
     }

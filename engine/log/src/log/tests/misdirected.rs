@@ -63,7 +63,7 @@ fn recovery_truncates_at_a_batch_of_another_partition() {
 fn a_scrub_reports_a_batch_of_another_partition() {
     let (rt, checkpoint) = misdirected();
     let (log, _) = open(&rt, Some(checkpoint), false);
-    let scrub = log.begin_scrub(SegmentNo(0)).expect("the file opens");
+    let scrub = log.begin_scrub(&rt, SegmentNo(0)).expect("the file opens");
     let got = rt.block_on(scrub.expect("the segment is sealed").step());
     let reason = got.err().map(|corruption| corruption.reason);
     assert_eq!(reason, Some(CorruptionKind::Record(MISMATCH.reason)));

@@ -63,7 +63,7 @@ fn readable(log: &TestLog) -> Vec<Option<(u64, String)>> {
 
 fn check(rt: &TestRuntime, log: &TestLog) -> Result<crate::SegmentDigest, crate::Corruption> {
     let mut reading = log
-        .begin_scrub(SegmentNo(1))
+        .begin_scrub(rt, SegmentNo(1))
         .expect("it opens")
         .expect("there");
     rt.block_on(async {

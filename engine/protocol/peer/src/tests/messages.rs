@@ -53,6 +53,7 @@ fn position() -> ReplicaPosition {
 
 fn partition_response(update: FetchResult) -> PartitionFetchResponse {
     PartitionFetchResponse {
+        is_compressed: false,
         topic: TOPIC,
         partition: 3,
         leader_epoch: LeaderEpoch(5),
@@ -513,6 +514,7 @@ fn any_partition_response(draw: &mut Draw) -> PartitionFetchResponse {
         },
     };
     PartitionFetchResponse {
+        is_compressed: draw.below(2) == 1,
         topic: topic(draw),
         partition: draw.next() as u32,
         leader_epoch: epoch(draw),

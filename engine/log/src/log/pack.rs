@@ -1,0 +1,166 @@
+//! The steps of packing that need the log: choosing a segment, and swapping the packed file in. The
+//! rest is in `crate::packed`.
+//!
+//! ```text
+//!  3.msg (plain)  --write, fsync-->  3.packed  --rename-->  3.msg (packed)
+//! ```
+//! Both files are durable and have the same content, so it does not matter which of them has the
+//! name after a crash. Startup removes the temporary file.
+
+use std::sync::Arc;
+
+use highwater_runtime::{Disk, Runtime};
+use highwater_types::Offset;
+
+use super::{FileOf, Log, TempFile};
+use crate::cleaner::{CleanError, SegmentId};
+use crate::config::SegmentCompression;
+use crate::packed::{self, PackedSegment, SegmentFile, SegmentPacker};
+use crate::segment::Segment;
+
+/// The plain size of a block, unless one batch is larger. Smaller blocks compress worse than the
+/// large batches of librdkafka's producers.
+const BLOCK_BYTES: u64 = 512 << 10;
+
+/// A segment that will be packed rolls at this size, or at the size of the log divided by
+/// `ROLL_SHARE` if that is more. The plain active segment thus stays a small part of the log, while
+/// the number of segments grows only with the logarithm of its size, until `segment.bytes` applies.
+const ROLL_BYTES_MIN: u64 = 8 << 20;
+const ROLL_SHARE: u64 = 8;
+/// After `segment.compression.delay.ms`, it already rolls at that size divided by this.
+const LATE_ROLL_SHARE: u64 = 4;
+
+impl<R: Runtime> Log<R> {
+    /// Whether a sealed segment that ends at or below `committed` is due for packing.
+    #[must_use]
+    pub fn has_segment_to_pack(&self, committed: Offset, now_ms: i64) -> bool {
+        self.segment_to_pack(committed, now_ms).is_some()
+    }
+
+    /// Starts packing the oldest segment that is due, if any. At most one packing per log may be in
+    /// progress.
+    ///
+    /// # Errors
+    /// [`CleanError::Read`].
+    pub fn begin_packing(
+        &self,
+        committed: Offset,
+        now_ms: i64,
+    ) -> Result<Option<SegmentPacker<R::Disk>>, CleanError> {
+        let Some(segment) = self.segment_to_pack(committed, now_ms) else {
+            return Ok(None);
+        };
+        let config = &self.config.packing;
+        Ok(Some(SegmentPacker::new(
+            (segment.id(), Arc::clone(&segment.version)),
+            (self.healthy_file(segment)?, segment.path(&self.dir)),
+            self.crc_seed,
+            (self.config.segment_bytes / 2).min(BLOCK_BYTES) as usize,
+            config.compression == SegmentCompression::Producer
+                && segment.arrived_compressed.is_none(),
+        )))
+    }
+
+    /// Creates the temporary file of `packer`, unless it has one.
+    ///
+    /// # Errors
+    /// [`CleanError::Changed`], [`CleanError::Write`].
+    pub fn create_packed_file(
+        &self,
+        packer: &mut SegmentPacker<R::Disk>,
+    ) -> Result<(), CleanError> {
+        self.unchanged(packer.id, &packer.version)?;
+        if packer.output.is_none() {
+            let created = TempFile::create(&self.disk, &self.dir, packer.id.no, packed::SUFFIX);
+            packer.output = Some(created.map_err(CleanError::Write)?);
+        }
+        Ok(())
+    }
+
+    /// Excludes the segment of `packer` from packing until it is repaired, the settings change or
+    /// the log is reopened.
+    pub fn keep_plain(&mut self, packer: &SegmentPacker<R::Disk>) {
+        if let Ok(at) = self.unchanged(packer.id, &packer.version) {
+            self.segments[at].stays_plain = true;
+        }
+    }
+
+    /// Serves `new` in place of its plain file. Readers that have that file open keep it.
+    ///
+    /// # Errors
+    /// [`CleanError::Changed`]. After [`CleanError::Write`] the log is offline, because it is
+    /// unknown which file has the name.
+    pub fn swap_packed(&mut self, mut new: PackedSegment<R::Disk>) -> Result<(), CleanError> {
+        let at = self.unchanged(new.id, &new.version)?;
+        let path = self.segments[at].path(&self.dir);
+        let file = new.temporary.rename().and_then(|()| self.disk.open(&path));
+        let file = file.map_err(|error| {
+            self.fail(error.clone());
+            CleanError::Write(error)
+        })?;
+        let (segment, blocks) = (&mut self.segments[at], &self.config.packing.blocks);
+        segment.set_file(SegmentFile::packed(file, &path, new.id.len, blocks));
+        // The block table replaces the index, and the file is opened again on demand.
+        let cache = segment.cache_mut();
+        (cache.file, cache.index, cache.is_partial) = (None, None, false);
+        self.dir_dirty = true;
+        Ok(())
+    }
+
+    /// The size at which the active segment rolls because it will be packed, if it will.
+    pub(super) fn packed_roll_bytes(&self) -> Option<u64> {
+        let will_pack = match self.config.packing.compression {
+            SegmentCompression::Producer => self.active.compression_balance > 0,
+            SegmentCompression::Zstd => true,
+            SegmentCompression::None => false,
+        };
+        will_pack.then(|| ((self.size() - self.last().len) / ROLL_SHARE).max(ROLL_BYTES_MIN))
+    }
+
+    /// How long after its first append the active segment rolls because it will be packed.
+    pub(super) fn packed_roll_ms(&self) -> Option<u64> {
+        let len = self.last().len.saturating_mul(LATE_ROLL_SHARE);
+        let is_large = len >= ROLL_BYTES_MIN && len >= self.packed_roll_bytes()?;
+        is_large.then_some(self.config.packing.delay_ms)
+    }
+
+    fn segment_to_pack(&self, committed: Offset, now_ms: i64) -> Option<&Segment<FileOf<R>>> {
+        let config = &self.config.packing;
+        let delay_ms = i64::try_from(config.delay_ms).unwrap_or(i64::MAX);
+        let is_wanted = |segment: &Segment<_>| match config.compression {
+            SegmentCompression::Producer => segment.arrived_compressed != Some(false),
+            SegmentCompression::Zstd => true,
+            SegmentCompression::None => false,
+        };
+        let due = self.segments.windows(2).find(|pair| {
+            let (segment, sealed_ms) = (&pair[0], pair[1].created_ms);
+            segment.packed.is_none()
+                && !segment.stays_plain
+                && is_wanted(segment)
+                && segment.start < segment.end
+                && self.start < segment.end
+                && segment.end <= committed
+                && sealed_ms.saturating_add(delay_ms) <= now_ms
+                && self.is_settled(segment)
+        });
+        due.map(|pair| &pair[0])
+    }
+
+    /// Whether `segment` and the header of the next one are durable, and no truncation is pending.
+    fn is_settled(&self, segment: &Segment<FileOf<R>>) -> bool {
+        segment.last_no < self.synced.segment
+            && self.synced.position > 0
+            && segment.broken.is_none()
+            && self.leftovers.is_empty()
+            && self.pinned_checkpoint.is_none()
+            && self.failed.is_none()
+    }
+
+    /// The index of segment `id`, if its file is still the one of `version` and may be replaced.
+    fn unchanged(&self, id: SegmentId, version: &Arc<()>) -> Result<usize, CleanError> {
+        let at = self.position_of(&[id])?;
+        let segment = &self.segments[at];
+        let is_same = Arc::ptr_eq(&segment.version, version) && self.is_settled(segment);
+        is_same.then_some(at).ok_or(CleanError::Changed)
+    }
+}

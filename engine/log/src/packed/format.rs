@@ -1,0 +1,234 @@
+//! The layout of a packed file; integers are big-endian. Specified in `docs/format/packed.md`.
+//!
+//! ```text
+//! file:     preamble | segment header | (entry | block)... | entry... | entry_count u32
+//! preamble: "HWPACKED" | version u8 | plain_len u32 | crc u32
+//! entry:    plain_at u32 | plain_len u32 | stored_len u32 | stored_crc u32
+//!           | base_offset u64 | end_offset u64 | max_timestamp i64 | crc u32
+//! ```
+//! The entries at the end, the block table, repeat those before the blocks. A corrupt table is
+//! rebuilt from these.
+
+use std::ops::Range;
+
+use bytes::BufMut;
+use highwater_runtime::{DiskError, File};
+use highwater_types::Offset;
+
+use super::decompress_batches;
+use crate::coding::Decoder;
+use crate::index::{IndexEntry, PositionIndex, delta};
+use crate::segment::FIRST_BATCH_AT;
+
+const MAGIC: &[u8; 8] = b"HWPACKED";
+const VERSION: u8 = 1;
+
+pub(super) const PREAMBLE_BYTES: usize = 17;
+pub(super) const ENTRY_BYTES: usize = 44;
+/// The position of the first block's entry.
+pub(super) const FIRST_BLOCK_AT: u64 = PREAMBLE_BYTES as u64 + FIRST_BATCH_AT;
+
+/// Whether a file that starts with `bytes` is packed. One byte of the magic number may be corrupt.
+/// A plain file starts with its first offset, which is far below such a number.
+#[must_use]
+pub fn is_packed(bytes: &[u8]) -> bool {
+    let equal = bytes.iter().zip(MAGIC).filter(|(a, b)| a == b);
+    equal.count() >= MAGIC.len() - 1
+}
+
+/// The plain bytes of the packed file `stored`, up to its first corrupt block.
+#[must_use]
+pub fn unpack_intact_prefix(stored: &[u8]) -> Vec<u8> {
+    let mut at = FIRST_BLOCK_AT as usize;
+    let mut plain = stored.get(PREAMBLE_BYTES..at).unwrap_or_default().to_vec();
+    while let Some(entry) = stored.get(at..).and_then(BlockEntry::decode)
+        && entry.plain().start == plain.len() as u64
+        && let Some(block) = stored[at..].get(..entry.len())
+        && let Some(batches) = entry.unpack(block)
+    {
+        plain.extend_from_slice(&batches);
+        at += entry.len();
+    }
+    plain
+}
+
+pub(super) fn encode_preamble(plain_len: u64) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    out.put_u8(VERSION);
+    out.put_u32(u32::try_from(plain_len).expect("a segment is below 4 GiB"));
+    out.put_u32(crc32c::crc32c(&out));
+    out
+}
+
+/// The length of the plain file; `None` if the preamble is corrupt.
+pub(super) fn decode_preamble(bytes: &[u8]) -> Option<u64> {
+    let plain_len = Decoder(bytes.get(MAGIC.len() + 1..)?).u32()?.into();
+    let is_valid = bytes.starts_with(&encode_preamble(plain_len)) && plain_len >= FIRST_BATCH_AT;
+    is_valid.then_some(plain_len)
+}
+
+/// Describes one block, which holds complete batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct BlockEntry {
+    pub(super) plain_at: u32,
+    pub(super) plain_len: u32,
+    /// The length and CRC of the compressed block, without this entry.
+    pub(super) stored_len: u32,
+    pub(super) stored_crc: u32,
+    pub(super) base: Offset,
+    pub(super) end: Offset,
+    pub(super) max_timestamp: i64,
+}
+
+impl BlockEntry {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(ENTRY_BYTES);
+        out.put_u32(self.plain_at);
+        out.put_u32(self.plain_len);
+        out.put_u32(self.stored_len);
+        out.put_u32(self.stored_crc);
+        out.put_u64(self.base.0);
+        out.put_u64(self.end.0);
+        out.put_i64(self.max_timestamp);
+        out.put_u32(crc32c::crc32c(&out));
+        out
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut take = Decoder(bytes);
+        let entry = Self {
+            plain_at: take.u32()?,
+            plain_len: take.u32()?,
+            stored_len: take.u32()?,
+            stored_crc: take.u32()?,
+            base: Offset(take.u64()?),
+            end: Offset(take.u64()?),
+            max_timestamp: take.i64()?,
+        };
+        let is_intact = take.u32()? == crc32c::crc32c(&bytes[..ENTRY_BYTES - 4]);
+        (is_intact && entry.plain_len > 0).then_some(entry)
+    }
+
+    /// The positions of the batches in the plain file.
+    pub(super) fn plain(&self) -> Range<u64> {
+        self.plain_at.into()..u64::from(self.plain_at) + u64::from(self.plain_len)
+    }
+
+    /// The length of the entry and its block.
+    pub(super) fn len(&self) -> usize {
+        ENTRY_BYTES + self.stored_len as usize
+    }
+
+    /// Returns the batches in `stored`; `None` unless it is exactly this entry and its block.
+    pub(super) fn unpack(&self, stored: &[u8]) -> Option<Vec<u8>> {
+        let block = stored.strip_prefix(&self.encode()[..])?;
+        (crc32c::crc32c(block) == self.stored_crc).then_some(())?;
+        let batches = decompress_batches(block, self.plain_len as usize)?;
+        (batches.len() == self.plain_len as usize).then_some(batches)
+    }
+}
+
+/// The blocks of a file, contiguous from the first batch on.
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    /// Each entry with its position in the packed file.
+    pub(super) blocks: Vec<(u64, BlockEntry)>,
+    /// The stored table is corrupt. If an entry before a block is too, later blocks are missing.
+    pub(super) is_rebuilt: bool,
+}
+
+impl Table {
+    /// Reads the table of `file`, or rebuilds it.
+    pub(super) fn load<F: File>(file: &F) -> Result<Self, DiskError> {
+        let stored = Self::read(file);
+        if let Ok(Some(table)) = stored {
+            return Ok(table);
+        }
+        let mut table = Self {
+            blocks: Vec::new(),
+            is_rebuilt: true,
+        };
+        while let Some(entry) = BlockEntry::decode(&read(file, table.stored_end(), ENTRY_BYTES)?)
+            && table.push(entry)
+        {}
+        Ok(table)
+    }
+
+    fn read<F: File>(file: &F) -> Result<Option<Self>, DiskError> {
+        let count_at = file.len().saturating_sub(4);
+        let count = Decoder(&read(file, count_at, 4)?).u32().unwrap_or(0);
+        // Each entry is in the file twice.
+        let len = u64::from(count) * ENTRY_BYTES as u64;
+        if count == 0 || 2 * len > count_at {
+            return Ok(None);
+        }
+        let (mut table, bytes) = (Self::default(), read(file, count_at - len, len as usize)?);
+        let mut entries = bytes.chunks(ENTRY_BYTES).map(BlockEntry::decode);
+        let is_valid = entries.all(|entry| entry.is_some_and(|entry| table.push(entry)));
+        Ok((is_valid && table.stored_end() == count_at - len).then_some(table))
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out: Vec<u8> = self.blocks.iter().flat_map(|it| it.1.encode()).collect();
+        out.put_u32(u32::try_from(self.blocks.len()).expect("a block is not empty"));
+        out
+    }
+
+    /// Adds `entry` if it continues the previous block. Returns whether it does.
+    pub(super) fn push(&mut self, entry: BlockEntry) -> bool {
+        let is_next = entry.plain().start == self.plain_end()
+            && self.end_offset().is_none_or(|end| end == entry.base);
+        if is_next {
+            self.blocks.push((self.stored_end(), entry));
+        }
+        is_next
+    }
+
+    /// The position after the last block in the packed file.
+    pub(super) fn stored_end(&self) -> u64 {
+        let last = self.blocks.last();
+        last.map_or(FIRST_BLOCK_AT, |(at, entry)| at + entry.len() as u64)
+    }
+
+    /// The position after the last block in the plain file.
+    pub(super) fn plain_end(&self) -> u64 {
+        let last = self.blocks.last();
+        last.map_or(FIRST_BATCH_AT, |(_, entry)| entry.plain().end)
+    }
+
+    /// The offset after the last block.
+    pub(crate) fn end_offset(&self) -> Option<Offset> {
+        self.blocks.last().map(|(_, entry)| entry.end)
+    }
+
+    /// The indexes of the blocks that overlap the plain positions `range`.
+    pub(super) fn overlapping(&self, range: Range<u64>) -> Range<usize> {
+        let blocks = &self.blocks;
+        let first = blocks.partition_point(|(_, it)| it.plain().end <= range.start);
+        first..first + blocks[first..].partition_point(|(_, it)| it.plain().start < range.end)
+    }
+
+    /// The position index of the blocks that start at `offsets`, and their largest timestamp.
+    pub(crate) fn index(&self, offsets: Range<Offset>) -> (PositionIndex, i64) {
+        let (mut index, mut max_before) = (PositionIndex::default(), i64::MIN);
+        let blocks = self.blocks.iter().map(|(_, block)| block);
+        for block in blocks.take_while(|block| offsets.contains(&block.base)) {
+            let entry = IndexEntry {
+                offset_delta: delta(block.base, offsets.start),
+                position: block.plain_at,
+                max_before,
+            };
+            index.maybe_append(entry, 0);
+            max_before = max_before.max(block.max_timestamp);
+        }
+        (index, max_before)
+    }
+}
+
+/// Reads `len` bytes at `at`, or fewer at the end of the file.
+pub(super) fn read<F: File>(file: &F, at: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+    let mut bytes = vec![0; file.len().saturating_sub(at).min(len as u64) as usize];
+    let found = file.read_at(at, &mut bytes)?;
+    bytes.truncate(found);
+    Ok(bytes)
+}

@@ -1,0 +1,197 @@
+//! Reads a packed file by the positions of the plain one.
+
+use std::future::Future;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use bytes::{Bytes, BytesMut};
+use highwater_record::{BatchHead, Corrupt, CorruptReason, FIXED_BYTES};
+use highwater_runtime::{DiskError, File, Runtime};
+use highwater_types::{Offset, Position};
+
+use super::codec::decompress_unchecked;
+use super::format::{BlockEntry, ENTRY_BYTES, PREAMBLE_BYTES, decode_preamble, read};
+use super::{BlockCache, Table};
+use crate::segment::FIRST_BATCH_AT;
+
+/// What the bytes of a corrupt block read as. No frame starts with them, so readers treat the block
+/// like corruption in a plain file: they serve the batches before it, and report its position.
+const CORRUPT_FILL: u8 = 0xbd;
+
+/// The size of the block table of a 1 GiB segment, with a margin.
+const TABLE_BYTES: u64 = 128 << 10;
+
+/// Whether `bytes`, read from a packed file, start inside a corrupt block.
+#[must_use]
+pub fn is_corrupt_block(bytes: &[u8]) -> bool {
+    bytes.starts_with(&[CORRUPT_FILL; FIXED_BYTES])
+}
+
+/// An open packed file. It never changes.
+pub(crate) struct PackedFile<F> {
+    pub(crate) file: F,
+    pub(super) path: String,
+    pub(super) plain_len: u64,
+    pub(crate) cache: BlockCache,
+    id: u64,
+    /// Loaded on first use, so that startup reads only the first page of the file.
+    table: OnceLock<Arc<Table>>,
+}
+
+impl<F: File> PackedFile<F> {
+    pub(super) fn new(file: F, path: &str, plain_len: u64, cache: &BlockCache) -> Self {
+        Self {
+            file,
+            path: path.to_owned(),
+            plain_len,
+            cache: cache.clone(),
+            id: cache.new_file_id(),
+            table: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn table(&self) -> Result<Arc<Table>, DiskError> {
+        if let Some(table) = self.table.get() {
+            return Ok(Arc::clone(table));
+        }
+        let table = Arc::new(Table::load(&self.file)?);
+        // An incomplete table may be the result of one bad read.
+        if table.plain_end() == self.plain_len {
+            let _ = self.table.set(Arc::clone(&table));
+        }
+        Ok(table)
+    }
+
+    /// Returns the corruption in the preamble or the block table, which reads tolerate.
+    pub(super) fn layout_corruption(&self) -> Result<Option<Corrupt>, DiskError> {
+        let (table, preamble) = (self.table()?, read(&self.file, 0, PREAMBLE_BYTES)?);
+        let is_intact = !table.is_rebuilt && decode_preamble(&preamble) == Some(table.plain_end());
+        Ok((!is_intact).then_some(Corrupt {
+            at: Position(0),
+            reason: CorruptReason::BlockTable,
+        }))
+    }
+
+    /// The plain bytes at `range`. They are copied unless they lie in one block.
+    pub(super) fn view(&self, range: Range<u64>) -> Result<Bytes, DiskError> {
+        let len = (range.end - range.start) as usize;
+        let mut out = BytesMut::new();
+        if range.start < FIRST_BATCH_AT {
+            let wanted = len.min((FIRST_BATCH_AT - range.start) as usize);
+            let at = PREAMBLE_BYTES as u64 + range.start;
+            out.extend_from_slice(&read(&self.file, at, wanted)?);
+            out.resize(wanted, CORRUPT_FILL);
+        }
+        if out.len() < len {
+            let table = self.table()?;
+            for index in table.overlapping(range.clone()) {
+                let plain = table.blocks[index].1.plain();
+                let from = range.start.saturating_sub(plain.start) as usize;
+                let to = (range.end.min(plain.end) - plain.start) as usize;
+                match self.block(&table, index)? {
+                    Some(block) if to - from == len => return Ok(block.slice(from..to)),
+                    Some(block) => {
+                        out.reserve(len - out.len());
+                        out.extend_from_slice(&block[from..to]);
+                    }
+                    None => out.resize(out.len() + to - from, CORRUPT_FILL),
+                }
+            }
+        }
+        out.resize(len, CORRUPT_FILL);
+        Ok(out.freeze())
+    }
+
+    /// The position and length in the packed file of the blocks at the plain positions `range`.
+    /// `None` if there are none, or the table is not loaded.
+    pub(super) fn stored_range(&self, range: Range<u64>) -> Option<(u64, usize)> {
+        let table = self.table.get()?;
+        self.stored_range_of(&table.blocks[table.overlapping(range)])
+    }
+
+    /// Unpacks the blocks of a read of `max_bytes` at offset `from` into the cache, on the compute
+    /// pool. Returns `None` if they are cached.
+    pub(crate) fn unpack_ahead<R: Runtime>(
+        self: &Arc<Self>,
+        rt: &R,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<R, F>> {
+        let known = self.table.get().cloned();
+        if let Some(table) = &known
+            && self.uncached(table, from, max_bytes).is_empty()
+        {
+            return None;
+        }
+        let (rt, this) = (rt.clone(), Arc::clone(self));
+        Some(async move {
+            let table = match known {
+                Some(table) => table,
+                None => {
+                    let (len, this) = (this.file.len(), Arc::clone(&this));
+                    let at = len.saturating_sub(TABLE_BYTES);
+                    if let Some(cold) = this.file.prefetch(at, (len - at) as usize) {
+                        // The table is rebuilt if it is unreadable.
+                        let _ = cold.await;
+                    }
+                    rt.compute(move || this.table()).await?
+                }
+            };
+            rt.mark("packed.read");
+            for index in this.uncached(&table, from, max_bytes) {
+                if let Some((at, len)) = this.stored_range_of(&table.blocks[index..=index])
+                    && let Some(cold) = this.file.prefetch(at, len)
+                    && cold.await.is_err()
+                {
+                    // The read that follows reports the error for its segment.
+                    break;
+                }
+                let (this, table) = (Arc::clone(&this), Arc::clone(&table));
+                let _ = rt.compute(move || this.block(&table, index)).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn uncached(&self, table: &Table, from: Offset, max_bytes: usize) -> Vec<usize> {
+        let first = table.blocks.partition_point(|(_, it)| it.end <= from);
+        let Some((_, block)) = table.blocks.get(first) else {
+            return Vec::new();
+        };
+        // The batch is somewhere in this block, and the read probes the header after its last one.
+        let (plain, probe) = (block.plain(), 8 * BatchHead::PROBE_BYTES as u64);
+        let end = (plain.end + probe).saturating_add(max_bytes as u64);
+        let blocks = table.overlapping(plain.start..end);
+        let is_missing = |index: &usize| self.cache.get((self.id, *index)).is_none();
+        blocks.filter(is_missing).collect()
+    }
+
+    fn stored_range_of(&self, blocks: &[(u64, BlockEntry)]) -> Option<(u64, usize)> {
+        let ((start, _), (at, last)) = (blocks.first()?, blocks.last()?);
+        let end = self.file.len().min(at + last.len() as u64);
+        Some((*start, end.checked_sub(*start)? as usize))
+    }
+
+    /// The batches of a block; `None` if it is corrupt. That is not cached, since the next read
+    /// from the device may differ.
+    fn block(&self, table: &Table, index: usize) -> Result<Option<Bytes>, DiskError> {
+        if let Some(block) = self.cache.get((self.id, index)) {
+            return Ok(Some(block));
+        }
+        let (at, entry) = table.blocks[index];
+        let stored = read(&self.file, at, entry.len())?;
+        let block = match self.cache.checks {
+            true => entry.unpack(&stored),
+            // Planted bug: modified records get valid CRCs when they are unpacked.
+            false => stored.get(ENTRY_BYTES..).and_then(|block| {
+                decompress_unchecked(block, entry.plain_len as usize).map(|(batches, _)| batches)
+            }),
+        };
+        let block = block.filter(|it| it.len() == entry.plain_len as usize);
+        let block = block.map(Bytes::from);
+        if let Some(block) = &block {
+            self.cache.insert((self.id, index), block.clone());
+        }
+        Ok(block)
+    }
+}

@@ -1,0 +1,48 @@
+//! Whether the brokers pack their segments and compress replication.
+
+use std::time::Duration;
+
+use highwater_sim_disk::stream;
+
+use super::{Plan, pick, pick_ms};
+
+/// The brokers' compression settings. They apply to the internal topics too.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CompressionPlan {
+    /// `log.segment.compression`.
+    pub segments: String,
+    /// `log.segment.compression.delay.ms`.
+    pub delay: Duration,
+    /// `peer.compression`.
+    pub replication: String,
+}
+
+impl CompressionPlan {
+    /// The values of `log.segment.compression`.
+    pub const SEGMENTS: [&str; 3] = ["none", "producer", "zstd"];
+    /// The values of `peer.compression`.
+    pub const REPLICATION: [&str; 4] = ["none", "producer", "lz4", "zstd"];
+}
+
+impl Default for CompressionPlan {
+    fn default() -> Self {
+        Self {
+            segments: "none".to_owned(),
+            delay: Duration::ZERO,
+            replication: "none".to_owned(),
+        }
+    }
+}
+
+impl Plan {
+    /// Draws the compression settings. Half of the plans have only plain segments.
+    pub(super) fn add_compression(&mut self) {
+        let rng = &mut stream(self.seed, "plan.compression");
+        let segments = [0, 0, 0, 1, 2, 2][pick(rng, 0, 5) as usize];
+        self.compression = CompressionPlan {
+            segments: CompressionPlan::SEGMENTS[segments].to_owned(),
+            delay: Duration::from_millis(pick_ms(rng, 1, 3_000).as_millis() as u64),
+            replication: CompressionPlan::REPLICATION[pick(rng, 0, 3) as usize].to_owned(),
+        };
+    }
+}

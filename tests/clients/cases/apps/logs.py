@@ -1,0 +1,39 @@
+"""A log shipper that compresses, so that the brokers pack their segments and compress replication."""
+
+import json
+import random
+
+import confluent_kafka as ck
+
+from ..model import equal
+from .deployment import WAIT_S, Follower, case
+
+RECORD_COUNT = 60_000
+
+claim = case("confluent-kafka", {"log.segment.compression.delay.ms": 1000})
+
+
+@claim
+def zstd_logs_are_packed_and_survive_sigkill(deployment):
+    deployment.create_topics(1, "logs")
+    draw = random.Random(1)
+    values = [json.dumps({"line": number, "level": draw.choice(["INFO", "WARN"]), "user": draw.randrange(10_000),
+                          "message": " ".join(draw.choices(["request", "cache", "served", "timeout"], k=30))}).encode()
+              for number in range(RECORD_COUNT)]
+    producer = ck.Producer(deployment.client.base(enable_idempotence=True, compression_type="zstd"))
+    errors = []
+    for value in values:
+        producer.produce("logs", value, on_delivery=lambda error, _message: error and errors.append(error))
+    equal((producer.flush(WAIT_S), errors), (0, []), "undelivered records and delivery errors")
+
+    def packed_replica_count():
+        files = deployment.directory.glob("**/logs-0/1.msg")
+        return sum(file.read_bytes().startswith(b"HWPACKED") for file in files)
+
+    deployment.wait(lambda: packed_replica_count() == deployment.count, "the second segment of each replica is packed")
+    # After a restart, no broker has the producer's batches in memory.
+    for number in range(1, deployment.count + 1):
+        deployment.crash_broker(number, lambda: None)
+    consumer = Follower(deployment.client, "logs", 1)
+    deployment.wait(lambda: len(consumer.poll()) >= RECORD_COUNT, "all records are read")
+    assert [one.value for one in consumer.records] == values, "the records differ from those that were produced"
