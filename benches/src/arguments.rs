@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use highwater_benches::cluster::{self, Led};
 use highwater_benches::codec::Codec;
+use highwater_benches::payload::Values;
 use highwater_benches::transport::Tls;
 use highwater_benches::window::Span;
 use highwater_benches::wire::FetchLimits;
@@ -53,12 +54,16 @@ pub enum Load {
     Mqtt(MqttArguments),
     /// Create topics and wait for their leaders
     CreateTopics(CreateArguments),
+    /// Delete a topic, if it exists
+    DeleteTopic(Target),
     /// Create ACLs, one of which allows an anonymous client to use the topic
     CreateAcls(AclArguments),
     /// Start a broker (or wait for one) and measure the time to its first acknowledged record
     Start(StartArguments),
     /// Print CPU time and memory of a process
     Usage(UsageArguments),
+    /// Measure the speed of zstd on one core
+    Zstd,
 }
 
 /// The target broker and topic.
@@ -172,6 +177,9 @@ pub struct ProduceArguments {
     /// Record value size in bytes
     #[arg(long, default_value_t = 1024)]
     pub record_bytes: usize,
+    /// Send JSON log lines of about 450 bytes, all distinct within 32 MiB
+    #[arg(long, conflicts_with = "record_bytes")]
+    pub logs: bool,
     /// Batch size in bytes before compression; 0 sends one record per batch
     #[arg(long, default_value_t = 65_536)]
     pub batch_bytes: usize,
@@ -209,7 +217,10 @@ impl ProduceArguments {
             led: cluster::leaders(bootstrap, topic)?,
             connections: self.connections,
             in_flight: self.in_flight,
-            record_bytes: self.record_bytes,
+            values: match self.logs {
+                true => Values::Logs,
+                false => Values::Fixed(self.record_bytes),
+            },
             batch_bytes: self.batch_bytes,
             acks: self.acks.code(),
             codec: self.codec,
@@ -240,6 +251,9 @@ pub struct FetchArguments {
     /// Restart from the beginning at the end of the topic, until the time is up
     #[arg(long)]
     pub again: bool,
+    /// Read only this fraction of each partition, from its start
+    #[arg(long, default_value_t = 1.0)]
+    pub fraction: f64,
     /// Verify the CRC of every batch (uses load generator CPU)
     #[arg(long)]
     pub check: bool,

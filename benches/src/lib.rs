@@ -16,7 +16,9 @@ pub mod fetch;
 // Shared with `highwater bench`, so that both compute percentiles in the same way.
 #[path = "../../cli/src/command/bench/histogram.rs"]
 pub mod histogram;
+pub mod logs;
 pub mod mqtt;
+pub mod payload;
 pub mod produce;
 pub mod read_back;
 pub mod report;

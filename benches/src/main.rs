@@ -9,8 +9,10 @@ mod arguments;
 mod compaction_command;
 mod mqtt_commands;
 mod txn_command;
+mod zstd_command;
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
@@ -38,6 +40,10 @@ fn main() -> ExitCode {
         Load::Compaction(load) => load.run(),
         Load::Mqtt(load) => load.run(),
         Load::CreateTopics(load) => run_create(load),
+        Load::DeleteTopic(target) => {
+            cluster::delete(&target.bootstrap, &target.topic).map(|()| Report::new("delete-topic"))
+        }
+        Load::Zstd => zstd_command::run(),
         Load::CreateAcls(load) => run_create_acls(load),
         Load::Start(load) => run_start(load),
         Load::Usage(load) => Usage::of(load.pid).map(|usage| {
@@ -75,8 +81,10 @@ fn run_produce(load: &ProduceArguments) -> Result<Report, LoadError> {
     let plan = load.plan()?;
     let running = produce::start(&plan)?;
     let window = watch(&running.progress, &load.span.span(), running.threads());
+    let progress = Arc::clone(&running.progress);
     let histogram = running.join()?;
     let mut report = Report::new("produce");
+    progress.report_totals(&mut report);
     window?.report(&mut report);
     latencies(&mut report, PLAIN, &histogram);
     Ok(report)
@@ -85,12 +93,17 @@ fn run_produce(load: &ProduceArguments) -> Result<Report, LoadError> {
 fn run_fetch(load: &FetchArguments) -> Result<Report, LoadError> {
     let led = cluster::leaders(&load.target.bootstrap, &load.target.topic)?;
     let from = cluster::offsets(&led, &load.target.topic, EARLIEST)?;
-    let until = cluster::offsets(&led, &load.target.topic, LATEST)?;
+    let mut until = cluster::offsets(&led, &load.target.topic, LATEST)?;
+    for (end, start) in until.values_mut().zip(from.values()) {
+        *end = start + ((*end - start) as f64 * load.fraction.clamp(0.0, 1.0)) as i64;
+    }
     let plan = load.plan(led, from, Some(until))?;
     let running = fetch::start(&plan)?;
     let window = watch(&running.progress, &load.span.span(), running.threads());
+    let progress = Arc::clone(&running.progress);
     let histogram = running.join()?;
     let mut report = Report::new("fetch");
+    progress.report_totals(&mut report);
     window?.report(&mut report);
     latencies(&mut report, PLAIN, &histogram);
     Ok(report)

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
 use crate::LoadError;
-use crate::batch;
 use crate::client::{SILENCE_LIMIT, answer_len};
 use crate::cluster::Led;
 use crate::codec::Codec;
 use crate::histogram::Histogram;
+use crate::payload::{Payload, Values};
 use crate::transport::{self, Reader, Tls, Writer};
 use crate::window::Progress;
 use crate::wire;
@@ -30,8 +30,8 @@ pub struct Plan {
     pub connections: usize,
     /// Requests in flight per connection.
     pub in_flight: usize,
-    /// Bytes of a record's value.
-    pub record_bytes: usize,
+    /// The values of the records.
+    pub values: Values,
     /// Bytes of a batch, before compression; 0 sends one record a batch.
     pub batch_bytes: usize,
     /// 0, 1 or -1 (all).
@@ -54,13 +54,6 @@ pub struct Running {
     threads: Vec<JoinHandle<Result<Histogram, LoadError>>>,
     /// Progress counters.
     pub progress: Arc<Progress>,
-}
-
-/// The payload of every request.
-struct Cargo {
-    batch: Vec<u8>,
-    records: u64,
-    value_bytes: u64,
 }
 
 impl Running {
@@ -92,13 +85,7 @@ pub fn start(plan: &Plan) -> Result<Running, LoadError> {
         let what = "partitions, connections, threads and requests in flight must be at least 1";
         return Err(LoadError::Usage(what.to_owned()));
     }
-    let values = batch::values_for(plan.record_bytes, plan.batch_bytes);
-    let slices: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
-    let cargo = Arc::new(Cargo {
-        batch: batch::encode(&slices, plan.codec)?,
-        records: values.len() as u64,
-        value_bytes: (values.len() * plan.record_bytes) as u64,
-    });
+    let payloads = Arc::new(plan.values.encode(plan.batch_bytes, plan.codec)?);
     let left = plan
         .bytes_max
         .map_or(i64::MAX, |max| i64::try_from(max).unwrap_or(i64::MAX));
@@ -106,10 +93,10 @@ pub fn start(plan: &Plan) -> Result<Running, LoadError> {
     let progress = Arc::new(Progress::default());
     let threads = plan.threads.min(plan.connections);
     let spawn = |thread: usize| {
-        let (plan, cargo) = (plan.clone(), Arc::clone(&cargo));
+        let (plan, payloads) = (plan.clone(), Arc::clone(&payloads));
         let (budget, progress) = (Arc::clone(&budget), Arc::clone(&progress));
         std::thread::spawn(move || {
-            let result = run_thread(&plan, &cargo, &budget, &progress, thread, threads);
+            let result = run_thread(&plan, &payloads, &budget, &progress, thread, threads);
             if result.is_err() {
                 progress.stop.store(true, Ordering::Relaxed);
             }
@@ -124,7 +111,7 @@ pub fn start(plan: &Plan) -> Result<Running, LoadError> {
 /// Runs connections `thread`, `thread + threads`, ... on the current thread.
 fn run_thread(
     plan: &Plan,
-    cargo: &Cargo,
+    payloads: &[Payload],
     budget: &AtomicI64,
     progress: &Progress,
     thread: usize,
@@ -140,7 +127,7 @@ fn run_thread(
         let connections = own.map(|number| {
             Connection {
                 plan,
-                cargo,
+                payloads,
                 budget,
                 progress,
                 latencies: &latencies,
@@ -158,6 +145,8 @@ pub(crate) async fn join_all<F>(futures: impl Iterator<Item = F>) -> Result<(), 
 where
     F: Future<Output = Result<(), LoadError>>,
 {
+    // The futures share one task. With tokio's budget per task, the first would starve the others.
+    let futures = futures.map(tokio::task::unconstrained);
     let mut running: Vec<_> = futures.map(Box::pin).collect();
     std::future::poll_fn(move |context| {
         let mut at = 0;
@@ -178,25 +167,25 @@ where
 }
 
 /// Flow control state shared by the sending and receiving halves of a connection.
-struct Flow {
+struct Flow<'a> {
     /// Requests that may still be sent.
     permits: Semaphore,
     /// One permit per outstanding response, plus a final one that signals the end.
     open: Semaphore,
-    /// Send times of the in-flight requests, in order.
-    sent: RefCell<VecDeque<Instant>>,
+    /// The in-flight requests with their send times, in order.
+    sent: RefCell<VecDeque<(Instant, &'a Payload)>>,
 }
 
 struct Connection<'a> {
     plan: &'a Plan,
-    cargo: &'a Cargo,
+    payloads: &'a [Payload],
     budget: &'a AtomicI64,
     progress: &'a Progress,
     latencies: &'a RefCell<Histogram>,
     number: usize,
 }
 
-impl Connection<'_> {
+impl<'a> Connection<'a> {
     /// Returns this connection's partitions: at least one, all with the same leader. Given enough
     /// connections, every leader has its own and each partition belongs to one of them.
     fn share(&self) -> Vec<Led> {
@@ -225,17 +214,21 @@ impl Connection<'_> {
             in_flight,
             ..
         } = self.plan;
-        let batch = &self.cargo.batch;
-        let frames = own
-            .iter()
-            .map(|led| wire::produce_frame(topic, led.partition, *acks, batch));
+        // Connections send different batches if there are enough.
+        let payloads = self.payloads.iter().skip(self.number % self.payloads.len());
+        let frames = payloads.step_by(self.plan.connections).map(|payload| {
+            (
+                wire::produce_frame(topic, 0, *acks, &payload.batch),
+                payload,
+            )
+        });
         let frames: Vec<_> = frames.collect();
         let flow = Flow {
             permits: Semaphore::new(*in_flight),
             open: Semaphore::new(0),
             sent: RefCell::new(VecDeque::with_capacity(*in_flight)),
         };
-        let send = self.send(writer, frames, &flow);
+        let send = self.send(writer, &own, frames, &flow);
         if *acks == 0 {
             return send.await.map(drop);
         }
@@ -247,18 +240,19 @@ impl Connection<'_> {
     async fn send(
         &self,
         mut writer: Writer,
-        mut frames: Vec<Vec<u8>>,
-        flow: &Flow,
+        own: &[Led],
+        mut frames: Vec<(Vec<u8>, &'a Payload)>,
+        flow: &Flow<'a>,
     ) -> Result<Writer, LoadError> {
-        let value_bytes = self.cargo.value_bytes;
-        let pause = self.plan.bytes_per_second.map(|rate| {
-            Duration::from_secs_f64(value_bytes as f64 * self.plan.connections as f64 / rate)
-        });
         let mut next_at = tokio::time::Instant::now();
         for number in 0.. {
-            if let Some(pause) = pause {
+            let at = number % frames.len();
+            let (frame, payload) = &mut frames[at];
+            let value_bytes = payload.value_bytes;
+            if let Some(rate) = self.plan.bytes_per_second {
                 tokio::time::sleep_until(next_at).await;
-                next_at += pause;
+                let connections = self.plan.connections as f64;
+                next_at += Duration::from_secs_f64(value_bytes as f64 * connections / rate);
             }
             if self.plan.acks != 0 {
                 flow.permits
@@ -271,18 +265,22 @@ impl Connection<'_> {
             if left <= 0 || self.progress.stopped() {
                 break;
             }
-            let at = number % frames.len();
-            wire::set_correlation(&mut frames[at], number as i32);
+            wire::set_correlation(frame, number as i32);
+            wire::set_partition(
+                frame,
+                payload.batch.len(),
+                own[number % own.len()].partition,
+            );
             if self.plan.acks != 0 {
-                flow.sent.borrow_mut().push_back(Instant::now());
+                flow.sent.borrow_mut().push_back((Instant::now(), *payload));
                 flow.open.add_permits(1);
             }
             writer
-                .write_all(&frames[at])
+                .write_all(frame)
                 .await
                 .map_err(LoadError::io("send a batch"))?;
             if self.plan.acks == 0 {
-                self.progress.count(self.cargo.records, value_bytes);
+                self.progress.count(payload.records, value_bytes);
             }
         }
         // A permit without an entry in `sent` signals to the receiver that no responses remain.
@@ -290,7 +288,7 @@ impl Connection<'_> {
         Ok(writer)
     }
 
-    async fn receive(&self, mut reader: Reader, flow: &Flow) -> Result<(), LoadError> {
+    async fn receive(&self, mut reader: Reader, flow: &Flow<'a>) -> Result<(), LoadError> {
         let mut answer = Vec::new();
         for expected in 0.. {
             flow.open
@@ -308,7 +306,7 @@ impl Connection<'_> {
                     at: 0,
                 });
             }
-            let at = flow
+            let (at, payload) = flow
                 .sent
                 .borrow_mut()
                 .pop_front()
@@ -316,8 +314,7 @@ impl Connection<'_> {
             if self.progress.measuring.load(Ordering::Relaxed) {
                 self.latencies.borrow_mut().record(at.elapsed());
             }
-            self.progress
-                .count(self.cargo.records, self.cargo.value_bytes);
+            self.progress.count(payload.records, payload.value_bytes);
             flow.permits.add_permits(1);
         }
         Ok(())

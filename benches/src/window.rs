@@ -35,6 +35,13 @@ impl Progress {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Adds the records and bytes of the whole run, including the warm-up.
+    pub fn report_totals(&self, report: &mut Report) {
+        report
+            .count("total_records", self.records.load(Ordering::Relaxed))
+            .count("total_bytes", self.bytes.load(Ordering::Relaxed));
+    }
+
     /// Whether no further request may be sent.
     pub fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)

@@ -86,6 +86,14 @@ pub fn set_correlation(frame: &mut [u8], id: i32) {
     frame[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&id.to_be_bytes());
 }
 
+/// Sets the partition in a [`produce_frame`] whose batch has `batch_len` bytes.
+pub fn set_partition(frame: &mut [u8], batch_len: usize, partition: i32) {
+    // The partition is followed by the batch's length as a varint, the batch and three tag counts.
+    let varint_len = (batch_len + 1).ilog2() as usize / 7 + 1;
+    let end = frame.len() - 3 - batch_len - varint_len;
+    frame[end - 4..end].copy_from_slice(&partition.to_be_bytes());
+}
+
 fn begin((key, version): (i16, i16)) -> Vec<u8> {
     let mut out = vec![0; 4];
     out.extend(key.to_be_bytes());
@@ -257,6 +265,19 @@ mod tests {
     use bytes::{Buf, Bytes};
     use kafka_protocol::messages::{FetchRequest, ProduceRequest, RequestHeader};
     use kafka_protocol::protocol::Decodable;
+
+    #[test]
+    fn set_partition_gives_the_frame_of_that_partition() {
+        for batch_len in [0, 126, 127, 16_382, 16_383, 65_536] {
+            let batch = vec![1; batch_len];
+            let mut frame = produce_frame("topic", 0, 1, &batch);
+            set_partition(&mut frame, batch_len, 999);
+            assert!(
+                frame == produce_frame("topic", 999, 1, &batch),
+                "{batch_len} bytes"
+            );
+        }
+    }
 
     #[test]
     fn a_produce_frame_reads_as_the_request_it_stands_for() {

@@ -1,0 +1,57 @@
+//! The record batches that the producer workload sends, encoded before timing starts.
+
+use crate::LoadError;
+use crate::batch;
+use crate::codec::Codec;
+use crate::logs::Logs;
+
+/// Bytes of distinct log lines. Far more than a compressor's window, so that a broker that
+/// compresses across batches gains nothing from their repetition.
+const LOGS_BYTES: usize = 32 << 20;
+
+/// The values of the records.
+#[derive(Clone, Copy, Debug)]
+pub enum Values {
+    /// Values of this many bytes; the same batch is sent again and again.
+    Fixed(usize),
+    /// JSON log lines; 32 MiB of distinct batches are sent in turn.
+    Logs,
+}
+
+/// One encoded batch.
+#[derive(Debug)]
+pub struct Payload {
+    /// The batch.
+    pub batch: Vec<u8>,
+    /// The number of its records.
+    pub records: u64,
+    /// Bytes of its values, before compression.
+    pub value_bytes: u64,
+}
+
+impl Values {
+    /// Encodes at least one batch of about `batch_bytes` before compression; 0 means one record.
+    ///
+    /// # Errors
+    /// As [`batch::encode`].
+    pub fn encode(self, batch_bytes: usize, codec: Codec) -> Result<Vec<Payload>, LoadError> {
+        let encode = |values: Vec<Vec<u8>>| {
+            let slices: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
+            batch::encode(&slices, codec).map(|batch| Payload {
+                batch,
+                records: values.len() as u64,
+                value_bytes: values.iter().map(|value| value.len() as u64).sum(),
+            })
+        };
+        match self {
+            Self::Fixed(len) => Ok(vec![encode(batch::values_for(len, batch_bytes))?]),
+            Self::Logs => {
+                let mut logs = Logs::default();
+                let count = LOGS_BYTES.div_ceil(batch_bytes.max(512));
+                (0..count)
+                    .map(|_| encode(logs.lines(batch_bytes)))
+                    .collect()
+            }
+        }
+    }
+}
