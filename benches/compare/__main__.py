@@ -1,16 +1,12 @@
-"""Benchmarks Highwater against Apache Kafka and mosquitto and writes the tables in docs/benchmarks.md.
-
-Both brokers run in the same session under the same load generator. Each row runs in A B B A order, so background
-load affects both equally. Kafka is warmed up until its CPU cost is stable.
+"""Benchmarks Highwater against Apache Kafka and mosquitto; docs/benchmarking.md describes the method.
 
     cargo build --release -p highwater -p highwater-benches
-    KAFKA_PEER=.../kafka-peer python3 benches/compare --json results.json --markdown table.md
+    python3 benches/compare --publish                 # measures, and writes docs/benchmarks.md
+    python3 benches/compare --publish --from-json     # writes it again from the last results
+    python3 benches/compare --rows produce,e2e        # some rows, printed as a table
+    python3 benches/compare --rows produce,fetch --quick --baseline OLD   # against another build
 
-KAFKA_PEER names a script with `start DIR PORT [KEY=VALUE...]` and `stop DIR`, which leaves the
-broker's process id in DIR/pid. Without it only Highwater is measured.
-
-    python3 benches/compare --rows mqtt --quick                           # beside mosquitto
-    python3 benches/compare --rows produce,fetch --quick --baseline OLD   # beside another build
+Maven fetches Kafka on first use.
 """
 
 import argparse
@@ -18,35 +14,50 @@ import json
 import os
 import pathlib
 import shutil
-import subprocess
+import signal
 import sys
 import tempfile
 
-import brokers
 import facts
 import mqtt
+import publish
 import rows
 import table
+from bench import Bench
+from kafka import ROOT
+from run import Run
+
+# Sizes for --smoke.
+SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "starts": 1,
+         "behind_mb": 50, "compaction_mb": 20}
 
 
 def arguments():
     parser = argparse.ArgumentParser(
         prog="compare", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", "target")) / "release"
+    target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
+    parser.add_argument("--publish", action="store_true",
+                        help="run the published rows and write benchmarks.md; resumes an earlier run of the same "
+                             "binary, in which --rows are measured again")
+    parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs", help="where --publish writes")
     parser.add_argument("--highwater", default=str(target / "highwater"))
     parser.add_argument("--load", default=str(target / "highwater-load"))
-    parser.add_argument("--kafka-peer", default=os.environ.get("KAFKA_PEER"))
+    parser.add_argument("--kafka-peer", default=os.environ.get("KAFKA_PEER"), help="a script that starts Kafka instead")
+    parser.add_argument("--no-kafka", dest="kafka", action="store_false", help="measure Highwater only")
     parser.add_argument("--baseline", help="another Highwater binary to compare with, instead of Kafka")
     parser.add_argument("--mosquitto", default=shutil.which("mosquitto") or shutil.which("/usr/sbin/mosquitto"),
                         help="the broker that the MQTT rows compare with (default: the installed one, if any)")
     parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
     parser.add_argument("--rows", help="comma-separated names; see --list; mqtt stands for all MQTT rows")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
-    parser.add_argument("--quick", action="store_true", help="shorter bursts and a short warm-up of Highwater")
+    parser.add_argument("--quick", action="store_true", help="shorter and fewer bursts")
+    parser.add_argument("--smoke", action="store_true", help="tiny sizes and a cold Kafka, to check that rows work")
     parser.add_argument("--seconds", type=float, help="duration of one burst (default: 3, or 1.5 with --quick)")
-    parser.add_argument("--burst-mb", type=int, default=800, help="maximum MB per burst")
+    parser.add_argument("--burst-mb", type=int, default=8000, help="maximum MB per burst")
     parser.add_argument("--rounds", type=int, default=1, help="number of A B B A rounds")
+    parser.add_argument("--read-mb", type=int, default=1000, help="MB in the topics of the fetch rows")
+    parser.add_argument("--logs-mb", type=int, default=200, help="MB of JSON logs in the rows that count bytes")
     parser.add_argument("--restart-mb", type=int, default=1024, help="MB written before the crash restart")
     parser.add_argument("--behind-mb", type=int, default=5369, help="follower lag in MB for the catch-up row")
     parser.add_argument("--compaction-mb", type=int, default=1000,
@@ -55,11 +66,22 @@ def arguments():
     parser.add_argument("--nice", type=int, default=0,
                         help="priority of both brokers and the generator on a shared machine; "
                              "below 0 needs root")
-    parser.add_argument("--json", help="write every measurement here")
+    parser.add_argument("--json", type=pathlib.Path,
+                        help="write every measurement here (with --publish: DOCS/benchmarks/results.json)")
     parser.add_argument("--markdown", help="write the table here")
-    parser.add_argument("--from-json", help="render the table from an earlier run without running anything")
+    parser.add_argument("--from-json", nargs="?", const=True, metavar="FILE",
+                        help="render the results of an earlier run without running anything")
+    if parser.parse_args().smoke:
+        parser.set_defaults(quick=True, **SMOKE)
     options = parser.parse_args()
     options.seconds = options.seconds or (1.5 if options.quick else 3.0)
+    options.kafka = options.kafka and not options.baseline
+    if options.publish and not options.kafka:
+        parser.error("--publish compares with Kafka")
+    if options.publish and options.quick and options.docs == ROOT / "docs":
+        parser.error("a quick run must not replace the published page; name another directory with --docs")
+    if options.publish or options.from_json is True:
+        options.json = options.json or options.docs / "benchmarks/results.json"
     return options
 
 
@@ -78,51 +100,55 @@ def prefer(nice):
         print(f"cannot set the autogroup priority: {error}", file=sys.stderr)
 
 
-def run(options, names, directory):
-    bench = rows.Bench(options, directory)
-    try:
-        for name in names:
-            print(f"== {name}", file=sys.stderr, flush=True)
-            try:
-                rows.ROWS[name](bench)
-            except (brokers.Failed, OSError, subprocess.SubprocessError) as error:
-                # Record a failed row and continue with the others.
-                bench.failures.append({"row": name, "error": str(error)})
-                print(f"   {name}: {error}", file=sys.stderr, flush=True)
-    finally:
-        bench.stop()
-    return {
-        "facts": facts.gather(options),
-        "measurements": bench.measurements,
-        "failures": bench.failures,
-    }
+def row_names(options):
+    names = options.rows.split(",") if options.rows else list(publish.ROWS if options.publish else rows.ROWS)
+    if "mqtt" in names:
+        names.remove("mqtt")
+        names += [row.__name__ for row in mqtt.ROWS]
+    if unknown := [name for name in names if name not in rows.ROWS]:
+        sys.exit(f"unknown rows: {', '.join(unknown)}; --list shows all")
+    return names
+
+
+def measure(options):
+    names = row_names(options)
+    prefer(options.nice)
+    # So that the brokers are stopped and their data is removed.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    run = Run(facts.gather(options), options.json, resume=options.publish)
+    with tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-") as directory:
+        bench = Bench(options, pathlib.Path(directory))
+        try:
+            if options.rows:
+                run.forget(names)
+            for name in names:
+                run.step(bench, name)
+            if options.publish and not options.rows and not options.quick:
+                run.repeat(bench, publish.REPEATED, publish.REPEATS_MAX, publish.SECONDS_MAX)
+        finally:
+            bench.stop()
+    return run.result()
 
 
 def main():
     options = arguments()
     if options.list:
         for name, row in rows.ROWS.items():
-            print(f"{name:16} {row.__doc__.splitlines()[0]}")
+            print(f"{name:18} {row.__doc__.splitlines()[0]}")
         return
     if options.from_json:
-        result = json.loads(pathlib.Path(options.from_json).read_text())
+        result = json.loads(pathlib.Path(options.json if options.from_json is True else options.from_json).read_text())
     else:
-        names = options.rows.split(",") if options.rows else list(rows.ROWS)
-        if "mqtt" in names:
-            names.remove("mqtt")
-            names += [row.__name__ for row in mqtt.ROWS]
-        unknown = [name for name in names if name not in rows.ROWS]
-        if unknown:
-            sys.exit(f"unknown rows: {', '.join(unknown)}; --list shows all")
-        prefer(options.nice)
-        with tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-") as directory:
-            result = run(options, names, pathlib.Path(directory))
-    if options.json:
-        pathlib.Path(options.json).write_text(json.dumps(result, indent=1) + "\n")
+        result = measure(options)
     text = table.markdown(result)
     if options.markdown:
         pathlib.Path(options.markdown).write_text(text)
-    print(text)
+    if options.publish:
+        publish.write(result, options.docs)
+    else:
+        print(text)
+    if result["failures"]:
+        sys.exit(f"failed rows: {', '.join(failure['row'] for failure in result['failures'])}")
 
 
 main()

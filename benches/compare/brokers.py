@@ -1,8 +1,10 @@
-"""Process wrappers for the two brokers and the load generator."""
+"""Process wrappers for a broker in general, for Highwater and for the load generator."""
 
+import contextlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -14,6 +16,10 @@ import time
 class Failed(Exception):
     """A process failed, so the row cannot be measured."""
 
+
+# On both brokers. With the default of a minute, a deleted topic would be written back during later bursts.
+PROMPT_DELETION = "log.segment.delete.delay.ms=500"
+DELETE_SECONDS_MAX = 60
 
 given_ports = set()
 
@@ -55,16 +61,26 @@ def await_end(pid, seconds=60):
         pass
 
 
+def allocated_bytes(directory):
+    """Returns the disk space of the files below `directory`; Kafka's index files are mostly sparse."""
+    total = 0
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):
+                total += os.stat(os.path.join(parent, name)).st_blocks * 512
+    return total
+
+
 class Load:
     """The load generator. Calling it runs it and returns the metrics from its JSON output."""
 
     def __init__(self, binary):
         self.binary = binary
 
-    def __call__(self, *arguments, limit=600):
+    def __call__(self, *arguments, limit=600, log=None):
         command = [self.binary, "--json", *map(str, arguments)]
         # A file, not a pipe: a broker that the generator starts keeps it open.
-        with tempfile.TemporaryFile("w+") as errors:
+        with open(log, "a+") if log else tempfile.TemporaryFile("w+") as errors:
             try:
                 done = subprocess.run(command, stdout=subprocess.PIPE, stderr=errors, text=True,
                                       timeout=limit)
@@ -89,6 +105,7 @@ class Broker:
         self.load = load
         self.port = free_port()
         self.pid = None
+        self.is_warm = False
         # Broker settings for the next start, as KEY=VALUE.
         self.settings = ()
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -97,9 +114,25 @@ class Broker:
     def bootstrap(self):
         return f"127.0.0.1:{self.port}"
 
+    @property
+    def log(self):
+        return self.directory / "log"
+
     def start(self, *probe):
         """Starts the broker and returns the metrics of the `start` load, such as ms to the first record."""
         raise NotImplementedError
+
+    def all_settings(self):
+        return (PROMPT_DELETION, *self.settings)
+
+    def start_command(self, command, topic, probe):
+        """Lets the generator run `command`, so that it can time the start."""
+        figures = self.run("start", topic, "--limit-seconds", 180, *probe, "--", *command, limit=900, log=self.log)
+        self.pid = figures["pid"]
+        return figures
+
+    def format(self):
+        """Prepares an empty directory for a timed start; nothing by default."""
 
     def kill(self):
         """Kills the broker, simulating a process crash."""
@@ -118,6 +151,23 @@ class Broker:
         shutil.rmtree(self.directory, ignore_errors=True)
         self.directory.mkdir(parents=True, exist_ok=True)
 
+    def discard(self):
+        """Kills the broker if it runs, and removes its data."""
+        if self.pid is not None and not gone(self.pid):
+            self.kill()
+        self.pid, self.is_warm = None, False
+        self.wipe()
+
+    def delete(self, topic):
+        """Deletes a topic, and waits until its files are gone and the disk is idle."""
+        self.run("delete-topic", topic)
+        # Highwater renames a deleted partition to ~ID-N, and Kafka to NAME.ID-delete.
+        remains = re.compile(rf"{re.escape(topic)}-\d+|~.*|.*-delete")
+        deadline = time.monotonic() + DELETE_SECONDS_MAX
+        while any(map(remains.fullmatch, os.listdir(self.directory / "data"))) and time.monotonic() < deadline:
+            time.sleep(0.05)
+        os.sync()
+
     def run(self, load, topic, *arguments, **options):
         target = ("--bootstrap", self.bootstrap, "--topic", topic)
         return self.load(load, *target, *arguments, **options)
@@ -131,6 +181,9 @@ class Broker:
     def before_memory_peak(self):
         """Prepares for a measurement of additional memory; nothing by default."""
 
+    def clear_tail_cache(self):
+        """Makes later fetches read the log, as they would long after the records were produced."""
+
     def drop_page_cache(self):
         """Writes the data to disk and drops it from the page cache."""
         for path in self.directory.rglob("*"):
@@ -141,10 +194,6 @@ class Broker:
             except (IsADirectoryError, FileNotFoundError):
                 # A directory, or a deleted topic that the broker removes meanwhile.
                 pass
-
-    def disk_bytes(self):
-        """Returns the allocated size of the data in bytes; Kafka's index files are mostly sparse."""
-        return sum(path.stat().st_blocks * 512 for path in self.directory.rglob("*") if path.is_file())
 
 
 class Highwater(Broker):
@@ -166,18 +215,17 @@ class Highwater(Broker):
         if not any(setting.startswith("listeners=") for setting in self.settings):
             command += ("--kafka", self.bootstrap)
         command += tuple(self.more_arguments)
-        command += tuple(f"-c{setting}" for setting in self.settings)
-        figures = self.run("start", topic, *probe, "--", *command, limit=900)
-        self.pid = figures["pid"]
-        return figures
+        command += tuple(f"-c{setting}" for setting in self.all_settings())
+        return self.start_command(command, topic, probe)
 
     def add_tls_listener(self, port, keystore):
         """Takes effect at the next start. `keystore` is a PEM file with the key and the certificate."""
         self.settings = (f"listeners=PLAINTEXT://{self.bootstrap},SSL://127.0.0.1:{port}",
                          "ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}")
 
-    def format(self):
-        """Does nothing: Highwater creates its data directory at startup, within the measured time."""
+    def clear_tail_cache(self):
+        self.stop()
+        self.start()
 
     def before_cold_read(self):
         """Stops the broker while the page cache is dropped: mapped files would stay in it."""
@@ -195,44 +243,3 @@ class Baseline(Highwater):
     """Another build of Highwater, which takes Kafka's place in the comparison."""
 
     side = "baseline"
-
-
-class Kafka(Broker):
-    """One Apache Kafka node, controller and broker, with its defaults and a 1 GiB heap."""
-
-    side = "kafka"
-    no_sync = ()
-    sync = ("--config", "flush.messages=1")
-    state_config = {False: f"flush.messages={2**63 - 1}", True: "flush.messages=1"}
-
-    def __init__(self, peer, directory, load):
-        super().__init__(directory, load)
-        self.peer = peer
-
-    def add_tls_listener(self, port, keystore):
-        listeners = f"PLAINTEXT://{self.bootstrap},CONTROLLER://127.0.0.1:{self.port + 1},SSL://127.0.0.1:{port}"
-        self.settings = (f"listeners={listeners}", "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,"
-                         "CONTROLLER:PLAINTEXT,SSL:SSL", "ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}")
-
-    def format(self):
-        """Formats the data directory with Kafka's tool; this is not counted in the cold start."""
-        with open(self.directory / "peer.log", "ab") as log:
-            start = [self.peer, "start", str(self.directory), str(self.port)]
-            # The script times out on a slow startup, but the process keeps running and `stop` finds it.
-            subprocess.run(start, check=False, stdout=log, stderr=log, timeout=300)
-            stop = [self.peer, "stop", str(self.directory)]
-            subprocess.run(stop, check=True, stdout=log, stderr=log, timeout=120)
-
-    def start(self, *probe, topic="first"):
-        (self.directory / "log").unlink(missing_ok=True)
-        with open(self.directory / "peer.log", "ab") as log:
-            start = [self.peer, "start", str(self.directory), str(self.port), *self.settings]
-            process = subprocess.Popen(start, stdout=log, stderr=log)
-        figures = self.run("start", topic, "--limit-seconds", 300, *probe, limit=900)
-        process.wait(timeout=300)
-        self.pid = int((self.directory / "pid").read_text())
-        return figures
-
-    def before_cold_read(self):
-        """Does not restart: Kafka does not mmap the files it serves, and would lose its JIT-compiled code."""
-        self.drop_page_cache()

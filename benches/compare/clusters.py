@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 
+import kafka
 from brokers import Failed, await_end, free_port, gone
 
 # Kafka counts as warm when its last bursts differ by less than this from each other.
@@ -57,9 +58,10 @@ class HighwaterCluster(Cluster):
     no_sync = ("--config", "durability=replicated")
     sync = ("--config", "durability=fsync")
 
-    def __init__(self, binary, directory, load):
+    def __init__(self, binary, directory, load, settings=()):
         super().__init__(directory, load)
         self.binary = binary
+        self.settings = settings
 
     def start(self):
         self.ports = [free_port() for _ in range(3)]
@@ -74,7 +76,7 @@ class HighwaterCluster(Cluster):
         with open(directory / "log", "ab") as log:
             command = [self.binary, "start", "--data-dir", directory / "data", "--node-id", str(node),
                        "--kafka", f"127.0.0.1:{port}", "--cluster", nodes,
-                       "--internal", f"127.0.0.1:{port + 1}"]
+                       "--internal", f"127.0.0.1:{port + 1}", *(f"-c{setting}" for setting in self.settings)]
             return subprocess.Popen(command, stdout=log, stderr=log).pid
 
     def end_node(self, node, how):
@@ -121,6 +123,16 @@ class KafkaCluster(Cluster):
         self.peer = peer
 
     def start(self):
+        if self.peer:
+            self.start_by_script()
+            return
+        ports = [free_port() for _ in range(3)]
+        self.bootstrap = f"127.0.0.1:{ports[0]}"
+        for node, command in [(node, kafka.prepare_node(self.directory / str(node), ports, node, ())) for node in (1, 2, 3)]:
+            with open(self.directory / str(node) / "log", "ab") as log:
+                self.pids.append(subprocess.Popen(command, stdout=log, stderr=log).pid)
+
+    def start_by_script(self):
         # The script assigns node N the port PORT + 10 (N - 1) and the next one.
         port = free_port()
         self.directory.mkdir(parents=True)
@@ -133,12 +145,12 @@ class KafkaCluster(Cluster):
 
 def await_three(side):
     """Waits until a topic with replication factor 3 can be created."""
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + 120
     while True:
         try:
             return side.run("create-topics", "first", "--replicas", 3)
         except Failed:
-            if time.monotonic() > deadline:
+            if time.monotonic() > deadline or any(map(gone, side.pids)):
                 raise
             time.sleep(0.2)
 
@@ -167,13 +179,14 @@ def cluster(bench):
     """
     bench.stop()
     sides = [HighwaterCluster(bench.options.highwater, bench.directory / "highwater-3", bench.load)]
-    if bench.options.kafka_peer:
+    if bench.options.kafka:
         sides.append(KafkaCluster(bench.options.kafka_peer, bench.directory / "kafka-3", bench.load))
     for side in sides:
         try:
             side.start()
             await_three(side)
-            warm_up(side)
+            if not bench.options.smoke:
+                warm_up(side)
             for turn in range(2 * bench.options.rounds):
                 for words, configs in (("nosync", side.no_sync), ("sync", side.sync)):
                     measure(bench, side, words, turn, REPLICATED + configs)

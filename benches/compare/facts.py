@@ -1,11 +1,15 @@
 """Collects the machine and run details that are published with the results."""
 
 import datetime
+import hashlib
 import os
 import pathlib
 import platform
 import shutil
 import subprocess
+import tempfile
+
+import kafka
 
 
 def first(path, prefix):
@@ -15,26 +19,40 @@ def first(path, prefix):
     return "unknown"
 
 
+def output(*command):
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, cwd=kafka.ROOT)
+    return done.stdout.strip() if done.returncode == 0 else ""
+
+
 def commit():
-    command = ["git", "rev-parse", "--short", "HEAD"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return done.stdout.strip() or "unknown"
+    """Returns the checked-out commit, marked if files other than documentation differ from it."""
+    changed = output("git", "status", "--porcelain", "--untracked-files=no", "--", ":!docs", ":!*.md")
+    return (output("git", "rev-parse", "--short", "HEAD") or "unknown") + (" (modified)" if changed else "")
+
+
+def kafka_name(options):
+    if not options.kafka:
+        return None
+    if options.kafka_peer:
+        return "Apache Kafka"
+    return f"Apache Kafka {kafka.version()} on JDK {output('java', '--version').split()[1]}"
 
 
 def gather(options):
     memory_gib = int(first("/proc/meminfo", "MemTotal").split()[0]) / 1024 / 1024
+    directory = os.path.abspath(options.dir or tempfile.gettempdir())
+    sizes = ("nice", "seconds", "burst_mb", "rounds", "read_mb", "logs_mb", "restart_mb")
     return {
         "date": datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         "commit": commit(),
+        "binary_sha256": hashlib.sha256(pathlib.Path(options.highwater).read_bytes()).hexdigest(),
+        "kafka": kafka_name(options),
         "cpu": first("/proc/cpuinfo", "model name"),
         "cores": os.cpu_count(),
         "memory_gib": round(memory_gib, 1),
-        "disk_free_gb": round(shutil.disk_usage(options.dir or "/tmp").free / 1e9),
-        "kernel": platform.release(),
+        "file_system": output("df", "--output=fstype", directory).split()[-1],
+        "disk_free_gb": round(shutil.disk_usage(directory).free / 1e9),
+        "kernel": platform.release().split("-")[0],
         "load_average": [round(load, 1) for load in os.getloadavg()],
-        "nice": options.nice,
-        "seconds": options.seconds,
-        "burst_mb": options.burst_mb,
-        "rounds": options.rounds,
-        "restart_mb": options.restart_mb,
+        **{name: getattr(options, name) for name in sizes},
     }

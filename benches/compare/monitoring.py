@@ -53,7 +53,7 @@ def metrics(bench):
         requests = side.measured("requests", "metrics", "--warmup", 0.3, "--seconds", options.seconds,
                                  "--batch-bytes", 0, "--record-bytes", 100, "--connections", 50, "--in-flight", 1)
         bench.fresh(side, "metrics", side.no_sync)
-        return {"requests": requests, "batches": bench.produce(side, "metrics", 1024, side.no_sync)}
+        return {"requests": requests, "batches": bench.produce(side, "metrics")}
 
     try:
         for side in set(cases.values()):

@@ -1,109 +1,25 @@
 """The rows of the comparison, in the order in which they run."""
 
+import concurrent.futures
 import os
-import sys
 import time
 
 import mqtt
-from brokers import Baseline, Highwater, Kafka, Load
-from clusters import FLAT, catch_up, cluster, scale
+from brokers import Failed, allocated_bytes
+from clusters import catch_up, cluster, scale
+from machine import machine
 from monitoring import metrics
 from security import acls, tls
+from storage import logs, packing, replication
 
-# Parameters of the produce rows, as documented in docs/benchmarks.md.
-PARTITIONS = 8
-CONNECTIONS = 4
-IN_FLIGHT = 5
-
-RECORD_BYTES = (100, 1024, 10240)
-
-WARM_SECONDS_MAX = 90
+SEALED_SEGMENT_BYTES = 16 << 20
+# Highwater's tail cache holds the last 64 MiB, so a fetch row reads only the first half of its topic.
+BEYOND_TAIL_CACHE = ("--fraction", 0.5)
+LOADED_MB_S = 50
 
 TXN_PRODUCERS = (1, 16)
 # Kafka commits few transactions a second, so its JIT needs a long warm-up.
 TXN_WARM_SECONDS = 30
-
-
-class Bench:
-    """Holds both brokers and the measurements so far."""
-
-    def __init__(self, options, directory):
-        self.options = options
-        self.directory = directory
-        self.load = Load(options.load)
-        self.sides = [Highwater(options.highwater, directory / "highwater", self.load)]
-        if options.baseline:
-            self.sides.append(Baseline(options.baseline, directory / "baseline", self.load))
-        elif options.kafka_peer:
-            self.sides.append(Kafka(options.kafka_peer, directory / "kafka", self.load))
-        self.measurements = []
-        self.failures = []
-        self.warm = False
-
-    def record(self, row, side, figures):
-        self.measurements.append({"row": row, "side": side.side, **figures})
-        shown = {key: value for key, value in figures.items() if key in SHOWN}
-        print(f"   {row} {side.side}: {shown}", file=sys.stderr, flush=True)
-
-    def turns(self, cases=None):
-        """The brokers, or other `cases`, in A B B A order, once per round."""
-        cases = cases or self.sides
-        for _ in range(self.options.rounds):
-            yield from cases
-            yield from reversed(cases)
-
-    def stop(self):
-        for side in self.sides:
-            side.stop()
-            side.wipe()
-        self.warm = False
-
-    def running(self):
-        """Makes sure that both brokers run and are warm."""
-        for side in self.sides:
-            if side.pid is None:
-                side.wipe()
-                side.start()
-                self.warm = False
-        if not self.warm:
-            for side in self.sides:
-                self.warm_up(side)
-            self.warm = True
-
-    def warm_up(self, side):
-        """Runs bursts of each kind until the CPU cost of the last three is stable."""
-        begun, costs = time.monotonic(), []
-        while time.monotonic() - begun < WARM_SECONDS_MAX:
-            for record_bytes in (100, 1024):
-                figures = self.produce(side, "warm", record_bytes, side.no_sync, seconds=1.5)
-            side.measured("fetch", "warm", "--warmup", 0, "--seconds", 1)
-            side.measured("requests", "warm", "--warmup", 0, "--seconds", 1, "--batch-bytes", 0,
-                          "--record-bytes", 100, "--connections", 50, "--in-flight", 1)
-            costs.append(figures["broker_cpu_s_gb"])
-            last = costs[-3:]
-            if self.options.quick and side.side != "kafka":
-                break
-            if len(last) == 3 and max(last) < (1 + FLAT) * min(last):
-                break
-        print(f"   warm {side.side}: CPU s/GB {costs}", file=sys.stderr, flush=True)
-        side.run("create-topics", "warm", "--delete", "--partitions", PARTITIONS)
-
-    def produce(self, side, topic, record_bytes, configs, *more, seconds=None, warmup=0.3,
-                connections=CONNECTIONS, in_flight=IN_FLIGHT):
-        """One burst of 64 KiB batches, bounded in time and bytes."""
-        seconds = seconds or self.options.seconds
-        return side.measured(
-            "produce", topic, "--partitions", PARTITIONS, *configs, "--warmup", warmup,
-            "--seconds", seconds, "--bytes", self.options.burst_mb * 1_000_000,
-            "--record-bytes", record_bytes, "--connections", connections,
-            "--in-flight", in_flight, *more,
-        )
-
-    def fresh(self, side, topic, configs=(), partitions=PARTITIONS):
-        """Recreates the topic so that data from earlier bursts does not fill the disk."""
-        side.run("create-topics", topic, "--delete", "--partitions", partitions, *configs)
-        # Deleted files are removed in the background.
-        time.sleep(0.2)
 
 
 def start(bench):
@@ -111,62 +27,78 @@ def start(bench):
 
     Kafka's directory is formatted beforehand. The record goes to an auto-created topic.
     """
+    bench.stop()
     for side in bench.sides * bench.options.starts:
-        side.stop()
-        side.wipe()
         side.format()
-        figures = side.start()
-        bench.record("start", side, figures)
+        os.sync()
+        bench.record("start", side, side.start())
         time.sleep(5)
         bench.record("idle_memory", side, side.usage())
-        side.stop()
+        side.discard()
+
+
+def bursts(bench, row, *arguments, sync=False, partitions=8, **options):
+    """Measures `bench.produce` in turns, each on a new topic."""
+    bench.running()
+    for side in bench.turns():
+        with bench.topic([side], row, sync=sync, partitions=partitions):
+            bench.record(row, side, bench.produce(side, row, *arguments, "--acks", "all" if sync else 1, **options))
 
 
 def produce(bench):
-    """MB/s and broker CPU of 64 KiB batches; no fsync, and fsync before the acknowledgement."""
+    """64 KiB batches without fsync: 1 KiB records, 100 B records, and 1 KiB records with zstd."""
+    for record_bytes in (1024, 100):
+        bursts(bench, f"produce_nosync_{record_bytes}", "--record-bytes", record_bytes)
+    bursts(bench, "produce_zstd", "--codec", "zstd")
+
+
+def produce_partitions(bench):
+    """64 KiB batches of 1 KiB records to 1,000 partitions, without fsync."""
     bench.running()
-    for sync in (False, True):
-        for record_bytes in RECORD_BYTES:
-            row = f"produce_{'sync' if sync else 'nosync'}_{record_bytes}"
-            for side in bench.turns():
-                configs = side.sync if sync else side.no_sync
-                bench.fresh(side, row, configs)
-                acks = ("--acks", "all" if sync else "1")
-                bench.record(row, side, bench.produce(side, row, record_bytes, configs, *acks))
-            for side in bench.sides:
-                bench.fresh(side, row, partitions=1)
+    # Kafka takes long to create and delete these partitions, so all turns use the same topic.
+    with bench.topic(bench.sides, "wide", partitions=1000) as topic:
+        for side in bench.turns():
+            os.sync()
+            bench.record("produce_partitions_1000", side, bench.produce(side, topic))
+
+
+def produce_lz4(bench):
+    """64 KiB batches of 1 KiB records with lz4, without fsync."""
+    bursts(bench, "produce_lz4", "--codec", "lz4")
+
+
+def produce_sync(bench):
+    """64 KiB batches with fsync before the acknowledgement."""
+    for record_bytes in (100, 1024, 10240):
+        bursts(bench, f"produce_sync_{record_bytes}", "--record-bytes", record_bytes, sync=True)
 
 
 def produce_sync_many(bench):
     """fsync before the acknowledgement: 64 producers with one request each, 32 partitions."""
-    bench.running()
-    for side in bench.turns():
-        bench.fresh(side, "many_sync", side.sync, partitions=32)
-        figures = bench.produce(side, "many_sync", 1024, side.sync, "--acks", "all",
-                                "--batch-bytes", 16384, connections=64, in_flight=1)
-        bench.record("produce_sync_many", side, figures)
+    bursts(bench, "produce_sync_many", "--batch-bytes", 16384, sync=True, partitions=32, connections=64, in_flight=1)
 
 
-def produce_compressed(bench):
-    """Compressed 64 KiB batches of 1 KiB records; MB/s count the values before compression."""
+def single_records(bench, row, connections, seconds=None):
     bench.running()
-    for codec in ("lz4", "zstd"):
-        row = f"produce_{codec}"
+    with bench.topic(bench.sides, row):
         for side in bench.turns():
-            bench.fresh(side, row, side.no_sync)
-            figures = bench.produce(side, row, 1024, side.no_sync, "--codec", codec)
-            bench.record(row, side, figures)
+            bench.record(row, side, bench.requests(side, row, connections, seconds))
 
 
 def requests(bench):
     """One 100 B record per request, 50 connections, one request in flight on each."""
-    bench.running()
-    for side in bench.turns():
-        bench.fresh(side, "requests", side.no_sync)
-        figures = side.measured("requests", "requests", "--warmup", 0.5, "--seconds",
-                                bench.options.seconds, "--batch-bytes", 0, "--record-bytes", 100,
-                                "--connections", 50, "--in-flight", 1)
-        bench.record("requests", side, figures)
+    single_records(bench, "requests", 50)
+
+
+def sweeps(bench):
+    """The other points of the plots of CPU against partitions, connections and record size."""
+    seconds = bench.options.seconds / 2
+    for count in (1, 100):
+        bursts(bench, f"produce_partitions_{count}", partitions=count, seconds=seconds)
+    for count in (1, 8, 200, 1000):
+        single_records(bench, f"requests_{count}", count, seconds)
+    for size in (10, 10240, 102400):
+        bursts(bench, f"produce_nosync_{size}", "--record-bytes", size, seconds=seconds)
 
 
 def tail(bench):
@@ -175,46 +107,86 @@ def tail(bench):
     for consumers in (1, 10):
         row = f"tail_{consumers}"
         for side in bench.turns():
-            bench.fresh(side, row, side.no_sync)
-            figures = side.measured(
-                "tail", row, "--warmup", 0.5, "--seconds", bench.options.seconds,
-                "--consumers", consumers, "--mb-per-second", 40)
-            bench.record(row, side, figures)
+            with bench.topic([side], row):
+                figures = side.measured("tail", row, "--warmup", 0.5, "--seconds", bench.options.seconds,
+                                        "--consumers", consumers, "--mb-per-second", 40)
+                bench.record(row, side, figures)
+
+
+def fetched(side, topic, record_bytes, *arguments):
+    """Counts the bytes of values only: a Fetch response of Kafka may end with part of a batch."""
+    figures = side.measured("fetch", topic, *arguments)
+    if not figures["records"]:
+        raise Failed(f"fetched no records from {topic}")
+    gb = figures["records"] * record_bytes / 1e9
+    return {**figures, "mb_s": round(gb * 1e3 / figures["seconds"], 1),
+            "broker_cpu_s_gb": round(figures["broker_cpu_s"] / gb, 4)}
 
 
 def fetch(bench):
-    """One consumer reads 1 KiB records: repeatedly from the page cache, then from disk."""
+    """One consumer reads 1 KiB and 100 B records from the page cache, from active and from sealed segments."""
     bench.running()
-    for side in bench.turns():
-        bench.fresh(side, "read", side.no_sync)
-        bench.produce(side, "read", 1024, side.no_sync, seconds=60, warmup=0)
-        figures = side.measured("fetch", "read", "--again", "--warmup", 0.3,
-                                "--seconds", bench.options.seconds)
-        bench.record("fetch_hot", side, figures)
-        side.before_cold_read()
-        figures = side.measured("fetch", "read", "--warmup", 0, "--seconds", 60)
-        bench.record("fetch_cold", side, figures)
+    for record_bytes in (1024, 100):
+        for kind, settings in (("active", ()), ("sealed", (f"segment.bytes={SEALED_SEGMENT_BYTES}",))):
+            with bench.topic(bench.sides, f"fetch_{kind}_{record_bytes}", *settings) as row:
+                for side in bench.sides:
+                    bench.fill(side, row, bench.options.read_mb, "--record-bytes", record_bytes)
+                for side in bench.turns():
+                    bench.record(row, side, fetched(side, row, record_bytes, "--again", *BEYOND_TAIL_CACHE,
+                                                    "--warmup", 0.5, "--seconds", bench.options.seconds / 2))
+
+
+def fetch_cold(bench):
+    """One consumer reads 1 KiB records from disk."""
+    bench.running()
+    with bench.topic(bench.sides, "fetch_cold") as row:
+        for side in bench.sides:
+            bench.fill(side, row, bench.options.read_mb)
+        for side in bench.turns():
+            side.before_cold_read()
+            bench.record(row, side, fetched(side, row, 1024, "--warmup", 0, "--seconds", 60))
+
+
+def e2e_span(bench):
+    """Returns the warm-up and the measured seconds of an end-to-end row."""
+    return 1, bench.options.seconds * 5 / 3
+
+
+def latency(bench, side, row, *arguments):
+    warmup, seconds = e2e_span(bench)
+    return side.measured("e2e", row, "--warmup", warmup, "--seconds", seconds, *arguments)
 
 
 def e2e(bench):
     """End-to-end latency at 1,000 messages of 100 B a second, open loop, acks=1, no fsync."""
     bench.running()
-    for side in bench.turns():
-        bench.fresh(side, "e2e", side.no_sync, partitions=1)
-        seconds = max(5.0, bench.options.seconds)
-        figures = side.measured("e2e", "e2e", "--warmup", 2, "--seconds", seconds)
-        bench.record("e2e", side, figures)
+    with bench.topic(bench.sides, "e2e", partitions=1) as row:
+        for side in bench.turns():
+            bench.record(row, side, latency(bench, side, row))
+
+
+def e2e_loaded(bench):
+    """As e2e, while another topic is written at 50 MB/s and one consumer reads a third at full speed."""
+    bench.running()
+    span = ("--warmup", 0, "--seconds", sum(e2e_span(bench)) + 0.3)
+    with bench.topic(bench.sides, "backlog"), bench.topic(bench.sides, "e2e_loaded", partitions=1) as row:
+        for side in bench.sides:
+            bench.fill(side, "backlog", bench.options.read_mb)
+        for side in bench.turns():
+            with bench.topic([side], "bulk"), concurrent.futures.ThreadPoolExecutor() as pool:
+                writer = pool.submit(side.run, "produce", "bulk", *span, "--mb-per-second", LOADED_MB_S)
+                reader = pool.submit(side.run, "fetch", "backlog", *span, "--again", *BEYOND_TAIL_CACHE)
+                figures = latency(bench, side, row)
+                bench.record(row, side, {**figures, "writer_mb_s": writer.result()["mb_s"],
+                                         "reader_mb_s": reader.result()["mb_s"]})
 
 
 def e2e_sync(bench):
     """As e2e, with fsync before the acknowledgement and before a consumer sees the message."""
     bench.running()
-    for side in bench.turns():
-        bench.fresh(side, "e2e_sync", side.sync, partitions=1)
-        seconds = max(5.0, bench.options.seconds)
-        figures = side.measured("e2e", "e2e_sync", "--warmup", 2, "--seconds", seconds,
-                                "--acks", "all", "--rate", 200)
-        bench.record("e2e_sync", side, figures)
+    with bench.topic(bench.sides, "e2e_sync", sync=True, partitions=1) as row:
+        for side in bench.turns():
+            bench.record(row, side, latency(bench, side, row, "--acks", "all", "--rate", 200))
 
 
 def transactions(bench):
@@ -241,7 +213,9 @@ def compaction(bench):
 
     def compact(side, mb):
         configs = ("--config", f"segment.bytes={128 << 20}", "--config", "file.delete.delay.ms=0")
-        bench.fresh(side, "compaction", (*side.no_sync, *configs), partitions=1)
+        # Not by `bench.fresh`, which writes a record: the topic must be empty.
+        side.run("create-topics", "compaction", "--delete", *side.no_sync, *configs)
+        time.sleep(0.5)
         size = ("--bytes", mb * 1_000_000, "--keys", mb * 1_000)
         side.run("compaction", "compaction", "fill", *size)
         os.sync()
@@ -265,40 +239,32 @@ def compaction(bench):
 
 
 def restart(bench):
-    """kill -9 under load with 1,000 partitions; time from startup until every partition responds."""
+    """kill -9 under load with 1,000 partitions, and a clean stop; time from startup until every partition responds."""
+    bench.stop()
     for side in bench.sides:
-        side.stop()
-        side.wipe()
-        side.start()
-        figures = side.run("create-topics", "many", "--partitions", 1000, *side.no_sync)
-        bench.record("create_1000", side, figures)
-        mb = bench.options.restart_mb
-        side.measured("produce", "many", "--connections", 4, "--in-flight", 5, "--warmup", 0,
-                      "--seconds", 300, "--bytes", mb * 1_000_000, "--batch-bytes", 65536)
-        bench.record("loaded_memory", side, side.usage())
-        bench.record("disk", side, {"disk_bytes": side.disk_bytes(), "payload_bytes": mb * 1e6})
-        under_load = bench.load.background(
-            "produce", "--bootstrap", side.bootstrap, "--topic", "many", "--seconds", 30)
-        time.sleep(1.0)
-        side.kill()
-        under_load.wait(timeout=120)
-        for row, end in (("restart_crash", lambda: None), ("restart_clean", side.stop)):
-            end()
-            figures = side.start("--all-partitions", topic="many")
-            bench.record(row, side, {**figures, "cpu_s": side.usage()["cpu_s"]})
-        side.stop()
-        side.wipe()
-    bench.warm = False
+        try:
+            side.start()
+            bench.record("create_1000", side, side.run("create-topics", "many", "--partitions", 1000, *side.no_sync))
+            side.run("start", "many", "--all-partitions")
+            bench.fill(side, "many", bench.options.restart_mb)
+            bench.record("loaded_memory", side, side.usage())
+            bench.record("disk", side, {"disk_bytes": allocated_bytes(side.directory)})
+            # Kafka's restarts take most of a minute, so they are measured once.
+            for _ in range(1 if side.side == "kafka" else bench.options.starts):
+                under_load = bench.load.background(
+                    "produce", "--bootstrap", side.bootstrap, "--topic", "many", "--seconds", 30)
+                time.sleep(1.0)
+                side.kill()
+                under_load.wait(timeout=120)
+                for row in ("restart_crash", "restart_clean"):
+                    side.stop()
+                    figures = side.start("--all-partitions", topic="many")
+                    bench.record(row, side, {**figures, "cpu_s": side.usage()["cpu_s"]})
+        finally:
+            side.discard()
 
 
 ROWS = {row.__name__: row for row in (
-    start, produce, produce_sync_many, produce_compressed, requests, tail, fetch, e2e, e2e_sync,
-    transactions, compaction, tls, acls, metrics, restart, cluster, catch_up, scale, *mqtt.ROWS)}
-
-# The figures that a run prints after each measurement.
-SHOWN = {"mb_s", "mb_cpu_s", "broker_cpu_s_mreq",
-         "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mrec", "p50_ms",
-         "p99_ms", "p999_ms", "late_p99_ms", "rss_mib", "cpu_s", "acknowledged_ms", "answered_ms",
-         "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
-         "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib",
-         "transactions_s", "retries", "broker_cpu_us", "broker_cpu_s", "extra_anon_mib", "restart_s"}
+    machine, replication, start, restart, produce, produce_lz4, produce_sync, produce_sync_many, requests, e2e,
+    e2e_loaded, e2e_sync, tail, fetch, fetch_cold, logs, packing, sweeps, produce_partitions, transactions,
+    compaction, tls, acls, metrics, cluster, catch_up, scale, *mqtt.ROWS)}

@@ -24,7 +24,7 @@ def tls(bench):
     def burst(side, seconds):
         listener = ("--tls-port", ports[side], "--tls-ca", files / "ca.pem")
         bench.fresh(side, "tls", side.no_sync)
-        produced = bench.produce(side, "tls", 1024, side.no_sync, *listener, seconds=seconds, warmup=0.1)
+        produced = bench.produce(side, "tls", *listener, seconds=seconds, warmup=0.1)
         fetched = side.measured("fetch", "tls", *listener, "--again", "--warmup", 0.3, "--seconds", seconds)
         return produced, fetched
 
@@ -34,7 +34,7 @@ def tls(bench):
         while time.monotonic() - begun < TLS_WARM_SECONDS_MAX:
             costs.append([figures["broker_cpu_s_gb"] for figures in burst(side, bench.options.seconds)])
             is_flat = len(costs) >= 3 and all(max(last) < (1 + FLAT) * min(last) for last in zip(*costs[-3:]))
-            if is_flat and time.monotonic() - begun > TLS_WARM_SECONDS_MIN or side.side != "kafka":
+            if is_flat and time.monotonic() - begun > TLS_WARM_SECONDS_MIN or side.side != "kafka" or bench.options.smoke:
                 break
         print(f"   warm {side.side}: CPU s/GB of produce and fetch {costs}", file=sys.stderr, flush=True)
 

@@ -2,45 +2,39 @@
 
 import statistics
 
+import goals
 import mqtt
 from security import ACL_COUNT
 
 # A row loses against another build of Highwater if it is worse by more than this share.
 BASELINE_TOLERANCE = 0.05
 
+PUBLISHED_LINES = [line._replace(description=f"{heading}, {line.description}")
+                   for heading, lines in goals.SECTIONS.items() for line in lines]
+
+# The lines that docs/benchmarks.md does not show (goals.py has the others):
 # row, metric, description, unit, whether higher is better
 LINES = [
-    ("start", "acknowledged_ms", "cold start to the first acknowledged record", "ms", False),
-    ("idle_memory", "rss_mib", "idle memory (VmRSS)", "MiB", False),
     ("idle_memory", "cpu_s", "CPU of the start and 5 s of idling", "s", False),
     *[
-        (f"produce_{sync}_{size}", figure, f"produce {name}, {words}: {label}", unit, more)
-        for sync, words in (("nosync", "no fsync"), ("sync", "fsync before ack"))
-        for size, name in ((100, "100 B"), (1024, "1 KiB"), (10240, "10 KiB"))
+        (row, figure, f"produce {name}: {label}", unit, more)
+        for row, name in (
+            ("produce_lz4", "1 KiB, lz4"), ("produce_sync_100", "100 B, fsync before ack"),
+            ("produce_sync_1024", "1 KiB, fsync before ack"), ("produce_sync_10240", "10 KiB, fsync before ack"),
+        )
         for figure, label, unit, more in (
             ("mb_s", "rate", "MB/s", True),
             ("broker_cpu_s_gb", "broker CPU", "s/GB", False),
             ("p99_ms", "ack p99", "ms", False),
         )
     ],
-    ("produce_sync_many", "mb_s", "produce, fsync, 64 producers, 32 partitions: rate", "MB/s", True),
-    ("produce_sync_many", "broker_cpu_s_gb", "the same: broker CPU", "s/GB", False),
-    ("produce_sync_many", "p99_ms", "the same: ack p99", "ms", False),
-    ("produce_lz4", "mb_s", "produce 1 KiB, lz4: rate before compression", "MB/s", True),
-    ("produce_lz4", "broker_cpu_s_gb", "the same: broker CPU", "s/GB", False),
-    ("produce_zstd", "mb_s", "produce 1 KiB, zstd: rate before compression", "MB/s", True),
-    ("produce_zstd", "broker_cpu_s_gb", "the same: broker CPU", "s/GB", False),
-    ("requests", "requests_s", "1 record a request, 50 connections: rate", "requests/s", True),
-    ("requests", "broker_cpu_s_mreq", "the same: broker CPU", "s/M requests", False),
-    ("requests", "p99_ms", "the same: ack p99", "ms", False),
+    *[(row, figure, f"{title}; {axis}: {label}", "", False)
+      for title, axis, figure, points in goals.PLOTS for _, label, row in points],
+    ("requests", "p99_ms", "1 record a request, 50 connections: ack p99", "ms", False),
     ("tail_1", "mb_s", "tail fetch, 1 consumer at 40 MB/s produced: rate", "MB/s", True),
     ("tail_1", "broker_cpu_s_gb", "the same: broker CPU, both directions", "s/GB", False),
     ("tail_10", "mb_s", "tail fetch, 10 consumers at 40 MB/s produced: rate", "MB/s", True),
     ("tail_10", "broker_cpu_s_gb", "the same: broker CPU, both directions", "s/GB", False),
-    ("fetch_hot", "mb_s", "hot fetch 1 KiB, 1 consumer: rate", "MB/s", True),
-    ("fetch_hot", "broker_cpu_s_gb", "the same: broker CPU", "s/GB", False),
-    ("fetch_cold", "mb_s", "cold fetch 1 KiB, 1 consumer: rate", "MB/s", True),
-    ("fetch_cold", "broker_cpu_s_gb", "the same: broker CPU", "s/GB", False),
     *[
         (row, figure, f"{name}: {label}", unit, False)
         for row, name in (
@@ -80,10 +74,7 @@ LINES = [
     ],
     ("create_1000", "answered_ms", "create a topic of 1,000 partitions", "ms", False),
     ("loaded_memory", "anon_mib", "memory under 1,000 partitions after load (RssAnon)", "MiB", False),
-    ("restart_crash", "acknowledged_ms", "kill -9 and start, 1,000 partitions: first record", "ms", False),
-    ("restart_crash", "answered_ms", "the same: every partition responds", "ms", False),
-    ("restart_crash", "cpu_s", "the same: broker CPU", "s", False),
-    ("restart_clean", "answered_ms", "clean restart, 1,000 partitions: every partition responds", "ms", False),
+    ("restart_crash", "cpu_s", "restart after kill -9, 1,000 partitions: broker CPU", "s", False),
     ("disk", "disk_bytes", "bytes in the data directory after --restart-mb of 1 KiB records", "bytes", False),
 ]
 
@@ -272,7 +263,7 @@ def quotient(ours, theirs):
 
 def cells(ours, theirs):
     ratio = quotient(ours, theirs)
-    return [cell(ours), cell(theirs), "-" if ratio is None else f"{ratio:.2f}x"]
+    return [cell(ours), cell(theirs), "-" if ratio is None else f"{ratio:.{3 if ratio < 0.1 else 2}f}x"]
 
 
 def render(head, rows):
@@ -292,7 +283,9 @@ def kafka_table(result):
     peer = kafka_peer(result)
     tolerance = BASELINE_TOLERANCE if peer == "baseline" else 0
     rows = []
-    for row, figure, words, unit, more in LINES:
+    # The goals are relative to Kafka, so a comparison with another build shows the published lines here.
+    published = [(*line[:4], line.higher_is_better) for line in PUBLISHED_LINES if peer == "baseline"]
+    for row, figure, words, unit, more in published + LINES:
         ours, theirs = (values(result, row, side, figure) for side in ("highwater", peer.lower()))
         if not ours and not theirs:
             continue
@@ -302,42 +295,53 @@ def kafka_table(result):
     return render(["row", "unit", "Highwater", peer, "ratio", ""], rows)
 
 
+def is_met(goal, ours, theirs):
+    """Whether Highwater's median meets the goal; None if it was not measured."""
+    subject, comparison, bound = goal
+    found = quotient(ours, theirs) if subject == "ratio" else statistics.median(ours) if ours else None
+    if found is None:
+        return None
+    return found >= bound if comparison == ">=" else found <= bound
+
+
 def judge(goal, ours, theirs):
-    """Returns the cells for the goal and for whether Highwater's median meets it."""
+    """Returns the cells for the goal and for whether it is met."""
     if goal is None:
         return ["", ""]
     subject, comparison, bound = goal
-    text = f"{comparison} {bound}{'x' if subject == 'ratio' else ''}"
-    found = quotient(ours, theirs) if subject == "ratio" else statistics.median(ours) if ours else None
-    if found is None:
-        return [text, "not measured"]
-    met = found >= bound if comparison == ">=" else found <= bound
-    return [text, "met" if met else "missed"]
+    verdict = {True: "reached", False: "missed", None: "not measured"}[is_met(goal, ours, theirs)]
+    return [f"{comparison} {bound}{'x' if subject == 'ratio' else ''}", verdict]
 
 
-def goal_table(result, lines, peer):
+def goal_table(result, lines, peer, subject="Highwater"):
     rows = []
     for row, figure, words, unit, goal in lines:
-        ours, theirs = (values(result, row, side, figure) for side in ("highwater", peer.lower()))
+        ours, theirs = (values(result, row, side.lower(), figure) for side in (subject, peer))
         if ours or theirs:
             rows.append([words, unit, *cells(ours, theirs), *judge(goal, ours, theirs)])
-    return render(["row", "unit", "Highwater", peer, "ratio", "goal", ""], rows)
+    return render(["row", "unit", subject, peer, "ratio", "goal", ""], rows)
+
+
+def failure_table(result):
+    failures = [[failure["row"], " ".join(failure["error"].split())[:200]] for failure in result["failures"]]
+    return render(["not measured", "error"], failures)
 
 
 def markdown(result):
     """Renders the tables and the run details as Markdown."""
     facts = result["facts"]
-    failures = [[failure["row"], " ".join(failure["error"].split())[:200]] for failure in result["failures"]]
     lines = [
         f"{facts['date']}, commit {facts['commit']}; {facts['cores']} cores of {facts['cpu']}, "
-        f"{facts['memory_gib']} GiB, kernel {facts['kernel']}; load average at the end "
+        f"{facts['memory_gib']} GiB, kernel {facts['kernel']}; load average at the start "
         f"{facts['load_average']}, nice {facts['nice']}. Bursts of {facts['seconds']} s or {facts['burst_mb']} MB, "
         f"A B B A x {facts['rounds']}; median (least-most).",
+        *goal_table(result, PUBLISHED_LINES if kafka_peer(result) == "Kafka" else [], "Kafka"),
+        *goal_table(result, goals.FEATURE_LINES, "off", "on"),
         *kafka_table(result),
         *goal_table(result, TXN_AND_COMPACTION_LINES, kafka_peer(result)),
         *goal_table(result, SECURITY_LINES, kafka_peer(result)),
         *goal_table(result, METRICS_LINES, kafka_peer(result)),
         *goal_table(result, MQTT_LINES, "mosquitto"),
-        *render(["not measured", "error"], failures),
+        *failure_table(result),
     ]
     return "\n".join(lines) + "\n"
