@@ -49,6 +49,7 @@ def ratio_bar(line, ours, theirs, y):
     times, middle = advantage(ratio), ratio_x(1)
     end, factor = ratio_x(times), max(times, 1 / times)
     label = f"{factor:.{2 if factor < 10 else 0}f}x {'better' if times >= 1 else 'worse'}"
+    label = "equal" if label.startswith("1.00x") else label
     elements = [
         text(28, y + 4, line.description),
         f'<rect x="{min(end, middle):.1f}" y="{y - 5}" width="{abs(end - middle):.1f}" height="10" '
