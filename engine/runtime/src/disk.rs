@@ -181,7 +181,7 @@ pub trait File: Clone + Send + Sync + 'static {
     /// fsync proves nothing: the caller must stop using the file and recover it from disk.
     fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static;
 
-    /// Declares that nothing more will be appended, and releases preallocated space.
+    /// Declares that nothing more will be appended.
     ///
     /// # Errors
     /// See [`DiskErrorKind`].

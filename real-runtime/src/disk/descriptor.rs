@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,7 +47,8 @@ struct State {
     /// The number of completed writes, and how many of them an fsync has covered.
     writes: u64,
     writes_synced: u64,
-    /// The error of an fsync before closing, which the next [`Descriptor::sync`] returns.
+    /// The error of a writeback or of an fsync before closing, which the next
+    /// [`Descriptor::sync`] returns.
     sync_error: Option<io::Error>,
 }
 
@@ -123,8 +126,42 @@ impl Descriptor {
         };
         self.sync_data(&file)?;
         let mut state = self.lock();
+        state.sync_error.take().map_or(Ok(()), Err)?;
         state.writes_synced = state.writes_synced.max(writes);
         Ok(())
+    }
+
+    /// Submits the dirty pages of `range` to the device. Makes nothing durable.
+    ///
+    /// Without a `WAIT` flag, `sync_file_range` does not consume the file's writeback error, so the
+    /// next fsync still reports a write that fails later.
+    pub(super) fn start_writeback(&self, range: Range<u64>) {
+        // A closed file has no unsynced writes.
+        let Some(file) = self.get_if_open() else {
+            return;
+        };
+        let (start, len) = (
+            range.start.cast_signed(),
+            (range.end - range.start).cast_signed(),
+        );
+        // SAFETY: a plain system call on a descriptor that `file` keeps open.
+        if unsafe {
+            libc::sync_file_range(file.as_raw_fd(), start, len, libc::SYNC_FILE_RANGE_WRITE)
+        } != 0
+        {
+            self.writeback_failed(io::Error::last_os_error());
+        }
+    }
+
+    /// Keeps `error` for the next fsync, unless it only says that the call is not available.
+    fn writeback_failed(&self, error: io::Error) {
+        if matches!(
+            error.raw_os_error(),
+            Some(libc::EIO | libc::ENOSPC | libc::EDQUOT)
+        ) {
+            self.distrust_page_cache();
+            self.lock().sync_error.get_or_insert(error);
+        }
     }
 
     /// Returns a map of at least `end` bytes, calling `create` if there is none.
@@ -177,10 +214,12 @@ impl Descriptor {
     }
 
     fn sync_data(&self, file: &File) -> io::Result<()> {
-        file.sync_data().inspect_err(|_| {
-            // Removed here, because the process may be killed before the engine sees the failure.
-            let _ = self.trust_file.as_ref().map(std::fs::remove_file);
-        })
+        file.sync_data().inspect_err(|_| self.distrust_page_cache())
+    }
+
+    /// Done here, because the process may be killed before the engine sees the failure.
+    fn distrust_page_cache(&self) {
+        let _ = self.trust_file.as_ref().map(std::fs::remove_file);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

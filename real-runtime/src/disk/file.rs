@@ -1,8 +1,8 @@
 //! An open, append-only file.
 //!
 //! The length is published after the bytes are in the page cache, so a reader that sees the length
-//! also sees the bytes. Space is preallocated for fast-growing files; preallocation never changes
-//! the visible length.
+//! also sees the bytes. Space is not preallocated: `fallocate` waits for the device while it
+//! holds the lock that appends need.
 
 use std::fs;
 use std::future::Future;
@@ -22,17 +22,10 @@ use super::files::{Inode, OpenFiles, Removed};
 use super::map::Map;
 use super::{RealDisk, lost_job};
 
-/// Preallocation starts once this many bytes have been appended since the file was opened.
-const RESERVE_AFTER_BYTES: u64 = 1024 * 1024;
-/// Each preallocation is the bytes appended so far divided by this, within the bounds below. This
-/// keeps many medium-sized files from occupying a multiple of their size.
-const RESERVE_SHARE: u64 = 8;
-const RESERVE_STEP_BYTES_MIN: u64 = 1024 * 1024;
-const RESERVE_STEP_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// No space is preallocated when the disk has less free space than this.
-const RESERVE_FREE_BYTES_MIN: u64 = 2 * 1024 * 1024 * 1024;
-/// No space is preallocated when more files than this are open: it would cost more than it gains.
-const RESERVE_FILES_MAX: usize = 2_000;
+/// Writeback starts for each completed range of this size, so that an fsync finds little to write
+/// and the device queue stays short. A multiple of the largest page cache folio: an append never
+/// touches a page under writeback, which could block.
+const WRITEBACK_BYTES: u64 = 4 * 1024 * 1024;
 /// Bytes to read ahead after a prefetched range.
 const AHEAD_BYTES: u64 = 1024 * 1024;
 /// Size of one readahead call; no larger than any kernel's default window.
@@ -57,15 +50,11 @@ pub(super) struct FileInner {
     /// Set after a partial write: the bytes after `len` are unknown and must be kept for recovery.
     failed: AtomicBool,
     read_only: bool,
-    writer: Mutex<WriterState>,
+    /// Held while the file is modified, for at most a system call or two.
+    writer: Mutex<()>,
     files: Arc<OpenFiles>,
     /// The last field, so that it is dropped after `descriptor`.
     removed: Mutex<Option<Removed>>,
-}
-
-struct WriterState {
-    appended: u64,
-    reserved_to: u64,
 }
 
 impl FileInner {
@@ -73,17 +62,10 @@ impl FileInner {
         descriptor: Arc<Descriptor>,
         path: &str,
         inode: Inode,
-        (len, allocated): (u64, u64),
+        len: u64,
         read_only: bool,
         files: &Arc<OpenFiles>,
     ) -> Self {
-        // A killed process does not release its preallocated space. A smaller surplus may be file
-        // system overhead.
-        let is_reserved = !read_only && allocated > len + RESERVE_STEP_BYTES_MIN / 2;
-        let writer = WriterState {
-            appended: 0,
-            reserved_to: if is_reserved { allocated } else { 0 },
-        };
         Self {
             descriptor,
             path: path.to_owned(),
@@ -92,7 +74,7 @@ impl FileInner {
             sealed: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             read_only,
-            writer: Mutex::new(writer),
+            writer: Mutex::default(),
             files: Arc::clone(files),
             removed: Mutex::default(),
         }
@@ -115,8 +97,7 @@ impl FileInner {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Locks the writer state. The lock is held for at most a system call or two.
-    fn writer(&self) -> MutexGuard<'_, WriterState> {
+    fn writer(&self) -> MutexGuard<'_, ()> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -167,50 +148,10 @@ impl FileInner {
             unsafe { libc::readahead(file.as_raw_fd(), at, len) };
         }
     }
-
-    /// Preallocates space after `end` for a fast-growing file. Best effort: errors are ignored.
-    fn reserve(&self, writer: &mut WriterState, end: u64, root: &std::path::Path) {
-        if writer.appended < RESERVE_AFTER_BYTES || end < writer.reserved_to {
-            return;
-        }
-        let free = super::files::free_bytes(root).unwrap_or(0);
-        let step = writer.appended / RESERVE_SHARE;
-        let step = step.clamp(RESERVE_STEP_BYTES_MIN, RESERVE_STEP_BYTES_MAX);
-        // Set before the checks below, so that a skipped preallocation is also retried only after
-        // another `step` bytes.
-        writer.reserved_to = end + step;
-        if free < RESERVE_FREE_BYTES_MIN || self.files.count() > RESERVE_FILES_MAX {
-            return;
-        }
-        let Ok(file) = self.descriptor.get() else {
-            return;
-        };
-        let (Ok(start), Ok(len)) = (i64::try_from(end), i64::try_from(step)) else {
-            return;
-        };
-        // SAFETY: a plain system call on a descriptor that `file` keeps open.
-        let _ = unsafe { libc::fallocate(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, start, len) };
-    }
 }
 
 impl Drop for FileInner {
     fn drop(&mut self) {
-        let (len, path) = (self.len.load(Ordering::Acquire), &self.path);
-        let writer = self
-            .writer
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
-        if writer.reserved_to > len && !self.failed.load(Ordering::Acquire) {
-            // Release preallocated space. For an unlinked file the kernel does that anyway.
-            if let Some(file) = self.descriptor.get_if_open()
-                && let Err(error) = file.set_len(len)
-            {
-                debug_assert!(
-                    false,
-                    "cannot release the preallocated space of {path:?}: {error}"
-                );
-            }
-        }
         self.files.forget(self.inode, self);
     }
 }
@@ -218,6 +159,16 @@ impl Drop for FileInner {
 impl RealFile {
     pub(super) fn new(inner: Arc<FileInner>, disk: RealDisk) -> Self {
         Self { inner, disk }
+    }
+
+    /// Starts writeback of the ranges that the append of `appended` has completed.
+    fn write_back(&self, appended: Range<u64>) {
+        let [start, end] = [appended.start, appended.end].map(|at| at - at % WRITEBACK_BYTES);
+        if start < end {
+            let descriptor = Arc::clone(&self.inner.descriptor);
+            let job = move || descriptor.start_writeback(start..end);
+            drop(self.disk.inner.writeback.run(job));
+        }
     }
 }
 
@@ -229,7 +180,7 @@ impl File for RealFile {
     fn append(&self, parts: &[&[u8]]) -> Result<u64, DiskError> {
         let inner = &*self.inner;
         inner.check_writable("append")?;
-        let mut writer = inner.writer();
+        let _writer = inner.writer();
         let start = inner.len.load(Ordering::Acquire);
         let written = inner
             .descriptor
@@ -248,14 +199,12 @@ impl File for RealFile {
                 if error.kind != DiskErrorKind::Full {
                     inner.failed.store(true, Ordering::Release);
                 }
-                writer.reserved_to = start;
                 return Err(error);
             }
         };
         let end = start + added;
-        writer.appended += added;
         inner.len.store(end, Ordering::Release);
-        inner.reserve(&mut writer, end, &self.disk.inner.root);
+        self.write_back(start..end);
         Ok(start)
     }
 
@@ -344,7 +293,7 @@ impl File for RealFile {
     fn truncate(&self, len: u64) -> Result<(), DiskError> {
         let inner = &*self.inner;
         inner.check_writable("truncate")?;
-        let mut writer = inner.writer();
+        let _writer = inner.writer();
         let before = inner.len.load(Ordering::Acquire);
         assert!(
             len <= before,
@@ -354,9 +303,7 @@ impl File for RealFile {
         inner.len.store(len, Ordering::Release);
         inner
             .set_len(len)
-            .map_err(|error| inner.error("truncate", &error))?;
-        writer.reserved_to = len;
-        Ok(())
+            .map_err(|error| inner.error("truncate", &error))
     }
 
     fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static {
@@ -376,15 +323,7 @@ impl File for RealFile {
     fn seal(&self) -> Result<(), DiskError> {
         let inner = &*self.inner;
         inner.check_writable("seal")?;
-        let mut writer = inner.writer();
         inner.sealed.store(true, Ordering::Relaxed);
-        let len = inner.len.load(Ordering::Acquire);
-        if writer.reserved_to > len {
-            inner
-                .set_len(len)
-                .map_err(|error| inner.error("seal", &error))?;
-            writer.reserved_to = len;
-        }
         Ok(())
     }
 }

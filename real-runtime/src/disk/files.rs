@@ -64,11 +64,6 @@ impl OpenFiles {
         self.lock().get(&inode).and_then(Weak::upgrade)
     }
 
-    /// How many files are open.
-    pub(super) fn count(&self) -> usize {
-        self.lock().len()
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Inode, Weak<FileInner>>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -37,9 +37,6 @@ use publish::Publishing;
 /// The file that marks a directory as the data directory of one broker.
 pub(crate) const META_FILE: &str = "highwater.meta";
 
-/// The unit of `st_blocks` in stat(2).
-const BLOCK_BYTES: u64 = 512;
-
 /// Maximum concurrent prefetches. Each issues reads for its whole range at once.
 const READERS_MAX: usize = 4;
 
@@ -62,6 +59,8 @@ struct Inner {
     quorum: Blocking,
     /// Frees the blocks of removed files.
     closer: Blocking,
+    /// Starts writeback of appended data, which blocks while the device queue is full.
+    writeback: Blocking,
     /// Runs prefetches. Acknowledgements wait for fsyncs, so fsyncs must not queue behind reads.
     readers: Blocking,
     publishing: Arc<Publishing>,
@@ -101,6 +100,7 @@ impl RealDisk {
             pool: Blocking::new(),
             quorum: Blocking::with_threads(QUORUM_MAX),
             closer: Blocking::with_threads(1),
+            writeback: Blocking::named("wb", 1),
             readers: Blocking::with_threads(READERS_MAX),
             publishing: Arc::new(Publishing::default()),
             lock,
@@ -181,7 +181,7 @@ impl RealDisk {
                 Descriptor::new(cache, (file, inode), absolute.clone(), trust_file),
                 path,
                 inode,
-                (facts.len(), facts.blocks() * BLOCK_BYTES),
+                facts.len(),
                 self.is_read_only(),
                 &self.inner.files,
             )

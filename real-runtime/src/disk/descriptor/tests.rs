@@ -94,3 +94,18 @@ fn an_fsync_that_fails_before_closing_is_reported_by_the_next_sync() {
     assert!(descriptor.lock().file.replace(healthy).is_some());
     assert!(descriptor.sync().is_err());
 }
+
+#[test]
+fn a_failed_writeback_is_reported_by_the_next_sync_unless_the_call_is_unavailable() {
+    for (code, is_reported) in [(libc::EIO, true), (libc::ENOSYS, false)] {
+        let (dir, _disk) = disk();
+        let trust = dir.path().join("trust");
+        let file = File::create(&trust).expect("a file");
+        let cache = DescriptorCache::new(1);
+        let descriptor =
+            Descriptor::new(&cache, (file, (0, 0)), PathBuf::new(), Some(trust.clone()));
+        descriptor.writeback_failed(io::Error::from_raw_os_error(code));
+        assert_eq!(trust.exists(), !is_reported, "error {code}");
+        assert_eq!(descriptor.sync().is_err(), is_reported, "error {code}");
+    }
+}
