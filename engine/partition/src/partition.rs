@@ -108,8 +108,10 @@ pub(crate) struct State<R: Runtime> {
     pub(crate) tail: TailCache,
     pub(crate) cleaning: Cleaning,
     pub(crate) verifications: Verifications,
-    /// Whether the sync task is running. It exits when nothing is left to sync.
+    /// Whether the sync task is running. It exits when no further sync is due.
     pub(crate) syncing: bool,
+    /// Whether a sync was requested after the one in progress began.
+    pub(crate) sync_requested: bool,
     /// When the sync in progress began.
     pub(crate) sync_began: Option<Duration>,
     /// When `disk_stall` first found the disk slow.
@@ -192,6 +194,7 @@ impl<R: Runtime> Partition<R> {
             verifications: Verifications::default(),
             cleaning: Cleaning::default(),
             syncing: false,
+            sync_requested: false,
             sync_began: None,
             failure_log: LogLimiter::default(),
             is_failure_suppressed: false,

@@ -1,5 +1,5 @@
-//! Group commit, and recovery from disk failures. One task per partition fsyncs until nothing is
-//! left. All batches appended during a sync share the next one, and no append blocks on a sync.
+//! Group commit, and recovery from disk failures. One task per partition fsyncs until no sync is
+//! due. All batches appended during a sync share the next one, and no append blocks on a sync.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -39,6 +39,7 @@ enum ReopenError {
 impl<R: Runtime> Partition<R> {
     /// Starts the sync task unless it is running, so that everything appended so far gets synced.
     pub(crate) fn start_sync(self: &Arc<Self>, state: &mut State<R>) {
+        state.sync_requested = true;
         if state.syncing {
             return;
         }
@@ -114,7 +115,7 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    /// Syncs until nothing is left to sync, or the disk failed.
+    /// Syncs until no further sync is due, or the disk failed.
     async fn run_syncs(self: &Arc<Self>) {
         loop {
             let job = {
@@ -124,7 +125,12 @@ impl<R: Runtime> Partition<R> {
                     state.syncing = false;
                     return;
                 }
-                let job = state.log.begin_sync();
+                // With `durability=replicated`, records appended during a sync wait for the next
+                // flush. Otherwise a busy partition would fsync without pause.
+                let is_due = std::mem::take(&mut state.sync_requested)
+                    || state.config.fsync
+                    || state.log.has_unsynced_structure();
+                let job = is_due.then(|| state.log.begin_sync()).flatten();
                 state.syncing = job.is_some();
                 state.sync_began = job.as_ref().map(|_| self.runtime.mono());
                 if job.is_none()

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod disks;
+mod flush;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

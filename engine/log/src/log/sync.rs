@@ -115,8 +115,14 @@ impl<R: Runtime> Log<R> {
     /// Whether the log has changes that a sync job would make durable.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
-        self.has_unsynced_bytes()
-            || !self.truncated_files.is_empty()
+        self.has_unsynced_bytes() || self.has_unsynced_structure()
+    }
+
+    /// Whether a sync job would make more durable than appended records: a truncation, directory
+    /// entries, a snapshot or `partition.meta`. [`Log::finish_sync`] may cause such changes.
+    #[must_use]
+    pub fn has_unsynced_structure(&self) -> bool {
+        !self.truncated_files.is_empty()
             || !self.leftovers.is_empty()
             || self.dir_dirty
             || self.root_dirty
