@@ -12,6 +12,7 @@ pub mod kv;
 pub mod log;
 mod lookup;
 pub mod net;
+mod poll;
 pub mod process;
 mod rlimit;
 pub mod runtime;

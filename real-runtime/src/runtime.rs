@@ -5,7 +5,6 @@ use std::fs::File;
 use std::future::Future;
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,6 +19,7 @@ use crate::clock::Clock;
 use crate::disk::RealDisk;
 use crate::kv::{self, RealKv};
 use crate::net::RealNet;
+use crate::poll::{LongestPolls, TimedTask, count_turns};
 
 /// The number of socket pairs that covers the file descriptors of an event loop, with a margin.
 const LOOP_PAIRS: usize = 4;
@@ -46,6 +46,7 @@ struct Shared {
     clock: Clock,
     incarnation: u64,
     streams: Mutex<Streams>,
+    longest_polls: LongestPolls,
 }
 
 /// Random number generators, one per named stream. Seeded once at startup, because later there may
@@ -91,10 +92,16 @@ impl RealRuntime {
             clock: Clock::start(),
             incarnation,
             streams: Mutex::new(streams),
+            longest_polls: LongestPolls::default(),
         };
         Ok(Self {
             shared: Arc::new(shared),
         })
+    }
+
+    /// The longest polls of this broker's event loops.
+    pub(crate) fn longest_polls(&self) -> &LongestPolls {
+        &self.shared.longest_polls
     }
 }
 
@@ -122,7 +129,8 @@ impl EventLoop {
     /// and are dropped when `main` returns.
     pub fn run<T>(self, main: impl Future<Output = T>) -> T {
         let tokio = self.tokio.as_ref().expect("taken only on drop");
-        tokio::task::LocalSet::new().block_on(tokio, main)
+        let tasks = tokio::task::LocalSet::new();
+        tokio.block_on(count_turns(tasks.run_until(main)))
     }
 }
 
@@ -217,9 +225,7 @@ impl Runtime for RealRuntime {
     }
 
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) {
-        // Boxed, so that tokio's task code is compiled once and not for each type of task.
-        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
-        tokio::task::spawn_local(task);
+        tokio::task::spawn_local(TimedTask::new(Box::pin(task)));
     }
 
     fn compute<T: Send + 'static>(

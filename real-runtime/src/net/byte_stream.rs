@@ -40,7 +40,7 @@ impl AsyncRead for ByteStream {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let tls = match &mut this.reader.0 {
+        let tls = match &mut this.reader.half {
             Half::Plain { stream, .. } => return Pin::new(stream).poll_read(cx, into),
             Half::Tls(tls) => tls,
         };

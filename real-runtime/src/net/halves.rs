@@ -12,13 +12,19 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::{Counted, net_error};
+use crate::poll::is_slice_used;
 use crate::tls::TlsStream;
 
 /// Maximum buffers in one vectored write. The kernel allows 1,024, but more than 64 gain nothing.
 const PARTS_MAX: usize = 64;
 
 /// The receiving half of a connection.
-pub struct RealReader(pub(super) Half<OwnedReadHalf>);
+pub struct RealReader {
+    pub(super) half: Half<OwnedReadHalf>,
+    /// Whether the task has yielded since the last read. A caller that cancels and repeats its read
+    /// must not yield forever.
+    has_yielded: bool,
+}
 
 /// The sending half of a connection.
 pub struct RealWriter(pub(super) Half<OwnedWriteHalf>);
@@ -44,27 +50,36 @@ pub(super) fn plain_halves(
         stream: writer,
         _counted: counted,
     };
-    (RealReader(reader), RealWriter(writer))
+    (RealReader::new(reader), RealWriter(writer))
 }
 
 pub(super) fn tls_halves(stream: TlsStream) -> (RealReader, RealWriter) {
     let stream = Rc::new(stream);
     (
-        RealReader(Half::Tls(Rc::clone(&stream))),
+        RealReader::new(Half::Tls(Rc::clone(&stream))),
         RealWriter(Half::Tls(stream)),
     )
 }
 
+impl RealReader {
+    fn new(half: Half<OwnedReadHalf>) -> Self {
+        Self {
+            half,
+            has_yielded: false,
+        }
+    }
+}
+
 impl Reader for RealReader {
     async fn handshake(&mut self) -> Result<Option<String>, NetError> {
-        match &self.0 {
+        match &self.half {
             Half::Plain { .. } => Ok(None),
             Half::Tls(stream) => stream.handshake().await,
         }
     }
 
     async fn readable(&mut self) -> Result<(), NetError> {
-        match &self.0 {
+        match &self.half {
             Half::Plain { stream, .. } => {
                 stream.readable().await.map_err(|error| net_error(&error))
             }
@@ -74,7 +89,13 @@ impl Reader for RealReader {
 
     async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
         assert!(into.capacity() > into.len(), "a read needs room");
-        match &mut self.0 {
+        // A client that sends faster than it is served never lets a read block.
+        if !self.has_yielded && is_slice_used() {
+            self.has_yielded = true;
+            tokio::task::yield_now().await;
+        }
+        self.has_yielded = false;
+        match &mut self.half {
             Half::Plain { stream, .. } => stream
                 .read_buf(into)
                 .await

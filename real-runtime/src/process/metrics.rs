@@ -15,6 +15,7 @@ use crate::runtime::RealRuntime;
 /// The metrics of one broker. The brokers of `--nodes` all report the usage of their one process.
 pub(super) struct ProcessMetrics {
     broker: Box<dyn Metrics>,
+    runtime: RealRuntime,
     certificates: Certificates,
     /// Computed once, so that the metric changes only with a restart.
     started: SystemTime,
@@ -24,6 +25,7 @@ impl ProcessMetrics {
     pub(super) fn new(server: &Server<RealRuntime>, certificates: Certificates) -> Self {
         Self {
             broker: server.metrics(),
+            runtime: server.broker().runtime().clone(),
             certificates,
             started: SystemTime::now() - server.broker().runtime().mono(),
         }
@@ -36,6 +38,9 @@ impl Metrics for ProcessMetrics {
             let mut scrape = self.broker.scrape().await;
             scrape.add(Metric::ProcessStart, &[], unix_seconds(self.started));
             add_usage(&mut scrape);
+            for (core, longest) in self.runtime.longest_polls().read() {
+                scrape.add(Metric::LongestPoll, &[&core], longest.as_secs_f64());
+            }
             for (name, context) in self.certificates.contexts() {
                 let is_current = !context.has_failed_reload();
                 scrape.count(Metric::CertificateReload, &[&name], is_current.into());

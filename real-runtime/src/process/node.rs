@@ -107,6 +107,7 @@ impl Node {
             &lifecycle,
         )?;
         lifecycle.watch_event_loop("main".to_owned());
+        runtime.longest_polls().watch("main".to_owned());
         http.serve(&server).await?;
         if let Some(cluster) = &plan.cluster {
             let broker = server.broker();

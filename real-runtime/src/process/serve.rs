@@ -70,6 +70,7 @@ impl Cores {
             let core = move || {
                 let main = async {
                     lifecycle.watch_event_loop(format!("core {}", index + 1));
+                    runtime.longest_polls().watch((index + 1).to_string());
                     serve_all(&server, &runtime, share, &seen);
                     // An error means that the parent thread has exited, so this thread exits too.
                     let _ = seen.wait_for(|phase| *phase == Phase::Ended).await;
