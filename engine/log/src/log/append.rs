@@ -93,7 +93,7 @@ impl<R: Runtime> Log<R> {
             first_offset: base.plus(u64::from(batch.facts().base_delta)),
             facts: batch.facts().clone(),
         };
-        self.active.last_fingerprint = fingerprint(batch.bytes());
+        self.active.last_fingerprint = Some(fingerprint(batch.bytes()));
         self.on_appended(&head, position, now_ms);
         self.check();
         Ok(Appended {

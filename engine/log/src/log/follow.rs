@@ -103,7 +103,7 @@ impl<R: Runtime> Log<R> {
             _ => ProducerState::unknown(),
         };
         self.drop_snapshots(|_| true);
-        self.active.last_fingerprint = 0;
+        self.active.last_fingerprint = Some(0);
         self.meta_dirty |= !self.meta_is_default();
     }
 

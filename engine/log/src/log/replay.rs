@@ -189,7 +189,7 @@ impl<R: Runtime> Log<R> {
         })?;
         recovery.report.batches_replayed += replayed;
         (self.epochs, self.producers) = (epochs, producers);
-        self.active.last_fingerprint = self.fingerprint_at_end();
+        self.active.last_fingerprint = None;
         self.meta_dirty |= self.epochs != before && !self.meta_is_default();
         Ok(())
     }

@@ -137,7 +137,7 @@ impl<R: Runtime> Log<R> {
                 self.on_appended(head, position, now_ms);
                 position += head.len() as u64;
             }
-            self.active.last_fingerprint = fingerprint(&bytes[bytes.len() - last.len()..]);
+            self.active.last_fingerprint = Some(fingerprint(&bytes[bytes.len() - last.len()..]));
             // If the first batch starts before the log start offset, keep serving from that offset.
             self.advance_start(start.min(self.end()));
         }

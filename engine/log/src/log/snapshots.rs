@@ -58,7 +58,9 @@ impl<R: Runtime> Log<R> {
         {
             return;
         }
-        let content = producer_state::encode(&self.producers, offset, self.active.last_fingerprint);
+        let known = self.active.last_fingerprint;
+        let fingerprint = known.unwrap_or_else(|| self.fingerprint_at_end());
+        let content = producer_state::encode(&self.producers, offset, fingerprint);
         let path = self.snapshot_path(offset);
         let created = match self.disk.create(&path) {
             Err(error) if error.kind == DiskErrorKind::Exists => {

@@ -16,7 +16,8 @@ pub(crate) struct Active {
     /// The position at which the next entry for the index store is due.
     pub(crate) kv_due: u64,
     /// The fingerprint of the log's last batch. It ties a producer snapshot to that batch.
-    pub(crate) last_fingerprint: u32,
+    /// `None` if it must be read from the log, which startup avoids because it loads the index.
+    pub(crate) last_fingerprint: Option<u32>,
     /// The sum of `BatchHead::compression_balance` over the batches that this process appended.
     pub(crate) compression_balance: i64,
 }
@@ -30,7 +31,7 @@ impl Active {
             first_append_ms: None,
             roll_checked: start,
             kv_due: 0,
-            last_fingerprint: 0,
+            last_fingerprint: Some(0),
             compression_balance: 0,
         }
     }

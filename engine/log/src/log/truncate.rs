@@ -148,7 +148,7 @@ impl<R: Runtime> Log<R> {
         self.producers.merge_previous(before, end);
         let end = self.end();
         self.drop_snapshots(|offset| *offset > end);
-        self.active.last_fingerprint = self.fingerprint_at_end();
+        self.active.last_fingerprint = Some(self.fingerprint_at_end());
         self.take_snapshot();
         Ok(())
     }
@@ -315,7 +315,7 @@ impl<R: Runtime> Log<R> {
                 .filter(|_| position > FIRST_BATCH_AT),
             roll_checked: self.active.roll_checked.min(cut),
             kv_due: position,
-            last_fingerprint: 0,
+            last_fingerprint: Some(0),
             ..self.active
         };
         self.truncations += 1;
