@@ -136,6 +136,9 @@ pub struct Log<R: Runtime> {
     meta_exists: bool,
     /// The log start offset or the epochs differ from `partition.meta`.
     meta_dirty: bool,
+    /// `partition.meta` lacks the newest epoch. The next sync job writes the file, but none starts
+    /// for this alone: see [`Log::become_sole_leader`].
+    epoch_deferred: bool,
     /// The last sync job had no space for `partition.meta`. No job starts for that file alone until
     /// this flag is cleared, for example by retention.
     meta_stalled: bool,

@@ -12,6 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
 use highwater_runtime::{Runtime, error};
@@ -120,9 +121,14 @@ impl<R: Runtime> Partition<R> {
     fn become_leader(self: &Arc<Self>, state: &mut State<R>, wanted: &PartitionState) {
         let (epoch, end) = (wanted.leader_epoch, state.log.end());
         let lacks_committed = state.began_uncleanly();
+        // The epoch of an unclean election must survive a restart: see `began_uncleanly`.
+        let record_epoch = match wanted.replicas.len() == 1 && !lacks_committed {
+            true => Log::become_sole_leader,
+            false => Log::become_leader,
+        };
         // Planted bug: the new leader epoch is not recorded in the log (KAFKA-7415).
         if !self.runtime.planted_bug("bug.epoch-not-recorded")
-            && let Err(error) = state.log.become_leader(epoch)
+            && let Err(error) = record_epoch(&mut state.log, epoch)
         {
             // The log has records from a newer epoch than the metadata, so the metadata was
             // restored from a backup. This broker must not lead in this epoch. Each resignation

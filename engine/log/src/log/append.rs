@@ -118,6 +118,29 @@ impl<R: Runtime> Log<R> {
     /// # Errors
     /// [`AppendError::StaleEpoch`] if the log has a newer epoch; nothing changed.
     pub fn become_leader(&mut self, epoch: LeaderEpoch) -> Result<(), AppendError> {
+        self.prepare_epoch(epoch)?;
+        self.assign_epoch(epoch, self.end());
+        Ok(())
+    }
+
+    /// Like [`Log::become_leader`], for a partition without other replicas. The new epoch alone
+    /// starts no sync job, which saves two fsyncs per idle partition at each startup.
+    ///
+    /// Whichever job runs next writes the epoch, so it is durable before any of its records counts
+    /// as synced and before a checkpoint names it. Until then a restart forgets an epoch without
+    /// records, as a crash right after [`Log::become_leader`] does.
+    ///
+    /// # Errors
+    /// As [`Log::become_leader`].
+    pub fn become_sole_leader(&mut self, epoch: LeaderEpoch) -> Result<(), AppendError> {
+        self.prepare_epoch(epoch)?;
+        if self.epochs.assign(epoch, self.end()) {
+            self.epoch_deferred |= !self.meta_is_default();
+        }
+        Ok(())
+    }
+
+    fn prepare_epoch(&mut self, epoch: LeaderEpoch) -> Result<(), AppendError> {
         if let Some(current) = self.epochs.newest()
             && epoch < current
         {
@@ -127,7 +150,6 @@ impl<R: Runtime> Log<R> {
             });
         }
         self.clamp_compaction(self.end());
-        self.assign_epoch(epoch, self.end());
         Ok(())
     }
 

@@ -110,6 +110,7 @@ impl<R: Runtime> Log<R> {
             root_dirty: false,
             meta_exists: false,
             meta_dirty: false,
+            epoch_deferred: false,
             meta_stalled: false,
             epochs_lag: false,
             pending_deletes: Vec::new(),

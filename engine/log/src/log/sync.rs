@@ -162,6 +162,7 @@ impl<R: Runtime> Log<R> {
                 }
             }
         }
+        self.meta_dirty |= std::mem::take(&mut self.epoch_deferred);
         let meta = self.meta_dirty.then(|| {
             let log_start = self.start_before_loss.unwrap_or(self.start);
             let meta = PartitionMeta {

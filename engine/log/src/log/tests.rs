@@ -19,6 +19,7 @@ mod repair;
 mod replica;
 mod retention;
 mod rolling;
+mod sole_leader;
 mod transactions;
 mod truncation;
 
