@@ -6,12 +6,13 @@
 //! none after it, since a single column family flushes its memtables in order.
 
 mod objects;
+mod write_queue;
 
 use std::ffi::{CString, c_char};
 use std::future::Future;
 use std::os::unix::ffi::OsStrExt;
 use std::ptr::{self, NonNull};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Kv, KvError, KvOp};
@@ -22,6 +23,7 @@ use crate::disk::RealDisk;
 use crate::rlimit::limit_of;
 
 use objects::{Batch, Options, Settings, non_null, take_error};
+use write_queue::WriteQueue;
 
 /// Free space required before RocksDB may write: two full write buffers, their compaction, and
 /// headroom for other writers. Debian builds RocksDB with assertions enabled, and one of them
@@ -37,6 +39,7 @@ const FILE_BYTES_MIN: u64 = 256 * 1024 * 1024;
 #[derive(Clone)]
 pub struct RealKv {
     store: Arc<Store>,
+    writes: Arc<WriteQueue>,
     pool: Blocking,
 }
 
@@ -53,13 +56,14 @@ pub fn open(disk: &RealDisk, dir: &str) -> Result<RealKv, KvError> {
             disk: disk.clone(),
         },
         db: OnceLock::new(),
-        creating: Mutex::new(()),
     };
     if !matches!(disk.list(dir), Err(error) if error.kind == DiskErrorKind::NotFound) {
         store.get_or_create("open_kv")?;
     }
+    let store = Arc::new(store);
     Ok(RealKv {
-        store: Arc::new(store),
+        writes: Arc::new(WriteQueue::new(&store)),
+        store,
         pool: disk.pool().clone(),
     })
 }
@@ -68,23 +72,30 @@ pub fn open(disk: &RealDisk, dir: &str) -> Result<RealKv, KvError> {
 struct Store {
     location: Location,
     db: OnceLock<Db>,
-    /// Held while the store is created.
-    creating: Mutex<()>,
 }
 
 impl Store {
-    /// Returns the open store, creating it if it is missing.
+    /// Returns the open store, creating it if it is missing. Calls must not overlap.
     fn get_or_create(&self, op: &'static str) -> Result<&Db, KvError> {
         self.location.check_writable(op)?;
         if let Some(db) = self.db.get() {
             return Ok(db);
         }
-        let _turn = self.creating.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(db) = self.db.get() {
-            return Ok(db);
-        }
         let db = Db::open(self.location.clone())?;
         Ok(self.db.get_or_init(|| db))
+    }
+
+    /// Applies `batch` atomically. May block on the device.
+    fn write(&self, batch: &[KvOp]) -> Result<(), KvError> {
+        let db = self.get_or_create("write")?;
+        let changes = Batch::new(batch);
+        let mut error = ptr::null_mut();
+        // SAFETY: all three are live objects of RocksDB.
+        unsafe {
+            let (raw, options) = (db.raw.as_ptr(), db.options.write.as_ptr());
+            ffi::rocksdb_write(raw, options, changes.raw.as_ptr(), &mut error);
+        }
+        take_error(error).map_err(|why| db.location.error("write", why))
     }
 }
 
@@ -213,21 +224,24 @@ impl Location {
     }
 }
 
+impl RealKv {
+    /// The store with all earlier writes applied; `None` if it does not exist yet.
+    fn db(&self) -> Option<&Db> {
+        self.writes.drain();
+        self.store.db.get()
+    }
+}
+
 impl Kv for RealKv {
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError> {
-        let db = self.store.get_or_create("write")?;
-        let changes = Batch::new(batch);
-        let mut error = ptr::null_mut();
-        // SAFETY: all three are live objects of RocksDB.
-        unsafe {
-            let (raw, options) = (db.raw.as_ptr(), db.options.write.as_ptr());
-            ffi::rocksdb_write(raw, options, changes.raw.as_ptr(), &mut error);
-        }
-        take_error(error).map_err(|why| db.location.error("write", why))
+        self.store.location.check_writable("write")?;
+        self.writes.take_error()?;
+        self.writes.push(batch);
+        Ok(())
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, KvError> {
-        let Some(db) = self.store.db.get() else {
+        let Some(db) = self.db() else {
             return Ok(None);
         };
         let (mut error, mut len) = (ptr::null_mut(), 0);
@@ -257,7 +271,7 @@ impl Kv for RealKv {
     }
 
     fn floor(&self, low: &[u8], key: &[u8]) -> Result<Option<(Bytes, Bytes)>, KvError> {
-        let Some(db) = self.store.db.get() else {
+        let Some(db) = self.db() else {
             return Ok(None);
         };
         let cursor = Cursor::new(db, Some(low), None);
@@ -273,7 +287,7 @@ impl Kv for RealKv {
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Bytes, Bytes)>, KvError> {
         let mut entries = Vec::new();
-        let Some(db) = self.store.db.get().filter(|_| from < to) else {
+        let Some(db) = self.db().filter(|_| from < to) else {
             return Ok(entries);
         };
         let cursor = Cursor::new(db, None, Some(to));
@@ -293,9 +307,11 @@ impl Kv for RealKv {
     }
 
     fn sync(&self) -> impl Future<Output = Result<(), KvError>> + 'static {
-        let store = Arc::clone(&self.store);
+        let (store, writes) = (Arc::clone(&self.store), Arc::clone(&self.writes));
         let dir = self.store.location.directory.clone();
         let done = self.pool.run(move || {
+            writes.drain();
+            writes.take_error()?;
             let Some(db) = store.db.get() else {
                 return Ok(());
             };

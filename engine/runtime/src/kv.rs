@@ -11,10 +11,11 @@ use crate::DiskError;
 
 /// An open index store. Clones refer to the same store.
 pub trait Kv: Clone + Send + Sync + 'static {
-    /// Applies the operations in order, as one atomic batch.
+    /// Applies the operations in order, as one atomic batch. Later reads see them.
     ///
     /// # Errors
-    /// [`KvError::Disk`]: the store accepts no more writes; continue without it.
+    /// [`KvError::Disk`]: the store accepts no more writes; continue without it. The error may be
+    /// that of an earlier batch, which was applied in the background.
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError>;
 
     /// Returns the value of `key`.
