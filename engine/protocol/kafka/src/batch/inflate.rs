@@ -12,8 +12,12 @@ use super::{BatchError, Codec, InflateError};
 /// Initial buffer size. The buffer grows if a record needs more.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A buffer or zstd context larger than this is not reused for the next batch.
+/// A buffer larger than this is not reused for the next batch.
 const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// A zstd context larger than this is not reused. Streaming compressors, such as those of the Java
+/// client and librdkafka, declare a window of 2 MiB at the default level.
+const KEPT_ZSTD_BYTES_MAX: usize = 3 << 20;
 
 /// Decompression state that is reused across batches: a buffer and a zstd context.
 #[derive(Default)]
@@ -78,7 +82,7 @@ impl Scratch {
         if self
             .zstd
             .as_ref()
-            .is_some_and(|context| context.sizeof() > KEPT_BYTES_MAX)
+            .is_some_and(|context| context.sizeof() > KEPT_ZSTD_BYTES_MAX)
         {
             self.zstd = None;
         }
