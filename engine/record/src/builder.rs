@@ -66,7 +66,7 @@ impl BatchBuilder {
     /// # Panics
     /// If the record is larger than [`crate::SECTIONS_BYTES_MAX`], which request validation
     /// prevents.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, record: &NewRecord<'_>) -> u32 {
         let value = record.value.unwrap_or_default();
         let data_crc = crc::crc32c(value);

@@ -1,8 +1,8 @@
 //! CRC-32C, including the CRC of a concatenation computed from the CRCs of its parts.
 //!
-//! The polynomial is Castagnoli's, as in Kafka's v2 batches. Long inputs go to the `crc32c` crate,
-//! which interleaves three streams. Inputs of up to [`SHORT_BYTES_MAX`] bytes use the CPU's CRC
-//! instruction in a plain loop, because the crate's setup cost would dominate.
+//! The polynomial is Castagnoli's, as in Kafka's v2 batches. On x86-64, inputs of up to
+//! [`SHORT_BYTES_MAX`] bytes use the CPU's CRC instruction in an inlined loop, and longer ones three
+//! interleaved streams of it. Other processors use the `crc32c` crate.
 //!
 //! `unsafe` in this file only calls functions that need specific CPU features, right after
 //! detecting them. Each has a portable fallback, which other CPUs use and which tests compare
@@ -18,59 +18,59 @@ const SHORT_BYTES_MAX: usize = 256;
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// Returns the CRC-32C of `bytes`.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     append(0, bytes)
 }
 
 /// Extends the CRC-32C `crc` with `bytes`.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub fn append(crc: u32, bytes: &[u8]) -> u32 {
     #[cfg(target_arch = "x86_64")]
-    if bytes.len() <= SHORT_BYTES_MAX && std::arch::is_x86_feature_detected!("sse4.2") {
-        // SAFETY: the processor has SSE 4.2.
-        return unsafe { x86::append_short(crc, bytes) };
+    if bytes.len() <= SHORT_BYTES_MAX
+        && let Some(cpu) = x86::Sse42::detect()
+    {
+        return cpu.append(crc, bytes);
+    }
+    append_long(crc, bytes)
+}
+
+fn append_long(crc: u32, bytes: &[u8]) -> u32 {
+    #[cfg(target_arch = "x86_64")]
+    if std::arch::is_x86_feature_detected!("sse4.2")
+        && std::arch::is_x86_feature_detected!("pclmulqdq")
+    {
+        // SAFETY: the processor has SSE 4.2 and PCLMULQDQ.
+        return unsafe { x86::append_long(crc, bytes) };
     }
     crc32c::crc32c_append(crc, bytes)
 }
 
 /// Returns the CRC-32C of `words`, three zero bytes, `half` and `rest`, with integers in big-endian
 /// order. This is the layout of a frame; the words need not be written to memory first.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub(crate) fn of_words(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
     #[cfg(target_arch = "x86_64")]
-    if rest.len() <= SHORT_BYTES_MAX && std::arch::is_x86_feature_detected!("sse4.2") {
-        // SAFETY: the processor has SSE 4.2.
-        return unsafe { x86::of_words(words, half, rest) };
+    if rest.len() <= SHORT_BYTES_MAX
+        && let Some(cpu) = x86::Sse42::detect()
+    {
+        return cpu.of_words(words, half, rest);
     }
     of_words_soft(words, half, rest)
 }
 
-/// Like [`of_words`], where `rest` is a single word.
-#[inline]
-#[must_use]
-pub(crate) fn of_words_and_word([a, b, c]: [u64; 3], half: u32, last: u64) -> u32 {
-    #[cfg(target_arch = "x86_64")]
-    if std::arch::is_x86_feature_detected!("sse4.2") {
-        // SAFETY: the processor has SSE 4.2.
-        return unsafe { x86::of_words_and_word(a, b, c, half, last) };
-    }
-    of_words_soft([a, b, c], half, &last.to_be_bytes())
-}
-
 /// Extends the CRC-32C `crc` with `word` and then `half`, both in big-endian order.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub(crate) fn append_word_and_half(crc: u32, word: u64, half: u32) -> u32 {
     #[cfg(target_arch = "x86_64")]
-    if std::arch::is_x86_feature_detected!("sse4.2") {
-        // SAFETY: the processor has SSE 4.2.
-        return unsafe { x86::append_word_and_half(crc, word, half) };
+    if let Some(cpu) = x86::Sse42::detect() {
+        return cpu.append(cpu.append(crc, &word.to_be_bytes()), &half.to_be_bytes());
     }
-    append(append(crc, &word.to_be_bytes()), &half.to_be_bytes())
+    append_long(append_long(crc, &word.to_be_bytes()), &half.to_be_bytes())
 }
 
 fn of_words_soft(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
@@ -97,22 +97,6 @@ pub fn combine(first: u32, second: u32, second_len: usize) -> u32 {
         return unsafe { x86::shift(first, second_len) } ^ second;
     }
     shift(first, second_len) ^ second
-}
-
-/// Extends `crc` with `before`, then an input given only by its CRC and length (`middle`), then
-/// `after`. Equivalent to [`append`], [`combine`] and [`append`].
-#[inline]
-#[must_use]
-pub fn append_around(crc: u32, before: &[u8], middle: (u32, usize), after: &[u8]) -> u32 {
-    #[cfg(target_arch = "x86_64")]
-    if before.len().max(after.len()) <= SHORT_BYTES_MAX
-        && std::arch::is_x86_feature_detected!("sse4.2")
-        && std::arch::is_x86_feature_detected!("pclmulqdq")
-    {
-        // SAFETY: the processor has SSE 4.2 and PCLMULQDQ.
-        return unsafe { x86::append_around(crc, before, middle, after) };
-    }
-    append(combine(append(crc, before), middle.0, middle.1), after)
 }
 
 /// Returns `crc` times x^(8 * len): the CRC after `len` more zero bytes, ignoring the initial and
@@ -242,11 +226,6 @@ mod tests {
                 crc32c::crc32c(&bytes),
                 "{len}"
             );
-            let last: [u8; 8] = random.next_u64().to_be_bytes();
-            assert_eq!(
-                of_words_and_word(words, half, u64::from_be_bytes(last)),
-                of_words(words, half, &last)
-            );
             assert_eq!(
                 of_words_soft(words, half, &rest),
                 crc32c::crc32c(&bytes),
@@ -284,22 +263,12 @@ mod tests {
     }
 
     #[test]
-    fn append_around_agrees_with_the_concatenation() {
-        let mut random = ChaCha8Rng::seed_from_u64(4);
-        let mut bytes = vec![0; 2_000];
-        random.fill_bytes(&mut bytes);
-        for before in [0, 1, 7, 8, 9, 31, 300] {
-            for middle in [0, 1, 100, 256, 1_000] {
-                for after in [0, 1, 2, 15, 400] {
-                    let (start, rest) = bytes.split_at(before);
-                    let (unread, rest) = rest.split_at(middle);
-                    let end = &rest[..after];
-                    let got = append_around(5, start, (crc32c(unread), middle), end);
-                    let whole = &bytes[..before + middle + after];
-                    let lens = (before, middle, after);
-                    assert_eq!(got, crc32c::crc32c_append(5, whole), "{lens:?}");
-                }
-            }
+    fn append_agrees_with_the_crate_at_long_lengths() {
+        let mut bytes = vec![0; 80_000];
+        ChaCha8Rng::seed_from_u64(4).fill_bytes(&mut bytes);
+        for len in (600..bytes.len()).step_by(397).chain(24_560..24_700) {
+            let part = &bytes[1..len];
+            assert_eq!(append(5, part), crc32c::crc32c_append(5, part), "{len}");
         }
     }
 

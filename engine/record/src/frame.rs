@@ -171,6 +171,58 @@ impl<'a> FrameView<'a> {
             frame_len: head.data_at + head.data_len,
         }))
     }
+
+    /// Fast path of [`FrameView::decode_with`] that verifies both CRCs, for a frame without
+    /// protocol data that is not the first of its batch. `batch_flags` are the flags that the
+    /// frames of the batch share. `None` does not mean that the frame is corrupt.
+    ///
+    /// `IS_BARE` accepts only a frame with a value, a null key and no headers, in fewer instructions.
+    #[inline(always)]
+    pub(crate) fn decode_fast<const IS_BARE: bool>(
+        input: &'a [u8],
+        (seed, epoch): (CrcSeed, LeaderEpoch),
+        batch_flags: u16,
+    ) -> Option<Self> {
+        const BARE_BYTES: usize = FIXED_BYTES + METADATA_FIXED_BYTES;
+        let fixed = input.first_chunk::<BARE_BYTES>()?;
+        let total_len = u32_at(fixed, at::TOTAL_LEN) as usize;
+        let metadata_len = u32_at(fixed, at::METADATA_LEN) as usize;
+        let key_len = u32_at(fixed, at::KEY_LEN) as usize;
+        let flags = Flags(u16::from_be_bytes([fixed[at::FLAGS], fixed[at::FLAGS + 1]]));
+        let is_bare = metadata_len == METADATA_FIXED_BYTES
+            && key_len == 0
+            && flags.0 == batch_flags | Flags::NULL_KEY;
+        if IS_BARE && !is_bare {
+            return None;
+        }
+        let frame = input.get(..FIXED_BYTES + total_len)?;
+        let (head, data) = frame.split_at_checked(FIXED_BYTES + metadata_len)?;
+        let (key_and_headers, lens) = head.get(at::KEY..)?.split_last_chunk()?;
+        let (key, headers) = key_and_headers.split_at_checked(key_len)?;
+        let allowed = u16::from(key.is_empty()) * Flags::NULL_KEY
+            | u16::from(data.is_empty()) * Flags::NULL_VALUE;
+        let required = batch_flags | u16::from(!headers.is_empty()) * Flags::HEADERS;
+        let offset = Offset(i64_at(fixed, 0) as u64);
+        let data_crc = u32_at(fixed, at::DATA_CRC);
+        // `lens` holds `protocol_data_len`, which must be 0, and `data_len`.
+        let is_valid = u64::from_be_bytes(*lens) == data.len() as u64
+            && total_len <= SECTIONS_BYTES_MAX
+            && fixed[at::METADATA] == METADATA_VERSION
+            && (IS_BARE || flags.0 & !allowed == required)
+            && frame_crc(head) ^ seed.mask(offset, Some(epoch)) == u32_at(fixed, at::FRAME_CRC)
+            && crc::crc32c(data) == data_crc;
+        is_valid.then(|| Self {
+            offset,
+            flags,
+            timestamp: i64_at(fixed, at::TIMESTAMP),
+            data_crc,
+            key: (!IS_BARE && !flags.has(Flags::NULL_KEY)).then_some(key),
+            headers,
+            protocol_data: &[],
+            value: (IS_BARE || !flags.has(Flags::NULL_VALUE)).then_some(data),
+            frame_len: frame.len(),
+        })
+    }
 }
 
 /// The partition and leader epoch for which a frame must have been written.
@@ -297,9 +349,9 @@ pub(crate) fn frame_crc(head: &[u8]) -> u32 {
     let words = [word(8), word(16), word(24) & !0xff];
     let key_len = u32_at(head, at::KEY_LEN);
     let rest = &head[at::KEY..];
-    match rest.as_array() {
-        // There is no key, header or protocol data.
-        Some(last) => crc::of_words_and_word(words, key_len, u64::from_be_bytes(*last)),
+    match rest.as_array::<8>() {
+        // There is no key, header or protocol data. A constant length needs no loop.
+        Some(last) => crc::of_words(words, key_len, last),
         None => crc::of_words(words, key_len, rest),
     }
 }

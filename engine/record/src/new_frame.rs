@@ -49,7 +49,7 @@ impl NewFrame<'_> {
         let words = self.words(METADATA_FIXED_BYTES, METADATA_FIXED_BYTES + value.len());
         // Two fields in one word: the protocol data length, which is 0, and the value length.
         let lens = value.len() as u64;
-        let frame_crc = crc::of_words_and_word(words, 0, lens);
+        let frame_crc = crc::of_words(words, 0, &lens.to_be_bytes());
         let frame_len = BARE_BYTES + value.len();
         out.reserve(frame_len);
         let room = &mut out.spare_capacity_mut()[..frame_len];

@@ -161,8 +161,12 @@ impl<'a> StoredBatch<'a> {
     /// # Errors
     /// [`Corrupt`] with the position of the first corrupt frame.
     pub fn verify(&self) -> Result<(), Corrupt> {
-        self.verified_frames()
-            .try_for_each(|frame| frame.map(|_| ()))
+        let mut frames = self.verified_frames();
+        while frames.next().transpose()?.is_some() {
+            while frames.step_fast::<true>().is_some() {}
+            while frames.step_fast::<false>().is_some() {}
+        }
+        Ok(())
     }
 
     /// Iterates over the frames, validating lengths but not CRCs.
@@ -249,7 +253,7 @@ pub struct VerifiedFrames<'a> {
 
 impl<'a> VerifiedFrames<'a> {
     /// Returns the next frame, validated according to `check`. A reader that skips the frame needs
-    /// no CRC check, and one that forwards the data together with its CRC need not verify the data.
+    /// no CRC check, and one that ignores the data need not verify it.
     /// In a batch with gaps, only the frame CRC proves the frame's offset.
     #[inline(always)]
     pub fn step(&mut self, check: Check) -> Option<Result<FrameView<'a>, Corrupt>> {
@@ -273,6 +277,28 @@ impl<'a> VerifiedFrames<'a> {
                 }))
             }
         }
+    }
+
+    /// Fast path of `step(Check::All)`, for a frame that has no protocol data, follows its
+    /// predecessor without a gap and is not the last. After `None`, call [`VerifiedFrames::step`].
+    /// With `IS_BARE`, the frame must also have a value, a null key and no headers.
+    #[inline(always)]
+    pub fn step_fast<const IS_BARE: bool>(&mut self) -> Option<FrameView<'a>> {
+        if self.is_first || self.left <= 1 || self.from > self.last.min(Offset::MAX) {
+            return None;
+        }
+        let frame =
+            FrameView::decode_fast::<IS_BARE>(self.rest, (self.seed, self.epoch), self.flags)?;
+        let rest = &self.rest[frame.frame_len..];
+        if frame.offset != self.from || frame.timestamp > self.max_timestamp || rest.is_empty() {
+            return None;
+        }
+        prefetch_after(self.rest, frame.frame_len);
+        self.rest = rest;
+        self.at.0 += frame.frame_len as u64;
+        self.from.0 += 1;
+        self.left -= 1;
+        Some(frame)
     }
 
     #[inline(always)]
@@ -319,4 +345,30 @@ impl<'a> Iterator for VerifiedFrames<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         self.step(Check::All)
     }
+}
+
+/// Asks the CPU to load `len` bytes, one page after the start of `bytes`. Its own prefetcher stops
+/// at page boundaries, and a scan of the page cache would otherwise mostly wait for memory.
+#[inline(always)]
+fn prefetch_after(bytes: &[u8], len: usize) {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+        const PAGE_BYTES: usize = 4096;
+        const CACHE_LINE_BYTES: usize = 64;
+        let (start, mut at) = (bytes.as_ptr().wrapping_add(PAGE_BYTES), 0);
+        loop {
+            // SAFETY: a prefetch is a hint, which never faults, whatever the address.
+            let load = |at| unsafe { _mm_prefetch::<_MM_HINT_T1>(start.wrapping_add(at).cast()) };
+            load(at);
+            load(at + CACHE_LINE_BYTES);
+            load(at + 2 * CACHE_LINE_BYTES);
+            at += 3 * CACHE_LINE_BYTES;
+            if at >= len || at >= PAGE_BYTES {
+                break;
+            }
+        }
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = (bytes, len);
 }

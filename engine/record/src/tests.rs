@@ -9,6 +9,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use crate::*;
 
+mod fast_path;
 mod location;
 
 const AT: Position = Position(0);

@@ -43,8 +43,7 @@ impl Compressor {
     /// Appends the v2 batches in `batches` to `out`, compressed. Control batches, empty batches and
     /// batches that are already compressed are copied unchanged.
     ///
-    /// A compressed batch gets a new CRC, so the old one is verified first. [`super::encode`]
-    /// derives that CRC from the checksums stored in the log, so this check verifies them.
+    /// A compressed batch gets a new CRC, so the old one is verified first.
     ///
     /// # Errors
     /// [`BatchError`] for the first batch that is corrupt. `out` holds the batches before it.

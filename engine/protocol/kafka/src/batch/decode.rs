@@ -278,7 +278,7 @@ fn decode_large(wire: &[u8], header: &BatchHeader, limits: &Limits) -> Result<De
         let value_at = payload.len() - rest.len() - record.tail_len - value_len;
         let value_crc = records.push(&record);
         let between = &payload[seen..value_at];
-        computed = crc::append_around(computed, between, (value_crc, value_len), &[]);
+        computed = crc::combine(crc::append(computed, between), value_crc, value_len);
         seen = value_at + value_len;
     }
     if !rest.is_empty() {
@@ -448,11 +448,32 @@ impl Records {
         while self.has_remaining() {
             let record = self.take(&mut rest)?;
             self.push(&record);
+            rest = self.push_fast(rest);
         }
         if !rest.is_empty() {
             return Err(BatchError::TrailingBytes(rest.len()));
         }
         Ok(())
+    }
+
+    /// Pushes records from `bytes` as long as the fast path applies, and returns the other bytes.
+    #[inline(never)]
+    fn push_fast<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [u8] {
+        while self.has_remaining()
+            && let Some(record) = self.take_fast(&mut bytes)
+        {
+            match (record.key, record.value, record.headers) {
+                // The same call with constants, for which the compiler omits many checks.
+                (None, Some(value), []) => self.push(&RawRecord {
+                    key: None,
+                    value: Some(value),
+                    headers: &[],
+                    ..record
+                }),
+                _ => self.push(&record),
+            };
+        }
+        bytes
     }
 
     fn inflate_all(&mut self, inflate: &mut Inflate<'_>) -> Result<(), BatchError> {

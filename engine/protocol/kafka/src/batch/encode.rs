@@ -8,6 +8,7 @@ use highwater_record::{
 use highwater_types::Offset;
 
 use super::header::{self, attribute};
+use super::outgoing_record::OutgoingRecord;
 use super::{BatchHeader, HEADER_BYTES, varint};
 
 /// A larger stored batch is split into several v2 batches ("pieces"), so that a client can receive
@@ -30,10 +31,8 @@ pub struct Encoded {
 /// has the sequence numbers of its own records. A placeholder becomes an empty batch, which
 /// consumers skip. A segment header produces no output.
 ///
-/// Bytes corrupted on disk never get a new, valid CRC. Each frame's CRC is verified, and it covers
-/// the stored CRC of the value. The batch CRC is combined from these stored CRCs instead of being
-/// computed over the values. So a value corrupted since the log verified it reaches the consumer in
-/// a batch that fails its CRC check.
+/// Bytes corrupted on disk never get a new, valid CRC: every frame that is written is verified as
+/// [`StoredBatch::verify`] does, in the same pass.
 ///
 /// # Errors
 /// [`Corrupt`]: the log must not be served from that position on. `out` is unchanged.
@@ -182,17 +181,22 @@ fn write_piece(
 ) -> Result<(), Corrupt> {
     let facts = &batch.head.facts;
     // An estimate: only the headers of MQTT fields can make a record longer than its frame.
-    out.reserve(batch.bytes.len().min(PIECE_BYTES_MAX) + HEADER_BYTES + 2 * PREFIX_BYTES);
+    out.reserve(batch.bytes.len().min(PIECE_BYTES_MAX) + HEADER_BYTES);
     let mut piece: Option<Piece> = None;
     let mut headers = HeadersBuilder::default();
-    for _ in 0..extent.frame_count {
-        let frame = frames.step(Check::Head).expect("the extent was scanned")?;
+    let mut left = extent.frame_count;
+    while left > 0 {
+        let frame = frames.step(Check::All).expect("the extent was scanned")?;
         let piece = piece.get_or_insert_with(|| {
             Piece::start(facts, batch.head.base_offset(), base, Some(&frame), out)
         });
-        match frame.flags.has(Flags::ORIGIN_MQTT) {
-            true => piece.push_mqtt(frame, &mut headers, out),
-            false => piece.push(&frame, out),
+        left -= 1;
+        if frame.flags.has(Flags::ORIGIN_MQTT) {
+            piece.push_mqtt(frame, &mut headers, out);
+        } else {
+            piece.push(&frame, out);
+            left -= piece.push_fast::<true>(&mut frames, left, out);
+            left -= piece.push_fast::<false>(&mut frames, left, out);
         }
     }
     let piece = piece.expect("an extent has a frame");
@@ -202,70 +206,18 @@ fn write_piece(
     Ok(())
 }
 
-/// The packed varints before a record's key and value, for the common case where each takes one or
-/// two bytes.
-struct RecordPrefix {
-    /// The record length, attributes, the two deltas and the key length; if the key is empty, also
-    /// the value length.
-    front: u128,
-    front_len: usize,
-    /// The value length, which follows the key.
-    between: u64,
-    between_len: usize,
-}
-
-/// The full width of a [`RecordPrefix`] is copied and the unused bytes are then truncated, because
-/// a constant-length copy needs no function call.
-const PREFIX_BYTES: usize = size_of::<u128>();
-
-impl RecordPrefix {
-    /// Returns `None` if any varint takes more than two bytes.
-    #[inline(always)]
-    fn pack(numbers: RecordVarints, key_len: usize, rest_len: usize) -> Option<Self> {
-        let [timestamp_delta, offset_delta, stated_key_len, value_len] = numbers;
-        let (start, start_len) = varint::pack([timestamp_delta, offset_delta, stated_key_len])?;
-        let (between, between_len) = varint::pack([value_len])?;
-        let body_len = 1 + start_len + key_len + between_len + rest_len;
-        let (length, length_len) = varint::pack([body_len as i64])?;
-        // The attributes are the zero byte between them.
-        let front = u128::from(length) | u128::from(start) << (8 * (length_len + 1));
-        let front_len = length_len + 1 + start_len;
-        Some(Self {
-            front,
-            front_len,
-            between,
-            between_len,
-        })
-    }
-
-    #[inline(always)]
-    fn put(&self, key: &[u8], out: &mut BytesMut) {
-        let start = out.len();
-        if key.is_empty() {
-            let all = self.front | u128::from(self.between) << (8 * self.front_len);
-            out.put_slice(&all.to_le_bytes());
-            out.truncate(start + self.front_len + self.between_len);
-            return;
-        }
-        out.put_slice(&self.front.to_le_bytes());
-        out.truncate(start + self.front_len);
-        out.put_slice(key);
-        let end = out.len() + self.between_len;
-        out.put_slice(&self.between.to_le_bytes());
-        out.truncate(end);
-    }
-}
-
-/// The timestamp delta, offset delta, key length and value length. A length of -1 means null.
-type RecordVarints = [i64; 4];
+/// For a value of at least this size, combining its stored CRC with the batch's is cheaper than
+/// reading the value again.
+const LARGE_VALUE_BYTES: usize = 512;
 
 /// A v2 batch that is being written.
 struct Piece {
     header: BatchHeader,
     /// Where the batch starts in `out`.
     at: usize,
-    /// CRC of the records so far.
+    /// The CRC of the records before the position `crc_end` in `out`.
     crc: u32,
+    crc_end: usize,
     max_timestamp: i64,
 }
 
@@ -316,6 +268,7 @@ impl Piece {
             },
             at,
             crc: 0,
+            crc_end: out.len(),
             max_timestamp: -1,
         }
     }
@@ -335,38 +288,43 @@ impl Piece {
         self.push(&FrameView { headers, ..frame }, out);
     }
 
+    /// Pushes up to `count_max` of `frames`, as long as their fast path applies. Returns how many.
+    #[inline(never)]
+    fn push_fast<const IS_BARE: bool>(
+        &mut self,
+        frames: &mut VerifiedFrames<'_>,
+        count_max: usize,
+        out: &mut BytesMut,
+    ) -> usize {
+        // A local copy can stay in registers.
+        let (mut rest, mut count) = (frames.clone(), 0);
+        while count < count_max
+            && let Some(frame) = rest.step_fast::<IS_BARE>()
+        {
+            self.push(&frame, out);
+            count += 1;
+        }
+        *frames = rest;
+        count
+    }
+
+    /// Appends the record of `frame`, whose `data_crc` has been verified.
     #[inline(always)]
     fn push(&mut self, frame: &FrameView<'_>, out: &mut BytesMut) {
-        let timestamp_delta = frame.timestamp.wrapping_sub(self.header.base_timestamp);
-        let offset_delta = frame.offset.0 as i64 - self.header.base_offset;
-        let headers: &[u8] = if frame.headers.is_empty() {
-            &[0]
-        } else {
-            frame.headers
+        let record = OutgoingRecord {
+            timestamp_delta: frame.timestamp.wrapping_sub(self.header.base_timestamp),
+            offset_delta: frame.offset.0 as i64 - self.header.base_offset,
+            key: frame.key,
+            value: frame.value,
+            headers: frame.headers,
         };
-        let key = frame.key.unwrap_or_default();
-        let value = frame.value.unwrap_or_default();
-        let key_len = frame.key.map_or(-1, |key| key.len() as i64);
-        let value_len = frame.value.map_or(-1, |value| value.len() as i64);
-        let numbers = [timestamp_delta, offset_delta, key_len, value_len];
-        let start = out.len();
-        let rest_len = value.len() + headers.len();
-        match RecordPrefix::pack(numbers, key.len(), rest_len) {
-            Some(front) => {
-                out.reserve(2 * PREFIX_BYTES + key.len() + rest_len);
-                front.put(key, out);
-            }
-            None => put_prefix(numbers, key, rest_len, out),
+        let value_end = record.put(out);
+        let value_len = frame.value.map_or(0, <[u8]>::len);
+        if value_len >= LARGE_VALUE_BYTES {
+            let before = crc::append(self.crc, &out[self.crc_end..value_end - value_len]);
+            self.crc = crc::combine(before, frame.data_crc, value_len);
+            self.crc_end = value_end;
         }
-        let value_at = out.len();
-        out.put_slice(value);
-        match *headers {
-            [none] => out.put_u8(none),
-            _ => out.put_slice(headers),
-        }
-        let before = &out[start..value_at];
-        let value_crc = (frame.data_crc, value.len());
-        self.crc = crc::append_around(self.crc, before, value_crc, headers);
         self.header.record_count += 1;
         self.max_timestamp = self.max_timestamp.max(frame.timestamp);
     }
@@ -376,23 +334,9 @@ impl Piece {
     fn seal(mut self, last: Offset, max_timestamp: Option<i64>, out: &mut BytesMut) {
         self.header.last_offset_delta = (last.wire() - self.header.base_offset) as i32;
         self.header.max_timestamp = max_timestamp.unwrap_or(self.max_timestamp);
-        header::seal(&self.header, self.crc, &mut out[self.at..]);
+        let crc = crc::append(self.crc, &out[self.crc_end..]);
+        header::seal(&self.header, crc, &mut out[self.at..]);
     }
-}
-
-/// Writes everything before a record's value, including the key. Handles varints of any length.
-fn put_prefix(numbers: RecordVarints, key: &[u8], rest_len: usize, out: &mut BytesMut) {
-    let [timestamp_delta, offset_delta, key_len, value_len] = numbers;
-    let numbers_len: usize = numbers.map(varint::len).iter().sum();
-    let body_len = 1 + numbers_len + key.len() + rest_len;
-    out.reserve(body_len + varint::LEN_MAX);
-    varint::put(body_len as i64, out);
-    out.put_u8(0);
-    varint::put(timestamp_delta, out);
-    varint::put(offset_delta, out);
-    varint::put(key_len, out);
-    out.put_slice(key);
-    varint::put(value_len, out);
 }
 
 /// Returns the sequence number `count` records after the producer's base sequence. Markers have

@@ -25,6 +25,7 @@ mod framing;
 mod header;
 mod inflate;
 pub mod original;
+mod outgoing_record;
 mod read;
 mod record;
 pub mod varint;

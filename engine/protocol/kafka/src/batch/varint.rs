@@ -114,24 +114,37 @@ pub fn put(value: i64, out: &mut BytesMut) {
     out.put_slice(&bytes[..len]);
 }
 
-/// Encodes up to four varints into one little-endian word, and returns it with its length in bytes.
-/// Returns `None` if any of them takes more than two bytes. There is no other data-dependent
-/// branch, which avoids branch mispredictions.
-#[inline(always)]
-pub(super) fn pack<const N: usize>(values: [i64; N]) -> Option<(u64, usize)> {
-    const { assert!(N <= 4, "at most eight bytes") };
-    let values = values.map(zigzag);
-    if values.iter().fold(0, |all, value| all | value) >= 1 << 14 {
-        return None;
+/// An encoded varint of one or two bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Short {
+    /// In little-endian order.
+    pub(super) bytes: u16,
+    /// 1 or 2.
+    pub(super) len: usize,
+}
+
+impl Short {
+    /// Returns `None` if `value` takes more than two bytes.
+    #[inline(always)]
+    pub(super) fn new(value: i64) -> Option<Self> {
+        Self::of_zigzag(zigzag(value))
     }
-    let (mut bytes, mut bits) = (0, 0);
-    for value in values {
-        let has_two = u64::from(value >= 0x80);
-        let both = value & 0x7f | has_two << 7 | value >> 7 << 8;
-        bytes |= both << bits;
-        bits += 8 + 8 * has_two;
+
+    /// The length of `bytes`, or -1 for null.
+    #[inline(always)]
+    pub(super) fn of_len(bytes: Option<&[u8]>) -> Option<Self> {
+        Self::of_zigzag(bytes.map_or(1, |bytes| 2 * bytes.len() as u64))
     }
-    Some((bytes, bits as usize / 8))
+
+    #[inline(always)]
+    fn of_zigzag(value: u64) -> Option<Self> {
+        let (bytes, len) = match value {
+            0..0x80 => (value as u16, 1),
+            0x80..0x4000 => ((value + (value & !0x7f)) as u16 | 0x80, 2),
+            _ => return None,
+        };
+        Some(Self { bytes, len })
+    }
 }
 
 /// Maximum encoded size of a varint, in bytes.
@@ -178,39 +191,6 @@ mod tests {
                 rest = &out[..];
                 assert_eq!(take_i32(&mut rest), Ok(small));
                 assert!(rest.is_empty());
-            }
-        }
-    }
-
-    #[test]
-    fn pack_matches_individual_puts() {
-        let values = [
-            0,
-            -1,
-            1,
-            63,
-            -64,
-            64,
-            -65,
-            100,
-            8_191,
-            -8_192,
-            8_192,
-            -8_193,
-            i64::MIN,
-        ];
-        for a in values {
-            for b in values {
-                let four = [a, b, a, b];
-                let mut plain = BytesMut::new();
-                four.iter().for_each(|value| put(*value, &mut plain));
-                let is_short = four.iter().all(|value| len(*value) <= 2);
-                let packed = pack(four);
-                assert_eq!(packed.is_some(), is_short, "{four:?}");
-                if let Some((bytes, len)) = packed {
-                    assert_eq!(bytes.to_le_bytes()[..len], plain, "{four:?}");
-                    assert!(len == 8 || bytes >> (8 * len) == 0, "{four:?}");
-                }
             }
         }
     }

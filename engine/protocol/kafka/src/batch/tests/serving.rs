@@ -205,8 +205,6 @@ fn no_corrupt_byte_gets_a_valid_crc() {
     big.value = Some(Bytes::from(vec![1; 700]));
     let batch = WireBatch::of(vec![big.clone(), any_record(&mut random, 50), big]);
     let bytes = stored(decoded(&write(&batch, Codec::None)).expect("accepted"), 100);
-    let values: Vec<_> = values_in(&bytes).collect();
-    let mut consumers_saw = 0;
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
@@ -215,26 +213,8 @@ fn no_corrupt_byte_gets_a_valid_crc() {
         };
         let mut out = BytesMut::new();
         let got = encode(&batch, Offset(0), usize::MAX, &mut out);
-        if values.iter().any(|value| value.contains(&(bit / 8))) {
-            assert!(got.is_ok(), "bit {bit}: the log verifies values");
-            let seen = read(&out).unwrap_err();
-            assert!(matches!(seen, BatchError::Crc { .. }), "bit {bit}: {seen}");
-            consumers_saw += 1;
-        } else {
-            assert!(got.is_err() && out.is_empty(), "bit {bit} was served");
-        }
+        assert!(got.is_err() && out.is_empty(), "bit {bit} was served");
     }
-    assert!(consumers_saw > 1_400 * 8, "two large values at least");
-}
-
-/// Returns the byte ranges of the values in a stored batch.
-fn values_in(bytes: &[u8]) -> impl Iterator<Item = std::ops::Range<usize>> {
-    let mut end = 0;
-    parsed(bytes).frames().map(move |frame| {
-        let frame = frame.expect("not corrupt");
-        end += frame.frame_len;
-        end - frame.value.map_or(0, <[u8]>::len)..end
-    })
 }
 
 #[test]
