@@ -13,6 +13,9 @@ use crate::partition::State;
 use crate::role::Role;
 use crate::{AckError, DelayedFetch, Isolation, Partition, ProduceError, Status};
 
+/// The bits of Kafka's batch attributes that name the codec.
+const CODEC: u16 = 0b111;
+
 /// Kafka's batch attribute for `LogAppendTime`.
 const TIMESTAMP_TYPE: u16 = 1 << 3;
 
@@ -133,7 +136,9 @@ impl<R: Runtime> Partition<R> {
         if appended.duplicate {
             self.runtime.mark("produce.duplicate");
         } else {
-            if let Some(original) = original {
+            let is_compressed = batch.facts().attributes & CODEC != 0;
+            if let Some(original) = original.filter(|it| state.tail.admits(it.len(), is_compressed))
+            {
                 state
                     .tail
                     .push(appended.base, appended.end, epoch, original);

@@ -12,6 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use highwater_types::{LeaderEpoch, Offset};
 
+/// See [`TailCache::admits`].
+const LARGE_BATCH_BYTES: usize = 16 << 10;
+
 /// A record batch as the producer sent it.
 #[derive(Clone, Debug)]
 pub struct TailBatch {
@@ -76,6 +79,8 @@ pub(crate) struct TailCache {
     budget: Arc<TailBudget>,
     /// A batch was added or read since the last [`TailCache::release_idle`].
     used: bool,
+    /// A consumer has looked for a batch since the last [`TailCache::release_idle`].
+    has_readers: bool,
 }
 
 impl TailCache {
@@ -84,7 +89,15 @@ impl TailCache {
             batches: VecDeque::new(),
             budget: Arc::clone(budget),
             used: false,
+            has_readers: false,
         }
+    }
+
+    /// Whether a batch of `wire_len` bytes is worth caching. The log yields the same bytes for an
+    /// uncompressed batch, so a large one is cached only while consumers read. Otherwise its buffer
+    /// is freed, and the next request is received into memory that is still in the CPU's cache.
+    pub(crate) fn admits(&self, wire_len: usize, is_compressed: bool) -> bool {
+        is_compressed || wire_len < LARGE_BATCH_BYTES || self.has_readers
     }
 
     /// Caches the batch that was just appended, evicting this partition's oldest batches if the
@@ -115,6 +128,7 @@ impl TailCache {
 
     /// Empties the cache if no batch was added or read since the last call.
     pub(crate) fn release_idle(&mut self) {
+        self.has_readers = false;
         if !std::mem::take(&mut self.used) && !self.batches.is_empty() {
             self.clear();
         }
@@ -129,7 +143,7 @@ impl TailCache {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Vec<TailBatch> {
-        self.used = true;
+        (self.used, self.has_readers) = (true, true);
         let mut found = Vec::new();
         let at = self
             .batches
@@ -240,6 +254,17 @@ mod tests {
         cache.release_idle();
         assert_eq!(budget.bytes_used(), 0);
         assert!(bases(&mut cache, 0, 1, 100).is_empty());
+    }
+
+    #[test]
+    fn large_uncompressed_batches_are_admitted_only_while_consumers_read() {
+        let mut cache = cache_of(&[], 100);
+        assert!(cache.admits(LARGE_BATCH_BYTES, true) && cache.admits(100, false));
+        assert!(!cache.admits(LARGE_BATCH_BYTES, false));
+        bases(&mut cache, 0, 1, 100);
+        assert!(cache.admits(LARGE_BATCH_BYTES, false));
+        cache.release_idle();
+        assert!(!cache.admits(LARGE_BATCH_BYTES, false));
     }
 
     #[test]
