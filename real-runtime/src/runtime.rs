@@ -228,6 +228,10 @@ impl Runtime for RealRuntime {
         tokio::task::spawn_local(TimedTask::new(Box::pin(task)));
     }
 
+    fn yield_to_io(&self) -> impl Future<Output = ()> + 'static {
+        tokio::task::yield_now()
+    }
+
     fn compute<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
@@ -281,6 +285,26 @@ mod tests {
     fn a_core_may_drop_the_event_loop_of_another_one() {
         let other = EventLoop::new().expect("descriptors");
         on_core(async { drop(other) }).expect("descriptors");
+    }
+
+    #[test]
+    fn one_yield_to_io_notices_a_readable_socket() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let disk = RealDisk::open(dir.path()).expect("the directory is free");
+        let runtime = RealRuntime::new(disk).expect("random bytes");
+        let task = async move {
+            let (mut writer, reader) = UnixStream::pair().expect("descriptors");
+            reader.set_nonblocking(true).expect("a socket");
+            let reader = tokio::net::UnixStream::from_std(reader).expect("an event loop");
+            io::Write::write_all(&mut writer, b"x").expect("an empty buffer");
+            // `try_read` makes no system call until the event loop has seen the socket readable.
+            highwater_runtime::task::yield_now().await;
+            let before = reader.try_read(&mut [0]).ok();
+            runtime.yield_to_io().await;
+            (before, reader.try_read(&mut [0]).ok())
+        };
+        let reads = on_core(async { tokio::task::spawn_local(task).await });
+        assert_eq!(reads.expect("descriptors").ok(), Some((None, Some(1))));
     }
 
     #[test]

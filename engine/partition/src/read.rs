@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use highwater_log::{AbortedTransaction, ReadError};
+use highwater_log::{AbortedTransaction, ReadError, UnverifiedSlice};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_replication::LeaderState;
 use highwater_runtime::{DiskError, Runtime};
@@ -137,6 +137,58 @@ impl<R: Runtime> Partition<R> {
         isolation: Isolation,
         fence: EpochFence,
     ) -> Result<Lookup, OffsetError> {
+        self.read_and_then(from, budget, isolation, fence, |found| {
+            Ok(found.verify()?.bytes)
+        })
+    }
+
+    /// Like [`Partition::read`], but leaves the verification of stored batches to the caller: see
+    /// [`UnverifiedSlice::into_unverified`]. If the first batch is corrupt, the caller repeats the
+    /// read with [`Partition::read`], which reports the corruption and starts a repair.
+    ///
+    /// # Errors
+    /// [`OffsetError`].
+    pub fn read_unverified(
+        &self,
+        from: Offset,
+        budget: ReadBudget,
+        isolation: Isolation,
+        fence: EpochFence,
+    ) -> Result<Lookup, OffsetError> {
+        self.read_and_then(from, budget, isolation, fence, |found| {
+            Ok(found.into_unverified())
+        })
+    }
+
+    /// Returns up to `max_bytes` of committed, unverified batches from the one that contains
+    /// `from`, to continue an earlier [`Partition::read_unverified`]. `None` if they cannot be read
+    /// any more; a new read reports why. Blocks this core unless [`Partition::prefetch`] precedes it.
+    pub fn continue_read(&self, from: Offset, max_bytes: usize) -> Option<Bytes> {
+        let state = self.lock();
+        let limit = state.readable(None, true).ok()?.high_watermark;
+        let found = state.log.find(from, limit, max_bytes, false).ok()?;
+        Some(found.into_unverified())
+    }
+
+    /// Starts to load the bytes of a read at `from` into the page cache. `None` if they are cached,
+    /// or if this broker has no committed records there to serve.
+    pub fn prefetch(&self, from: Offset, max_bytes: usize, fence: EpochFence) -> Option<Fetching> {
+        let state = self.lock();
+        if from >= state.readable(fence, true).ok()?.high_watermark {
+            return None;
+        }
+        Some(Fetching(Box::pin(state.log.prefetch(from, max_bytes)?)))
+    }
+
+    /// Reads, and passes stored batches through `verify` outside the lock.
+    fn read_and_then(
+        &self,
+        from: Offset,
+        budget: ReadBudget,
+        isolation: Isolation,
+        fence: EpochFence,
+        verify: fn(UnverifiedSlice) -> Result<Bytes, ReadError>,
+    ) -> Result<Lookup, OffsetError> {
         let ReadBudget {
             max_bytes,
             at_least_one,
@@ -229,7 +281,7 @@ impl<R: Runtime> Partition<R> {
         // Bytes that this process has not verified yet are verified outside the lock.
         drop(state);
         let checked = found.and_then(|(found, aborted)| {
-            let bytes = found.verify()?.bytes;
+            let bytes = verify(found)?;
             // Batches outside of transactions are committed, whatever became of the others.
             let aborted = aborted.or_else(|error| match has_transactional(&bytes, seed) {
                 true => Err(error),

@@ -66,6 +66,13 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Spawns `task` on the current core. It runs until it completes or the process exits.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static);
 
+    /// Suspends the task until this core has polled its sockets and timers, and has run the tasks
+    /// that were ready. [`crate::task::yield_now`] only lets tasks run that were already woken.
+    /// Costs a system call in production (ADR 30).
+    fn yield_to_io(&self) -> impl Future<Output = ()> + 'static {
+        crate::task::yield_now()
+    }
+
     /// Runs the CPU-bound `job` off the serving cores and returns its result. The job may read and
     /// append to files. It does not run inside this call, and cannot be interrupted: split long
     /// work into jobs of some milliseconds. If the future is dropped, the job may or may not run.

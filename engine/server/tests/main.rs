@@ -15,5 +15,6 @@ mod quotas;
 mod random_requests;
 mod security;
 mod serving;
+mod streaming;
 mod support;
 mod unsupported;

@@ -24,7 +24,7 @@ use highwater_broker::{Accepted, Broker, Next, PartialRequest, Throttle};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Listener, Protocol};
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
-use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
+use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{NetError, Reader, Runtime, Writer};
 use highwater_sasl::Mechanism;
 
@@ -32,6 +32,7 @@ use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware};
 use crate::dispatch::{Reply, dispatch};
 use crate::metrics::{CoreCounters, api_key};
+use crate::response_stream::{ResponseStream, write_parts, write_stream};
 use crate::sasl::{Exchange, has_key};
 use crate::throttles::Throttles;
 
@@ -56,6 +57,7 @@ type Pending = Pin<Box<dyn Future<Output = Reply>>>;
 
 enum QueuedResponse {
     Ready(Vec<Bytes>),
+    Streamed(Box<dyn ResponseStream>),
     Waiting(Pending),
 }
 
@@ -141,7 +143,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             // requests must not monopolize the core.
             steps = steps.wrapping_add(1);
             if steps.is_multiple_of(STEPS_MAX) {
-                yield_now().await;
+                self.frontend.broker.runtime().yield_to_io().await;
             }
         }
         // Read as a length prefix, the start of TLS or MQTT is over 256 MiB, so it is never
@@ -183,7 +185,7 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         let room = self.responses.len() < PENDING_RESPONSES_MAX;
         let waiting = match self.responses.front_mut() {
             Some((QueuedResponse::Waiting(pending), _)) => Some(pending),
-            Some((QueuedResponse::Ready(_), _)) => {
+            Some(_) => {
                 unreachable!("ready responses at the front were sent")
             }
             None => None,
@@ -317,6 +319,10 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
                 self.caller.counters.count_error(key, error);
                 Ok(Some(QueuedResponse::Ready(parts)))
             }
+            Reply::Streamed(stream, error) => {
+                self.caller.counters.count_error(key, error);
+                Ok(Some(QueuedResponse::Streamed(stream)))
+            }
             Reply::Later(pending) => Ok(Some(QueuedResponse::Waiting(pending))),
             Reply::NoResponse => Ok(None),
             Reply::Close => Err(Closed),
@@ -333,28 +339,39 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
         Ok(())
     }
 
-    /// Sends all ready responses at the front of the queue in one write.
+    /// Sends all ready responses at the front of the queue, small ones in one write.
     async fn send_ready(&mut self) -> Result<(), Closed> {
-        let (mut parts, mut now) = (Vec::new(), None);
-        while let Some((QueuedResponse::Ready(_), _)) = self.responses.front() {
-            let Some((QueuedResponse::Ready(ready), (key, began))) = self.responses.pop_front()
-            else {
-                unreachable!("the front was just checked")
-            };
-            let now = now.get_or_insert_with(|| self.frontend.broker.runtime().mono());
-            (self.caller.counters).observe_latency(key, now.saturating_sub(began));
-            parts.extend(ready);
+        let (broker, counters) = (&self.frontend.broker, &*self.caller.counters);
+        let runtime = broker.runtime();
+        let (mut parts, mut stream, mut now) = (Vec::new(), None, None);
+        let is_ready = |(it, _): &mut (_, _)| !matches!(it, QueuedResponse::Waiting(_));
+        while let Some((response, (key, began))) = self.responses.pop_front_if(is_ready) {
+            let now = now.get_or_insert_with(|| runtime.mono());
+            counters.observe_latency(key, now.saturating_sub(began));
+            assert!(stream.is_none(), "a Fetch request is not pipelined");
+            match response {
+                QueuedResponse::Ready(ready) => parts.extend(ready),
+                QueuedResponse::Streamed(streamed) => stream = Some(streamed),
+                QueuedResponse::Waiting(_) => unreachable!("the front was just checked"),
+            }
         }
-        if parts.is_empty() {
+        let streamed_len = stream.as_ref().map_or(0, |stream| stream.frame_len());
+        let len = parts.iter().map(Bytes::len).sum::<usize>() + streamed_len;
+        if len == 0 {
             return Ok(());
         }
-        let _held = self
-            .frontend
-            .broker
-            .response_memory()
-            .hold(parts.iter().map(Bytes::len).sum());
-        let runtime = self.frontend.broker.runtime();
-        match timeout(runtime, SEND_TIMEOUT, self.writer.write_all(&mut parts)).await {
+        let _held = broker.response_memory().hold(len);
+        let writer = &mut self.writer;
+        let sent = async move {
+            if !parts.is_empty() {
+                write_parts(runtime, writer, parts).await?;
+            }
+            match stream {
+                Some(stream) => Box::pin(write_stream(runtime, writer, stream, counters)).await,
+                None => Ok(()),
+            }
+        };
+        match timeout(runtime, SEND_TIMEOUT, sent).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) | None => Err(Closed),
         }

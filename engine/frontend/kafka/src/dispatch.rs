@@ -17,6 +17,7 @@ use crate::client::Caller;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::metrics::FirstError;
+use crate::response_stream::ResponseStream;
 use crate::throttles::with_throttle_time;
 use crate::{KafkaFrontend, admin, handlers, sasl};
 
@@ -25,6 +26,8 @@ pub(crate) enum Reply {
     /// Send these parts. The number is the first error code in them, for metrics; 0 if there is
     /// none, or another broker has counted it.
     Now(Vec<Bytes>, i16),
+    /// Send this Fetch response, whose records are encoded meanwhile. The number is as in `Now`.
+    Streamed(Box<dyn ResponseStream>, i16),
     /// Send the result of this future, in request order. The connection may read the next request
     /// meanwhile.
     Later(Pin<Box<dyn Future<Output = Reply>>>),

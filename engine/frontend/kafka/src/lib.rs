@@ -20,6 +20,7 @@ mod groups;
 mod handlers;
 mod leader_hints;
 mod metrics;
+mod response_stream;
 mod sasl;
 mod scratch;
 mod sequence_gaps;

@@ -234,6 +234,13 @@ impl UnverifiedSlice {
         self.slice.end
     }
 
+    /// Returns the bytes without verifying them. The caller must verify every frame that it serves,
+    /// and that each batch starts where the previous one ends.
+    #[must_use]
+    pub fn into_unverified(self) -> Bytes {
+        self.slice.bytes
+    }
+
     /// Copies the bytes, so that the file may be truncated immediately. Verification uses the copy.
     pub(super) fn copied(mut self) -> Self {
         self.slice.bytes = Bytes::copy_from_slice(&self.slice.bytes);

@@ -186,7 +186,10 @@ impl<R: Runtime> KafkaFrontend<R> {
                     return PeerReply::Forwarded(joined(&parts));
                 }
                 Reply::Later(later) => reply = later.await,
-                Reply::NoResponse | Reply::Close => return PeerReply::Forwarded(Bytes::new()),
+                // Only Fetch responses are streamed, and no broker forwards a Fetch request.
+                Reply::Streamed(..) | Reply::NoResponse | Reply::Close => {
+                    return PeerReply::Forwarded(Bytes::new());
+                }
             }
         }
     }

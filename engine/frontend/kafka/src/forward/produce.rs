@@ -396,7 +396,7 @@ async fn await_reply(mut reply: Reply) -> Option<Bytes> {
         match reply {
             Reply::Now(parts, _) => return Some(super::controller::joined(&parts)),
             Reply::Later(later) => reply = later.await,
-            Reply::NoResponse | Reply::Close => return None,
+            Reply::Streamed(..) | Reply::NoResponse | Reply::Close => return None,
         }
     }
 }

@@ -22,7 +22,6 @@ use highwater_protocol_kafka::message::messages::produce_response::{
 };
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
 use highwater_runtime::Runtime;
-use highwater_runtime::task::yield_now;
 use highwater_types::TopicId;
 
 use crate::KafkaFrontend;
@@ -35,9 +34,9 @@ use batch::Shared;
 pub(crate) use repeated_partition::{has_repeated_partition, reject_all};
 
 /// The handler yields to other tasks on the core after appending this many bytes of records in a
-/// row. Decompressing and validating them takes about 10 ms, and a small request can hold many
+/// row. Decompressing and validating them takes about 2 ms, and a small request can hold many
 /// batches that decompress to tens of megabytes each.
-const YIELD_AFTER_BYTES: usize = 4 << 20;
+const YIELD_AFTER_BYTES: usize = 1 << 20;
 
 /// The progress of appending a request's batches.
 pub(crate) enum Progress<'a> {
@@ -79,7 +78,7 @@ pub(crate) fn handle<'a, R: Runtime>(
             }
         }
         loop {
-            yield_now().await;
+            frontend.broker.runtime().yield_to_io().await;
             if produce.append_some() {
                 return produce.into_reply();
             }

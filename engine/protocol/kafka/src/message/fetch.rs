@@ -33,6 +33,25 @@ pub fn encode(
     response: &FetchResponse,
     records: &[Vec<Bytes>],
 ) -> Result<Vec<Bytes>, MessageError> {
+    let mut sections = encode_with_gaps(correlation_id, version, response, records, &[])?;
+    Ok(sections
+        .pop()
+        .expect("a frame without gaps has one section"))
+}
+
+/// Like [`encode`], but the records of partition `i` continue with `gap_lens[i]` bytes that the
+/// caller sends later; a missing entry is 0. Returns the sections of the frame around the gaps that
+/// are not empty: one more than there are such gaps.
+///
+/// # Errors
+/// As [`encode`].
+pub fn encode_with_gaps(
+    correlation_id: i32,
+    version: i16,
+    response: &FetchResponse,
+    records: &[Vec<Bytes>],
+    gap_lens: &[usize],
+) -> Result<Vec<Vec<Bytes>>, MessageError> {
     let api = api::of(ApiKey::Fetch);
     let flexible = api.is_flexible(version);
     let fixed = BytesMut::with_capacity(64 + 96 * records.len());
@@ -40,13 +59,14 @@ pub fn encode(
         version,
         flexible,
         fixed,
+        gap_lens: gap_lens.iter(),
         inserts: Vec::new(),
         inserted_len: 0,
     };
     out.fixed.put_i32(0);
     put_header(correlation_id, flexible, &mut out.fixed);
     out.response(response, records);
-    out.into_parts()
+    out.into_sections()
 }
 
 /// A frame under construction: its fixed bytes in one buffer, and the positions where record bytes
@@ -55,8 +75,10 @@ struct FrameBuilder<'a> {
     version: i16,
     flexible: bool,
     fixed: BytesMut,
-    /// Position in `fixed`, and the record bytes that go there.
-    inserts: Vec<(usize, &'a [Bytes])>,
+    /// The gaps of the partitions that have not been written yet.
+    gap_lens: std::slice::Iter<'a, usize>,
+    /// Position in `fixed`, the record bytes that go there, and whether a gap follows them.
+    inserts: Vec<(usize, &'a [Bytes], bool)>,
     inserted_len: usize,
 }
 
@@ -129,12 +151,13 @@ impl<'a> FrameBuilder<'a> {
     }
 
     fn records(&mut self, records: &'a [Bytes]) {
-        let len: usize = records.iter().map(Bytes::len).sum();
+        let gap_len = self.gap_lens.next().copied().unwrap_or(0);
+        let len = records.iter().map(Bytes::len).sum::<usize>() + gap_len;
         self.count(len);
-        if len <= COPY_BYTES_MAX {
+        if len <= COPY_BYTES_MAX && gap_len == 0 {
             records.iter().for_each(|bytes| self.fixed.put_slice(bytes));
         } else {
-            self.inserts.push((self.fixed.len(), records));
+            self.inserts.push((self.fixed.len(), records, gap_len > 0));
             self.inserted_len += len;
         }
     }
@@ -222,7 +245,7 @@ impl<'a> FrameBuilder<'a> {
         self.fixed.put_slice(string.as_bytes());
     }
 
-    fn into_parts(mut self) -> Result<Vec<Bytes>, MessageError> {
+    fn into_sections(mut self) -> Result<Vec<Vec<Bytes>>, MessageError> {
         let len = self.fixed.len() - FRAME_LEN_BYTES + self.inserted_len;
         let Ok(len_wire) = i32::try_from(len) else {
             let why = format!("a frame of {len} bytes");
@@ -232,15 +255,19 @@ impl<'a> FrameBuilder<'a> {
         self.fixed[..FRAME_LEN_BYTES].copy_from_slice(&len_wire.to_be_bytes());
         let mut rest = self.fixed.freeze();
         let mut parts = Vec::with_capacity(2 * self.inserts.len() + 1);
-        let mut at = 0;
-        for (insert_at, records) in self.inserts {
+        let (mut sections, mut at) = (Vec::with_capacity(1), 0);
+        for (insert_at, records, has_gap) in self.inserts {
+            // The length of the records precedes them, so this part is not empty.
             parts.push(rest.split_to(insert_at - at));
             at = insert_at;
             parts.extend(records.iter().filter(|bytes| !bytes.is_empty()).cloned());
+            if has_gap {
+                sections.push(std::mem::take(&mut parts));
+            }
         }
-        parts.push(rest);
-        parts.retain(|part| !part.is_empty());
-        Ok(parts)
+        parts.extend((!rest.is_empty()).then_some(rest));
+        sections.push(parts);
+        Ok(sections)
     }
 }
 

@@ -9,7 +9,7 @@ use highwater_protocol_kafka::batch::{BatchError, Codec, Compressor};
 use highwater_protocol_kafka::message::messages::FetchResponse;
 use highwater_runtime::Runtime;
 
-use super::{Fetch, FetchTarget};
+use super::{Fetch, FetchTarget, Records};
 use crate::compression::codec_of;
 
 /// A fetch that includes a topic with a codec reads at most this many bytes, or one batch. This
@@ -50,14 +50,23 @@ impl<R: Runtime> Fetch<'_, R> {
         &self,
         uncompressed: Vec<Uncompressed<'_, R>>,
         response: &mut FetchResponse,
-        records: &mut [Vec<Bytes>],
+        records: &mut [Records<R>],
     ) {
-        let inputs: Vec<_> = uncompressed
-            .iter()
-            .map(|one| (one.codec_and_level, std::mem::take(&mut records[one.at])))
-            .collect();
-        let input_len = inputs.iter().flat_map(|(_, parts)| parts).map(Bytes::len);
+        let input_len = uncompressed.iter().map(|one| records[one.at].len());
         let _reservation = self.broker.response_memory().hold(input_len.sum());
+        let mut inputs = Vec::with_capacity(uncompressed.len());
+        for one in &uncompressed {
+            let mut input = std::mem::take(&mut records[one.at]);
+            while let Some(remainder) = &mut input.remainder
+                && let Some(window) = remainder
+                    .next_window(&self.frontend.buffers, self.counters)
+                    .await
+            {
+                input.encoded.push(window);
+                self.broker.runtime().yield_to_io().await;
+            }
+            inputs.push((one.codec_and_level, input.encoded));
+        }
         let job = move || -> Vec<_> { inputs.into_iter().map(compress_partition).collect() };
         let outputs = self.broker.runtime().compute(job).await;
 
@@ -70,7 +79,7 @@ impl<R: Runtime> Fetch<'_, R> {
                     one.target.request_scrub();
                     partitions[one.at].error_code = one.target.corruption_error().code();
                 }
-                Ok(()) | Err(_) => records[one.at] = vec![compressed],
+                Ok(()) | Err(_) => records[one.at].encoded = vec![compressed],
             }
         }
     }

@@ -3,7 +3,10 @@
 mod access;
 mod compress;
 mod read;
+mod read_result;
 mod response;
+mod stored;
+mod stream;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,9 +15,8 @@ use std::time::Duration;
 
 use highwater_broker::{Broker, Catalog, PartitionLookupError};
 use highwater_metadata::acl::Operation;
-use highwater_partition::{Fetching, Isolation, OffsetError, Offsets, Partition, Readable};
+use highwater_partition::{Isolation, Partition};
 use highwater_protocol_kafka::batch::Codec;
-use highwater_protocol_kafka::message::fetch;
 use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
 use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId};
@@ -24,9 +26,10 @@ use crate::context::Context;
 use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
 use crate::fetch_session::{FetchContext, FetchParams, Key, SessionError};
-use crate::metrics::{CoreCounters, FirstError};
+use crate::metrics::CoreCounters;
 use crate::throttles::throttle_time_ms;
 use access::ReadAccess;
+use read_result::{ReadResult, Records};
 
 /// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
 /// elapses.
@@ -145,22 +148,14 @@ pub(crate) async fn handle<R: Runtime>(
     // Other connections with the same quota may have used it up during the wait.
     if allowance < usize::MAX && throttles.fetch_allowance(quotas, context.quota_client()) == 0 {
         for found in &mut found {
-            (found.readable, found.len) = (None, 0);
+            (found.records, found.len) = (Records::default(), 0);
         }
     }
     match fetch.build_response(begin, found).await {
         Ok((mut response, records)) => {
-            let len = records.iter().flatten().map(|part| part.len()).sum();
+            let len = records.iter().map(Records::len).sum();
             response.throttle_time_ms = throttle_time_ms(throttles.record_fetch(quotas, len));
-            (records.iter()).for_each(|parts| context.counters.count_fetched(parts));
-            let id = context.header.correlation_id;
-            match fetch::encode(id, version, &response, &records) {
-                Ok(parts) => Reply::Now(parts, response.first_error()),
-                Err(error) => {
-                    crate::dispatch::log_bug(broker, &error);
-                    Reply::Close
-                }
-            }
+            fetch.reply(context.header.correlation_id, &response, records)
         }
         Err(error) => reject(broker, context, error),
     }
@@ -342,51 +337,6 @@ impl<R: Runtime> FetchTarget<R> {
     /// Names the partition in log messages.
     fn label(&self) -> String {
         format!("{} partition {}", self.key.name, self.key.partition)
-    }
-}
-
-/// The result of reading one partition. Kafka: LogReadResult.
-struct ReadResult {
-    /// The watermarks that limited the read; `None` if the read failed.
-    offsets: Option<Offsets>,
-    /// The watermarks, if the error may be transient. Such an error is returned only after
-    /// `max_wait_ms` has elapsed.
-    transient_offsets: Option<Offsets>,
-    error: Option<ResponseError>,
-    diverging: Option<(LeaderEpoch, Offset)>,
-    /// The preferred read replica that the consumer should fetch from instead (KIP-392).
-    preferred: Option<BrokerId>,
-    readable: Option<Readable>,
-    /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
-    fetching: Option<Fetching>,
-    /// Number of bytes read, in their stored format.
-    len: usize,
-}
-
-impl ReadResult {
-    fn failed(error: ResponseError) -> Self {
-        Self {
-            offsets: None,
-            transient_offsets: None,
-            error: Some(error),
-            diverging: None,
-            preferred: None,
-            readable: None,
-            fetching: None,
-            len: 0,
-        }
-    }
-
-    fn from_offset_error(error: &OffsetError) -> Self {
-        let unproven = match error {
-            OffsetError::HighWatermarkUnknown(offsets)
-            | OffsetError::DeletedOnLeaderOnly(offsets) => Some(*offsets),
-            _ => None,
-        };
-        Self {
-            transient_offsets: unproven,
-            ..Self::failed(error.wire())
-        }
     }
 }
 

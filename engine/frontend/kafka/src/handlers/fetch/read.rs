@@ -1,19 +1,28 @@
-//! Reads the partitions of a Fetch request. The read is repeated when new records are committed,
-//! and after bytes missing from the page cache have been loaded.
+//! Reads the partitions of a Fetch request. The read is repeated when new records are committed.
+//!
+//! No view of a segment is held across an await: the log may be truncated meanwhile.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use highwater_log::ReadError;
 use highwater_partition::{
-    DelayedFetch, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
+    DelayedFetch, Fetching, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
+    TailBatch,
 };
+use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
+use highwater_record::Corrupt;
+use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{DiskError, Runtime};
 use highwater_types::{LeaderEpoch, Offset};
 
-use super::{Fetch, FetchTarget, ReadResult};
+use super::stored::StoredRead;
+use super::{Fetch, FetchTarget, ReadResult, Records, compress};
 use crate::error_code::ResponseError;
 use crate::fetch_session::FetchParams;
+use crate::response_stream::WINDOW_BYTES;
 
 /// The first Fetch version that followers also serve (KIP-392; kafka rule 60).
 const ANY_REPLICA_SINCE: i16 = 11;
@@ -21,7 +30,7 @@ const ANY_REPLICA_SINCE: i16 = 11;
 impl<R: Runtime> Fetch<'_, R> {
     /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
     /// elapses (kafka rule 62). Kafka: DelayedFetch.
-    pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult> {
+    pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult<R>> {
         let runtime = self.broker.runtime();
         let knows_more = || self.plan.iter().any(FetchTarget::client_has_newer_epoch);
         self.broker.catch_up(knows_more).await;
@@ -70,8 +79,8 @@ impl<R: Runtime> Fetch<'_, R> {
     /// Whether a partition was read from a segment that ends before its readable records do. A read
     /// from the log covers one segment, so waiting would add nothing to it. As in Kafka, a lagging
     /// consumer then gets its response at once, even below `min_bytes`.
-    fn reads_older_segment(&self, found: &[ReadResult]) -> bool {
-        let is_older = |(planned, found): (&FetchTarget<R>, &ReadResult)| {
+    fn reads_older_segment(&self, found: &[ReadResult<R>]) -> bool {
+        let is_older = |(planned, found): (&FetchTarget<R>, &ReadResult<R>)| {
             let (Ok(partition), Some(offsets), 1..) =
                 (&planned.partition, &found.offsets, found.len)
             else {
@@ -88,7 +97,7 @@ impl<R: Runtime> Fetch<'_, R> {
     /// For 5 s after the lease expires, an empty long poll returns NOT_LEADER_OR_FOLLOWER if
     /// another replica can lead, so consumers refresh their metadata. Otherwise they would poll
     /// this broker forever.
-    fn redirect_if_lease_expired(&self, found: &mut [ReadResult]) {
+    fn redirect_if_lease_expired(&self, found: &mut [ReadResult<R>]) {
         if !self.broker.in_failover_window() {
             return;
         }
@@ -102,49 +111,73 @@ impl<R: Runtime> Fetch<'_, R> {
         }
     }
 
-    /// Reads every partition, within the request's `max_bytes` (kafka rule 63). Bytes missing from
-    /// the page cache are loaded concurrently for all partitions; then all partitions are read
-    /// again.
-    async fn read(&self) -> Vec<ReadResult> {
-        let mut found = self.read_once(None);
-        let fetching: Vec<_> = found
-            .iter_mut()
-            .map(|found| found.fetching.take())
-            .collect();
-        if fetching.iter().all(Option::is_none) {
-            return found;
-        }
-        drop(found);
-        let mut fetched = Vec::with_capacity(fetching.len());
-        for fetching in fetching {
-            fetched.push(match fetching {
-                Some(fetching) => fetching.await,
-                None => Ok(()),
-            });
-        }
-        self.read_once(Some(&fetched))
-    }
-
-    /// Reads every partition once. `fetched` has the result of loading each partition's bytes, if
-    /// any were loaded.
-    fn read_once(&self, fetched: Option<&[Result<(), DiskError>]>) -> Vec<ReadResult> {
-        let mut left = self.bytes_max.min(self.broker.response_memory().room());
-        let mut none_yet = true;
-        let plan = self.plan.iter().enumerate();
-        plan.map(|(at, planned)| {
-            let found = match fetched.map(|fetched| &fetched[at]) {
-                Some(Err(error)) => {
-                    self.broker.log_corrupt(&planned.label(), error);
+    /// Reads every partition, within the request's `max_bytes` (kafka rule 63). At the first page
+    /// cache miss, the bytes of the following partitions are loaded too, concurrently.
+    async fn read(&self) -> Vec<ReadResult<R>> {
+        let memory = self.broker.response_memory();
+        let mut left = self.bytes_max.min(memory.room());
+        let mut results = Vec::with_capacity(self.plan.len());
+        let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
+        let (mut none_yet, mut work, mut reservations) = (true, 0, Vec::new());
+        for (at, planned) in self.plan.iter().enumerate() {
+            if work >= WINDOW_BYTES {
+                reservations.push(memory.hold(std::mem::take(&mut work)));
+                self.broker.runtime().yield_to_io().await;
+                left = left.min(memory.room());
+            }
+            let mut load: Option<Fetching> = loads.remove(&at);
+            let found = loop {
+                let stall = load.is_some();
+                if let Some(load) = load
+                    && let Err(error) = load.await
+                {
+                    self.broker.log_corrupt(&planned.label(), &error);
                     planned.request_scrub();
-                    ReadResult::failed(ResponseError::KafkaStorageError)
+                    break ReadResult::failed(ResponseError::KafkaStorageError);
                 }
-                waited => self.read_one(planned, left, none_yet, waited.is_some()),
+                let mut found = self.read_one(planned, left, none_yet, stall);
+                load = found.fetching.take();
+                if load.is_none() {
+                    break found;
+                }
+                if at >= prefetched_end {
+                    let left = left.saturating_sub(found.len);
+                    prefetched_end = self.prefetch(at + 1, left, &mut loads);
+                }
             };
             left = left.saturating_sub(found.len);
             none_yet &= found.len == 0;
-            found
-        })
-        .collect()
+            // Parsing the batch headers of a remainder costs a fraction of encoding it.
+            work += found.records.encoded_len() + found.records.remainder_len() / 8;
+            results.push(found);
+        }
+        results
+    }
+
+    /// Starts to load up to `left` bytes of the partitions from index `start` on, and adds the
+    /// loads to `loads`. Returns the index after the last partition that it covered.
+    fn prefetch(
+        &self,
+        start: usize,
+        mut left: usize,
+        loads: &mut BTreeMap<usize, Fetching>,
+    ) -> usize {
+        for (at, planned) in self.plan.iter().enumerate().skip(start) {
+            if left == 0 {
+                return at;
+            }
+            let params = &planned.params;
+            let max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(left);
+            let fence = LeaderEpoch::from_wire(params.current_epoch);
+            if let Ok(partition) = &planned.partition
+                && let Some(from) = Offset::from_wire(params.fetch_offset)
+                && let Some(load) = partition.prefetch(from, max_bytes, fence)
+            {
+                loads.insert(at, load);
+                left -= max_bytes;
+            }
+        }
+        self.plan.len()
     }
 
     fn read_one(
@@ -153,7 +186,7 @@ impl<R: Runtime> Fetch<'_, R> {
         left: usize,
         at_least_one: bool,
         stall: bool,
-    ) -> ReadResult {
+    ) -> ReadResult<R> {
         let partition = match &planned.partition {
             Ok(partition) => partition,
             Err(error) => return ReadResult::failed(*error),
@@ -169,17 +202,9 @@ impl<R: Runtime> Fetch<'_, R> {
         match diverging(self.broker.runtime(), partition, requested, from) {
             Ok(None) => {}
             Ok(Some(diverging)) => {
-                let offsets = Some(partition.offsets());
-                let diverging = Some(diverging);
                 return ReadResult {
-                    offsets,
-                    transient_offsets: None,
-                    error: None,
-                    diverging,
-                    preferred: None,
-                    readable: None,
-                    fetching: None,
-                    len: 0,
+                    diverging: Some(diverging),
+                    ..ReadResult::empty(Some(partition.offsets()))
                 };
             }
             // This broker is a follower and may lag behind the consumer, which is indistinguishable
@@ -192,14 +217,8 @@ impl<R: Runtime> Fetch<'_, R> {
         {
             self.broker.runtime().mark("fetch.preferred-replica");
             return ReadResult {
-                offsets: Some(partition.offsets()),
-                transient_offsets: None,
-                error: None,
-                diverging: None,
                 preferred: Some(replica),
-                readable: None,
-                fetching: None,
-                len: 0,
+                ..ReadResult::empty(Some(partition.offsets()))
             };
         }
         let max_bytes = usize::try_from(requested.max_bytes).unwrap_or(0).min(left);
@@ -213,52 +232,101 @@ impl<R: Runtime> Fetch<'_, R> {
             any_replica: self.version >= ANY_REPLICA_SINCE,
             stall,
         };
-        match partition.read(from, budget, self.isolation, fence) {
+        match partition.read_unverified(from, budget, self.isolation, fence) {
             Ok(Lookup::Cold { fetching, offsets }) => ReadResult {
-                offsets: Some(offsets),
-                transient_offsets: None,
-                error: None,
-                diverging: None,
-                preferred: None,
-                readable: None,
                 fetching: Some(fetching),
-                // An estimate of the bytes this partition will return. The other partitions share
-                // the rest of the budget.
-                len: max_bytes.max(1),
+                // An estimate of the bytes this partition will return.
+                len: max_bytes,
+                ..ReadResult::empty(Some(offsets))
             },
-            Ok(Lookup::Done(readable)) => {
-                let (offsets, len) = match &readable {
-                    Readable::Stored { bytes, offsets, .. } => (*offsets, bytes.len()),
-                    Readable::Tail {
-                        batches, offsets, ..
-                    } => (*offsets, batches.iter().map(|batch| batch.wire.len()).sum()),
-                };
-                let offsets = Some(offsets);
-                ReadResult {
-                    offsets,
-                    transient_offsets: None,
-                    error: None,
-                    diverging: None,
-                    preferred: None,
-                    readable: Some(readable),
-                    fetching: None,
-                    len,
-                }
-            }
-            Err(error) => {
-                if let OffsetError::Log(error) | OffsetError::Corrupt(error) = &error
-                    && !matches!(error, ReadError::OutOfRange { .. })
-                {
-                    self.broker.log_corrupt(&planned.label(), error);
-                }
-                self.error_result(error)
-            }
+            Ok(Lookup::Done(readable)) => self
+                .encode(planned, partition, readable, from)
+                .unwrap_or_else(|corrupt| {
+                    let budget = ReadBudget {
+                        stall: true,
+                        ..budget
+                    };
+                    match partition.read(from, budget, self.isolation, fence) {
+                        Err(error) => self.read_failed(planned, error),
+                        Ok(_) => {
+                            self.broker.log_corrupt(&planned.label(), &corrupt);
+                            planned.request_scrub();
+                            ReadResult::failed(planned.corruption_error())
+                        }
+                    }
+                }),
+            Err(error) => self.read_failed(planned, error),
         }
+    }
+
+    /// Converts the batches that were read to v2 batches. Fails if the first one is corrupt.
+    fn encode(
+        &self,
+        planned: &FetchTarget<R>,
+        partition: &Arc<Partition<R>>,
+        readable: Readable,
+        from: Offset,
+    ) -> Result<ReadResult<R>, Corrupt> {
+        let mut records = Records::default();
+        let (len, offsets, aborted) = match readable {
+            Readable::Tail {
+                batches,
+                offsets,
+                aborted,
+            } => {
+                records.encoded = batches.iter().flat_map(original_parts).collect();
+                (records.len(), offsets, aborted)
+            }
+            Readable::Stored {
+                bytes,
+                seed,
+                offsets,
+                aborted,
+            } => {
+                if !bytes.is_empty() {
+                    let mut max_bytes = usize::try_from(planned.params.max_bytes).unwrap_or(0);
+                    max_bytes = max_bytes.min(self.broker.response_memory().room());
+                    if planned.codec_and_level.is_some() {
+                        max_bytes = max_bytes.min(compress::READ_BYTES_MAX);
+                    }
+                    let read = StoredRead {
+                        partition,
+                        bytes: &bytes,
+                        seed,
+                        from,
+                        max_bytes,
+                    };
+                    let (runtime, buffers) = (self.broker.runtime(), &self.frontend.buffers);
+                    let (first, remainder) = read.encode(runtime, buffers, self.counters)?;
+                    records = Records {
+                        encoded: vec![first],
+                        remainder,
+                        is_from_log: true,
+                    };
+                }
+                (bytes.len(), offsets, aborted)
+            }
+        };
+        Ok(ReadResult {
+            records,
+            aborted,
+            len,
+            ..ReadResult::empty(Some(offsets))
+        })
+    }
+
+    fn read_failed(&self, planned: &FetchTarget<R>, error: OffsetError) -> ReadResult<R> {
+        if let OffsetError::Log(error) | OffsetError::Corrupt(error) = &error
+            && !matches!(error, ReadError::OutOfRange { .. })
+        {
+            self.broker.log_corrupt(&planned.label(), error);
+        }
+        self.error_result(error)
     }
 
     /// Converts a read error to a result. OFFSET_OUT_OF_RANGE makes a client reset its position, so
     /// a broker whose lease has expired must not return it: a new leader may have the record.
-    fn error_result(&self, error: OffsetError) -> ReadResult {
+    fn error_result(&self, error: OffsetError) -> ReadResult<R> {
         match error {
             OffsetError::OutOfRange { .. } if self.broker.lease_expired() => {
                 self.broker.runtime().mark("fetch.lease-expired");
@@ -293,4 +361,12 @@ fn diverging<R: Runtime>(
         || end.end_offset < from
         || end.end_offset == from && runtime.planted_bug("bug.diverges-at-epoch-end");
     Ok(parts.then_some((end.epoch, end.end_offset)))
+}
+
+/// Returns a batch from the tail cache in two parts: a copy of its header, patched with the base
+/// offset and leader epoch from the log, and the producer's unchanged records.
+fn original_parts(kept: &TailBatch) -> [Bytes; 2] {
+    let mut header = BytesMut::from(&kept.wire[..HEADER_BYTES]);
+    batch::original::patch(&mut header, kept.base_offset, kept.epoch);
+    [header.freeze(), kept.wire.slice(HEADER_BYTES..)]
 }

@@ -1,0 +1,99 @@
+//! The result of reading one partition for a Fetch request.
+
+use bytes::Bytes;
+use highwater_log::AbortedTransaction;
+use highwater_partition::{Fetching, OffsetError, Offsets};
+use highwater_runtime::Runtime;
+use highwater_types::{BrokerId, LeaderEpoch, Offset};
+
+use super::stored::Remainder;
+use crate::error_code::{ResponseError, WireCode};
+
+/// The result of reading one partition. Kafka: LogReadResult.
+pub(super) struct ReadResult<R: Runtime> {
+    /// The watermarks that limited the read; `None` if the read failed.
+    pub(super) offsets: Option<Offsets>,
+    /// The watermarks, if the error may be transient. Such an error is returned only after
+    /// `max_wait_ms` has elapsed.
+    pub(super) transient_offsets: Option<Offsets>,
+    pub(super) error: Option<ResponseError>,
+    pub(super) diverging: Option<(LeaderEpoch, Offset)>,
+    /// The preferred read replica that the consumer should fetch from instead (KIP-392).
+    pub(super) preferred: Option<BrokerId>,
+    pub(super) records: Records<R>,
+    /// With `read_committed`, the aborted transactions that overlap the records.
+    pub(super) aborted: Vec<AbortedTransaction>,
+    /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
+    pub(super) fetching: Option<Fetching>,
+    /// Number of bytes read, in their stored format.
+    pub(super) len: usize,
+}
+
+impl<R: Runtime> ReadResult<R> {
+    /// A result without records.
+    pub(super) fn empty(offsets: Option<Offsets>) -> Self {
+        Self {
+            offsets,
+            transient_offsets: None,
+            error: None,
+            diverging: None,
+            preferred: None,
+            records: Records::default(),
+            aborted: Vec::new(),
+            fetching: None,
+            len: 0,
+        }
+    }
+
+    pub(super) fn failed(error: ResponseError) -> Self {
+        Self {
+            error: Some(error),
+            ..Self::empty(None)
+        }
+    }
+
+    pub(super) fn from_offset_error(error: &OffsetError) -> Self {
+        let unproven = match error {
+            OffsetError::HighWatermarkUnknown(offsets)
+            | OffsetError::DeletedOnLeaderOnly(offsets) => Some(*offsets),
+            _ => None,
+        };
+        Self {
+            transient_offsets: unproven,
+            ..Self::failed(error.wire())
+        }
+    }
+}
+
+/// The v2 batches of one partition.
+pub(super) struct Records<R: Runtime> {
+    pub(super) encoded: Vec<Bytes>,
+    /// The batches after `encoded`.
+    pub(super) remainder: Option<Remainder<R>>,
+    /// Whether the batches were encoded from the log, and so are uncompressed.
+    pub(super) is_from_log: bool,
+}
+
+impl<R: Runtime> Default for Records<R> {
+    fn default() -> Self {
+        Self {
+            encoded: Vec::new(),
+            remainder: None,
+            is_from_log: false,
+        }
+    }
+}
+
+impl<R: Runtime> Records<R> {
+    pub(super) fn encoded_len(&self) -> usize {
+        self.encoded.iter().map(Bytes::len).sum()
+    }
+
+    pub(super) fn remainder_len(&self) -> usize {
+        self.remainder.as_ref().map_or(0, Remainder::len)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.encoded_len() + self.remainder_len()
+    }
+}
