@@ -8,6 +8,7 @@
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -22,6 +23,7 @@ const RESIDENT_PAGES: usize = 512;
 #[derive(Clone)]
 pub(super) struct Map {
     raw: Arc<MmapRaw>,
+    prefers_huge_pages: Arc<AtomicBool>,
 }
 
 impl Map {
@@ -34,7 +36,10 @@ impl Map {
         };
         let bytes = usize::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let raw = MmapOptions::new().len(bytes).map_raw_read_only(file)?;
-        Ok(Self { raw: Arc::new(raw) })
+        Ok(Self {
+            raw: Arc::new(raw),
+            prefers_huge_pages: Arc::default(),
+        })
     }
 
     /// The size of the map in bytes.
@@ -87,6 +92,18 @@ impl Map {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
             result => result,
         }
+    }
+
+    /// Makes page faults in this map read whole huge pages (`MADV_HUGEPAGE`). Best effort.
+    pub(super) fn prefer_huge_pages(&self) {
+        if !self.prefers_huge_pages.swap(true, Ordering::Relaxed) {
+            let _ = self.raw.advise(Advice::HugePage);
+        }
+    }
+
+    /// Whether [`Map::prefer_huge_pages`] was called.
+    pub(super) fn prefers_huge_pages(&self) -> bool {
+        self.prefers_huge_pages.load(Ordering::Relaxed)
     }
 
     /// Converts `start` to an index into the map, asserting that `len` bytes follow it.
