@@ -38,7 +38,7 @@ pub enum Finding {
         at: u64,
         /// The length of the tail in bytes.
         len: u64,
-        /// The tail is all zeros: preallocated space.
+        /// The tail is all zeros, as a power loss can leave it.
         zeros: bool,
     },
     /// Offsets are missing between two segments.

@@ -157,7 +157,7 @@ pub(crate) fn probe(bytes: &[u8], at: u64, rest: u64, seed: CrcSeed) -> Result<P
     Ok(if is_end { Probe::End } else { Probe::More })
 }
 
-/// Whether `bytes` starts with an all-zero frame, which is unwritten preallocated space.
+/// Whether `bytes` starts with an all-zero frame, which a power loss can leave.
 pub(crate) fn is_zero_tail(bytes: &[u8]) -> bool {
     bytes.len() >= FIXED_BYTES && bytes[..FIXED_BYTES].iter().all(|byte| *byte == 0)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_log::LogError;
-use highwater_record::{Producer, StagedBatch};
+use highwater_record::{BatchFacts, Producer, StagedBatch};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
 use highwater_types::Offset;
@@ -12,9 +12,6 @@ use highwater_types::Offset;
 use crate::partition::State;
 use crate::role::Role;
 use crate::{AckError, DelayedFetch, Isolation, Partition, ProduceError, Status};
-
-/// The bits of Kafka's batch attributes that name the codec.
-const CODEC: u16 = 0b111;
 
 /// Kafka's batch attribute for `LogAppendTime`.
 const TIMESTAMP_TYPE: u16 = 1 << 3;
@@ -136,7 +133,7 @@ impl<R: Runtime> Partition<R> {
         if appended.duplicate {
             self.runtime.mark("produce.duplicate");
         } else {
-            let is_compressed = batch.facts().attributes & CODEC != 0;
+            let is_compressed = batch.facts().attributes & BatchFacts::CODEC != 0;
             if let Some(original) = original.filter(|it| state.tail.admits(it.len(), is_compressed))
             {
                 state

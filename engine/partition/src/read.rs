@@ -177,7 +177,10 @@ impl<R: Runtime> Partition<R> {
         if from >= state.readable(fence, true).ok()?.high_watermark {
             return None;
         }
-        Some(Fetching(Box::pin(state.log.prefetch(from, max_bytes)?)))
+        state
+            .log
+            .prefetch(&self.runtime, from, max_bytes)
+            .map(Fetching)
     }
 
     /// Reads, and passes stored batches through `verify` outside the lock.

@@ -6,7 +6,7 @@
 //! segment that will be packed rolls earlier: see `pack`.
 
 use highwater_record::StagedBatch;
-use highwater_runtime::{DiskError, DiskErrorKind, File, Runtime};
+use highwater_runtime::{DiskError, File, Runtime};
 use highwater_types::SegmentNo;
 
 use super::Log;
@@ -148,15 +148,7 @@ impl<R: Runtime> Log<R> {
             .file
             .clone()
             .expect("the active segment keeps its file open");
-        match file.seal() {
-            // Failing to release preallocated space only wastes it.
-            Ok(())
-            | Err(DiskError {
-                kind: DiskErrorKind::Full,
-                ..
-            }) => {}
-            Err(error) => return Err(error),
-        }
+        file.seal()?;
         if self.kv.is_some() {
             self.kv_pending
                 .push(self.kv_index.put_summary(no, len, max_timestamp));

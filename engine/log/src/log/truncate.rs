@@ -271,11 +271,7 @@ impl<R: Runtime> Log<R> {
             kind: LeftoverKind::Tail { no, len },
             has_records: true,
         });
-        match file.seal() {
-            // Failing to release preallocated space only wastes it.
-            Err(error) if error.kind != DiskErrorKind::Full => Err(error.into()),
-            _ => Ok(()),
-        }
+        Ok(file.seal()?)
     }
 
     /// Whether nothing after `border` was synced, so that no checkpoint can cover it.
