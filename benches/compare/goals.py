@@ -96,6 +96,7 @@ FEATURE_LINES = [
     Line("packing_paced", "p99_ms", f"packing: produce p99 at {PACED_MB_S} MB/s", "ms", at_most(1.1)),
     Line("packing_full", "p99_ms", "packing: produce p99 at full speed", "ms", at_most(1.1)),
     Line("packing_full", "mb_s", "packing: produce rate at full speed", "MB/s"),
+    Line("packing_full", "packed_count", "packing: segments packed at full speed", "segments"),
     Line("replication", "replicated_mb", "compressed replication: bytes per follower", "MB"),
     Line("replication", "mb_s", "compressed replication: produce rate", "MB/s"),
 ]
