@@ -16,6 +16,7 @@ LINES = [
     ("loopback TCP, one connection, 1 MiB writes", ("loopback_mb_s", "MB/s"),
      ("loopback_send_cpu_s_gb", "CPU s/GB to send"), ("loopback_receive_cpu_s_gb", "to receive")),
     ("loopback TCP, round trip of 100 B", ("round_trip_us", "µs (p50)")),
+    ("one more busy process than cores", ("preempted_ms", "ms without a CPU per preemption (p50)")),
     ("page cache, 64 KiB appends", ("append_mb_s", "MB/s"), ("append_cpu_s_gb", "CPU s/GB")),
     ("disk, sustained writes to two files", ("disk_write_mb_s", "MB/s")),
     ("disk, cold sequential read", ("cold_read_mb_s", "MB/s")),
@@ -84,6 +85,34 @@ def loopback(seconds):
             "loopback_receive_cpu_s_gb": receive_cpu / gb, "round_trip_us": statistics.median(trips) * 1e6}
 
 
+def preemption(seconds):
+    """The time for which the scheduler suspends a busy process while every core has another one."""
+    children = []
+    for _ in os.sched_getaffinity(0):
+        if (child := os.fork()) == 0:
+            try:
+                spin(seconds)
+            finally:
+                os._exit(0)
+        children.append(child)
+    gaps = spin(seconds)
+    for child in children:
+        os.waitpid(child, 0)
+    return {"preempted_ms": statistics.median(gaps or [0]) * 1e3}
+
+
+def spin(seconds):
+    """Uses the CPU for `seconds`; returns the interruptions of over 0.5 ms, which are not interrupt handlers."""
+    gaps, last = [], time.perf_counter()
+    end = last + seconds
+    while last < end:
+        now = time.perf_counter()
+        if now - last > 0.0005:
+            gaps.append(now - last)
+        last = now
+    return gaps
+
+
 def page_cache_and_cold_read(path, mb):
     data, count = buffer(64 << 10), mb * 1_000_000 // (64 << 10)
     # The second pass counts: in a virtual machine, the first use of a page of memory costs more.
@@ -127,7 +156,8 @@ def synced_appends(path, file_count, size, seconds):
 def machine(bench):
     """Limits of the machine: loopback, page cache, disk, fdatasync and zstd."""
     path, seconds = bench.directory / "machine", bench.options.seconds
-    figures = loopback(seconds / 2) | page_cache_and_cold_read(path, bench.options.read_mb)
+    figures = loopback(seconds / 2) | preemption(seconds / 2)
+    figures |= page_cache_and_cold_read(path, bench.options.read_mb)
     figures["disk_write_mb_s"], _ = synced_appends(path, 2, 32 * MIB, 2 * seconds)
     figures["parallel_fdatasync_mb_s"], _ = synced_appends(path, SYNCED_FILES, 32 << 10, seconds / 2)
     _, durations = synced_appends(path, 1, 4 << 10, seconds / 2)
