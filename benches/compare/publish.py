@@ -33,6 +33,8 @@ def both(result, line):
 def table_row(result, line):
     ours, theirs = both(result, line)
     goal, verdict = judge(line.goal, ours, theirs)
+    if line.goal and line.goal[0] == "value":
+        goal += f" {line.unit}"
     return [line.description, line.unit, *cells(ours, theirs), goal, f"**{verdict}**" if verdict == "missed" else verdict]
 
 
@@ -90,13 +92,14 @@ def page(result):
         "",
         "## Results",
         "One node, one replica and no fsync, unless stated otherwise. Values are the median (min-max) of the runs, ratios are Highwater's median",
-        f"divided by Kafka's, and CPU is the broker's own. The JSON logs are {facts['logs_mb']} MB before compression.",
+        f"divided by Kafka's, and CPU is the broker's own. The JSON logs are {facts['logs_mb']} MB before compression, in one partition, packed without the default delay.",
         *render(["", "unit", "Highwater", "Kafka", "ratio", "goal", ""], kafka_rows),
         "",
         f"In the end-to-end row with writes, the generator itself sent late by {lateness[0]} ms (Highwater) and {lateness[1]} ms (Kafka) "
         "at p99, which is included above.",
         "",
-        "Highwater with a feature on and off, for JSON logs sent with zstd:",
+        "Highwater with a feature on (the default) and off, for JSON logs sent with zstd. At full speed there is little idle CPU time, so few "
+        "segments are packed. For replication, three brokers share the machine.",
         *render(["", "unit", "on", "off", "ratio", "goal", ""], [table_row(result, line) for line in goals.FEATURE_LINES]),
         *failure_table(result),
         "",

@@ -259,7 +259,8 @@ pub enum Part<'a> {
         /// The length in bytes.
         len: u64,
     },
-    /// No valid header or batch starts here; the rest of the segment cannot be read.
+    /// No valid header or batch starts here; the rest of the segment cannot be read, or in a packed
+    /// segment the rest of the block.
     Corruption(Corrupt),
 }
 
@@ -286,12 +287,13 @@ pub fn parts(bytes: &[u8], seed: CrcSeed) -> impl Iterator<Item = Part<'_>> {
                     (Part::Batch(batch), len)
                 }
                 Ok(None) => (tail, rest.len()),
-                Err(mut corrupt) => {
-                    if log::is_corrupt_block(rest) {
-                        corrupt.reason = CorruptReason::Block;
+                Err(corrupt) => match log::corrupt_blocks_len(rest) {
+                    Some(len) => {
+                        let reason = CorruptReason::Block;
+                        (Part::Corruption(Corrupt { reason, ..corrupt }), len)
                     }
-                    (Part::Corruption(corrupt), rest.len())
-                }
+                    None => (Part::Corruption(corrupt), rest.len()),
+                },
             }
         };
         at += len;

@@ -290,6 +290,12 @@ impl LogStarts {
         }
     }
 
+    /// The directory that the offsets are read from.
+    #[must_use]
+    pub fn disk(&self) -> &RealDisk {
+        &self.disk
+    }
+
     /// The log start offset that the broker will use at its next startup, for the partition `of` in
     /// `dir`. `None` if no readable file records it.
     ///

@@ -192,6 +192,29 @@ fn an_export_has_the_records_and_aborted_transactions_of_its_source() {
 }
 
 #[test]
+fn packed_segments_are_exported() {
+    let fixture = Fixture::new();
+    let broker = fixture.start(&[]);
+    command(
+        &broker,
+        "topic create t -c segment.ms=100 -c segment.compression.delay.ms=0",
+    );
+    let values: Vec<String> = (0..2_000)
+        .map(|number| format!("{number:0>1000}"))
+        .collect();
+    produce(&broker, "t -z zstd", &values.join("\n"));
+    eventually("the first segment is packed", || {
+        let bytes = fs::read(fixture.path("data/t-0/0.msg"));
+        bytes.is_ok_and(|bytes| highwater_log::is_packed(&bytes))
+    });
+    broker.stop();
+
+    fixture.export(&[]);
+    assert_eq!(fixture.exported("record", "offset").len(), values.len());
+    assert!(fixture.dump("out", "record") == fixture.dump("data", "record"));
+}
+
+#[test]
 fn an_open_transaction_is_aborted() {
     let fixture = Fixture::new();
     let broker = fixture.start(&[]);

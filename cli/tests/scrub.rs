@@ -441,6 +441,7 @@ fn packed_segments_are_dumped_compared_verified_and_repaired() {
             let output = run(&["log", command, &one]);
             let message = String::from_utf8_lossy(&output.stderr);
             assert!(message.contains(what), "{command}: {message}");
+            assert!(!message.contains("2.msg"), "{command}: {message}");
             assert_eq!(output.status.code(), Some(6));
         }
         stdout_of(&["log", "repair", &one, "--from", &two]);

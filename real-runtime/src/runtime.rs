@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use highwater_runtime::{KvError, ResourceLimits, Runtime};
+use highwater_runtime::{KvError, Pool, ResourceLimits, Runtime};
 use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
@@ -41,7 +41,8 @@ struct Shared {
     disk: RealDisk,
     /// Runs the jobs of [`Runtime::compute`].
     compute: Blocking,
-    /// Runs the jobs of [`Runtime::compute_when_idle`].
+    /// The pools of [`Runtime::compute_on`].
+    replication: Blocking,
     idle: Blocking,
     clock: Clock,
     incarnation: u64,
@@ -88,6 +89,7 @@ impl RealRuntime {
             net,
             disk,
             compute: Blocking::named("compute", core_count().div_ceil(2)),
+            replication: Blocking::named("repl", core_count().div_ceil(2)),
             idle: Blocking::named("idle", core_count().div_ceil(2)),
             clock: Clock::start(),
             incarnation,
@@ -239,13 +241,18 @@ impl Runtime for RealRuntime {
         run_on(&self.shared.compute, job)
     }
 
-    fn compute_when_idle<T: Send + 'static>(
+    fn compute_on<T: Send + 'static>(
         &self,
+        pool: Pool,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + 'static {
         let core = std::thread::current().id();
-        run_on(&self.shared.idle, move || {
-            if std::thread::current().id() != core {
+        let threads = match pool {
+            Pool::Replication => &self.shared.replication,
+            Pool::Idle => &self.shared.idle,
+        };
+        run_on(threads, move || {
+            if pool == Pool::Idle && std::thread::current().id() != core {
                 // SAFETY: `sched_param` is plain data, and the call changes only this thread. If it
                 // fails, the job runs at the normal priority.
                 unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
@@ -305,6 +312,24 @@ mod tests {
         };
         let reads = on_core(async { tokio::task::spawn_local(task).await });
         assert_eq!(reads.expect("descriptors").ok(), Some((None, Some(1))));
+    }
+
+    #[test]
+    fn replication_and_idle_jobs_do_not_wait_for_the_compute_pool() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let disk = RealDisk::open(dir.path()).expect("the directory is free");
+        let runtime = RealRuntime::new(disk).expect("random bytes");
+        let gate = Arc::new(Mutex::new(()));
+        let closed = gate.lock().expect("it is new");
+        for _ in 0..core_count() {
+            let gate = Arc::clone(&gate);
+            drop(runtime.compute(move || drop(gate.lock())));
+        }
+        // SAFETY: the call only reads the policy of the calling thread.
+        let is_idle = || unsafe { libc::sched_getscheduler(0) } == libc::SCHED_IDLE;
+        let on = |pool| on_core(runtime.compute_on(pool, is_idle)).expect("descriptors");
+        assert_eq!([on(Pool::Idle), on(Pool::Replication)], [true, is_idle()]);
+        drop(closed);
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub use log::{
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};
 pub use packed::{
     BlockCache, BlockCodec, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,
-    decompress_batches, is_corrupt_block, is_packed, unpack_intact_prefix,
+    corrupt_blocks_len, decompress_batches, is_packed, unpack_intact_prefix,
 };
 pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, RejectedBatch,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use highwater_log::{CleanError, PackStep, ReadError, SegmentPacker};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Pool, Runtime};
 
 use crate::Partition;
 
@@ -58,7 +58,7 @@ impl<R: Runtime> Partition<R> {
         loop {
             let step;
             let job = move || (packer.step(), packer);
-            (step, packer) = self.runtime.compute_when_idle(job).await;
+            (step, packer) = self.runtime.compute_on(Pool::Idle, job).await;
             let step = step.inspect_err(|error| {
                 // An I/O error may be transient. Corruption stays until a repair.
                 if !matches!(error, ReadError::Disk(_)) {

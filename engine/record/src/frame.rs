@@ -199,9 +199,9 @@ impl<'a> FrameView<'a> {
         let (head, data) = frame.split_at_checked(FIXED_BYTES + metadata_len)?;
         let (key_and_headers, lens) = head.get(at::KEY..)?.split_last_chunk()?;
         let (key, headers) = key_and_headers.split_at_checked(key_len)?;
-        let allowed = u16::from(key.is_empty()) * Flags::NULL_KEY
-            | u16::from(data.is_empty()) * Flags::NULL_VALUE;
-        let required = batch_flags | u16::from(!headers.is_empty()) * Flags::HEADERS;
+        let allowed = (u16::from(key.is_empty()) * Flags::NULL_KEY)
+            | (u16::from(data.is_empty()) * Flags::NULL_VALUE);
+        let required = batch_flags | (u16::from(!headers.is_empty()) * Flags::HEADERS);
         let offset = Offset(i64_at(fixed, 0) as u64);
         let data_crc = u32_at(fixed, at::DATA_CRC);
         // `lens` holds `protocol_data_len`, which must be 0, and `data_len`.

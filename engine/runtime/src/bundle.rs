@@ -7,6 +7,16 @@ use highwater_types::BrokerId;
 
 use crate::{Disk, Kv, KvError, LogEvent, Net};
 
+/// A thread pool for jobs that must not queue with those of [`Runtime::compute`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pool {
+    /// For jobs that acknowledgements wait for.
+    Replication,
+    /// Gets only CPU time that no other thread wants, so a job may be delayed without limit. It must
+    /// not take a lock that a serving core needs.
+    Idle,
+}
+
 /// Network, disk, clocks, randomness and tasks behind one type parameter. Cloning is cheap; clones
 /// share all state.
 ///
@@ -81,10 +91,10 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + 'static;
 
-    /// Like [`Runtime::compute`], but `job` gets only CPU time that no other thread wants, so it may
-    /// be delayed without limit. It must not take a lock that a serving core needs.
-    fn compute_when_idle<T: Send + 'static>(
+    /// Like [`Runtime::compute`], on a separate `pool`.
+    fn compute_on<T: Send + 'static>(
         &self,
+        _pool: Pool,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> + 'static {
         self.compute(job)

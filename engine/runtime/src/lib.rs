@@ -17,7 +17,7 @@ pub mod metrics;
 mod net;
 pub mod task;
 
-pub use bundle::Runtime;
+pub use bundle::{Pool, Runtime};
 pub use disk::{DirEntry, Disk, DiskError, DiskErrorKind, File};
 pub use kv::{Kv, KvError, KvOp};
 pub use limits::{ProcessLimit, ResourceLimits};

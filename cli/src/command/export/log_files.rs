@@ -1,12 +1,12 @@
 //! Reads and verifies the batches of one replica's log, without recovering or modifying it.
 
 use std::fmt::Display;
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use highwater_log::LogCheckpoint;
+use highwater_log::{self as log, LogCheckpoint};
+use highwater_real_runtime::disk::{RealDisk, RealFile};
 use highwater_record::{Corrupt, CrcSeed, FIXED_BYTES, SegmentHeader, StoredBatch};
+use highwater_runtime::{DiskError, File};
 use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 use crate::command::failure::{Failure, exit};
@@ -35,6 +35,7 @@ impl Tip {
 
 /// The segment files of one replica.
 pub(super) struct LogFiles {
+    disk: RealDisk,
     name: String,
     dir: PathBuf,
     seed: CrcSeed,
@@ -48,6 +49,9 @@ pub(super) struct LogFiles {
 
 struct Segment {
     path: PathBuf,
+    /// The path relative to the data directory.
+    name: String,
+    /// The length in bytes, after unpacking.
     len: u64,
     start: Offset,
 }
@@ -65,7 +69,7 @@ impl LogFiles {
     /// Reads the headers of `files`, the segments of the partition `of` in `data_dir`, by number.
     /// `start` is the log start offset, if a file records it.
     pub(super) fn open(
-        data_dir: &Path,
+        (data_dir, disk): (&Path, &RealDisk),
         name: &str,
         of: (TopicId, u32),
         files: &[SegmentFile],
@@ -85,7 +89,8 @@ impl LogFiles {
             if next_start.is_some_and(|next_start| next_start <= start) {
                 break;
             }
-            let (bytes, len) = read_header(&path).map_err(|error| unreadable(&path, &error))?;
+            let (bytes, len) =
+                read_header(disk, &file.path).map_err(|error| unreadable(&path, &error))?;
             let header = match SegmentHeader::decode(&bytes) {
                 Ok(Some(header)) if (header.topic_id, header.partition) == of => header,
                 Ok(Some(_)) => return Err(corrupt(&path, &"it belongs to another partition")),
@@ -95,7 +100,12 @@ impl LogFiles {
             };
             let start = header.start_offset;
             if next_start.is_none_or(|next_start| start < next_start) {
-                segments.push(Segment { path, len, start });
+                segments.push(Segment {
+                    path,
+                    name: file.path.clone(),
+                    len,
+                    start,
+                });
             }
         }
         segments.reverse();
@@ -103,6 +113,7 @@ impl LogFiles {
             return Err(missing(&dir, start, first.start));
         }
         Ok(Self {
+            disk: disk.clone(),
             name: name.to_owned(),
             dir,
             seed: CrcSeed::new(of.0, of.1),
@@ -123,7 +134,7 @@ impl LogFiles {
         self.start
     }
 
-    /// The size of the segment files.
+    /// The size of the segment files, after unpacking.
     pub(super) fn file_len(&self) -> u64 {
         self.segments.iter().map(|segment| segment.len).sum()
     }
@@ -195,8 +206,13 @@ impl LogFiles {
         visit: &mut Visitor<'_>,
     ) -> Result<(), Failure> {
         let path = &segment.path;
-        let is_corrupt = |error: Corrupt| corrupt(path, &error);
-        let mut window = Window::open(path).map_err(|error| unreadable(path, &error))?;
+        let mut window =
+            Window::open(&self.disk, &segment.name).map_err(|error| unreadable(path, &error))?;
+        let file = window.file.clone();
+        let is_corrupt = |mut error: Corrupt| {
+            error.reason = file.cause_of(error.reason);
+            corrupt(path, &error)
+        };
         scanned.tip.end = segment.start;
         while next_start.is_none_or(|next_start| scanned.tip.end < next_start) {
             if interrupt::is_requested() {
@@ -206,8 +222,8 @@ impl LogFiles {
             let Some(batch) = StoredBatch::parse(bytes, at, self.seed).map_err(is_corrupt)? else {
                 let front = &bytes[..bytes.len().min(FIXED_BYTES)];
                 scanned.is_torn = front.iter().any(|byte| *byte != 0);
-                let is_preallocated = !scanned.is_torn && front.len() == FIXED_BYTES;
-                if is_preallocated || !window.fill().map_err(|error| unreadable(path, &error))? {
+                let is_zero = !scanned.is_torn && front.len() == FIXED_BYTES;
+                if is_zero || !window.fill().map_err(|error| unreadable(path, &error))? {
                     return Ok(());
                 }
                 continue;
@@ -249,7 +265,7 @@ impl Scanned {
 
 /// A buffered part of a segment file.
 struct Window {
-    file: File,
+    file: log::SegmentFile<RealFile>,
     buffer: Vec<u8>,
     /// The number of bytes at the front of `buffer` that were consumed.
     consumed: usize,
@@ -259,11 +275,9 @@ struct Window {
 
 impl Window {
     /// Opens the segment `path` at its first batch.
-    fn open(path: &Path) -> io::Result<Self> {
-        let mut file = File::open(path)?;
-        file.read_exact(&mut [0; SegmentHeader::LEN])?;
+    fn open(disk: &RealDisk, path: &str) -> Result<Self, DiskError> {
         Ok(Self {
-            file,
+            file: log::SegmentFile::open(disk, path)?,
             buffer: Vec::new(),
             consumed: 0,
             at: Position(SegmentHeader::LEN as u64),
@@ -280,25 +294,27 @@ impl Window {
     }
 
     /// Reads more bytes. Returns false at the end of the file.
-    fn fill(&mut self) -> io::Result<bool> {
+    fn fill(&mut self) -> Result<bool, DiskError> {
         self.buffer.drain(..self.consumed);
         self.consumed = 0;
-        self.buffer.reserve(READ_BYTES);
-        let mut next = (&self.file).take(READ_BYTES as u64);
-        Ok(next.read_to_end(&mut self.buffer)? > 0)
+        let (kept, at) = (self.buffer.len(), self.at.0 + self.buffer.len() as u64);
+        let wanted = self.file.len().saturating_sub(at).min(READ_BYTES as u64);
+        self.buffer.resize(kept + wanted as usize, 0);
+        let found = self.file.read_at(at, &mut self.buffer[kept..])?;
+        self.buffer.truncate(kept + found);
+        Ok(found > 0)
     }
 }
 
 /// Returns the bytes of the header of the segment `path`, and the size of the file.
-fn read_header(path: &Path) -> io::Result<(Vec<u8>, u64)> {
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
-    let mut header = (&file).take(SegmentHeader::LEN as u64);
-    header.read_to_end(&mut bytes)?;
-    Ok((bytes, file.metadata()?.len()))
+fn read_header(disk: &RealDisk, path: &str) -> Result<(Vec<u8>, u64), DiskError> {
+    let (file, mut bytes) = (log::SegmentFile::open(disk, path)?, [0; SegmentHeader::LEN]);
+    let found = file.read_at(0, &mut bytes)?;
+    Ok((bytes[..found].to_vec(), file.len()))
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("cannot read {}: {error}.", path.display()))
+fn unreadable(path: &Path, error: &DiskError) -> Failure {
+    Failure::failed(format!("cannot read {}: {}.", path.display(), error.kind))
 }
 
 fn missing(path: &Path, from: Offset, to: Offset) -> Failure {

@@ -15,9 +15,11 @@ use super::source::Source;
 use crate::command::output;
 
 /// Settings that Kafka lacks, or that name brokers of the exported cluster.
-const OMITTED_SETTINGS: [&str; 4] = [
+const OMITTED_SETTINGS: [&str; 6] = [
     "durability",
     "inflated.batch.bytes.max",
+    "segment.compression",
+    "segment.compression.delay.ms",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
 ];
@@ -114,4 +116,21 @@ pub(super) fn write_script(dir: &Path) -> Result<(), WriteError> {
     // On a file system without modes, `bash restore.sh` runs it.
     let _ = fs::set_permissions(path, Permissions::from_mode(0o755));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_metadata::settings::TOPIC_KEYS;
+
+    use super::OMITTED_SETTINGS;
+
+    #[test]
+    fn every_topic_setting_that_kafka_lacks_is_omitted() {
+        let own = TOPIC_KEYS
+            .iter()
+            .filter(|key| key.doc.contains("Specific to Highwater"));
+        for key in own {
+            assert!(OMITTED_SETTINGS.contains(&key.name), "{}", key.name);
+        }
+    }
 }

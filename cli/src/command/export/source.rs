@@ -241,7 +241,14 @@ impl BrokerDir {
             ..*checkpoint
         });
         let segments = self.segments.get(name).map_or(&[][..], Vec::as_slice);
-        LogFiles::open(&self.path, name, of, segments, start, checkpoint)
+        LogFiles::open(
+            (&self.path, self.log_starts.disk()),
+            name,
+            of,
+            segments,
+            start,
+            checkpoint,
+        )
     }
 }
 

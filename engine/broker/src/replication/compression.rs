@@ -5,13 +5,13 @@ use highwater_log::{BlockCodec, compress_batches, decompress_batches};
 use highwater_metadata::settings::Compression;
 use highwater_protocol_peer::{PEER_FRAME_BYTES_MAX, PartitionFetchResponse};
 use highwater_record::{BatchFacts, BatchHead, CrcSeed};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Pool, Runtime};
 use highwater_types::{FetchResult, Position};
 
 /// Fewer bytes of one partition are sent as they are.
 const BYTES_MIN: usize = 4 << 10;
 
-/// Up to this many plain bytes take about 0.2 ms, and are not worth a wait for the compute pool.
+/// Up to this many plain bytes take about 0.2 ms, and are not worth a wait for a thread pool.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// The same for compressed bytes, at a typical ratio.
@@ -48,7 +48,7 @@ pub(super) async fn compress<R: Runtime>(
     };
     match len <= INLINE_BYTES_MAX {
         true => job(),
-        false => runtime.compute(job).await,
+        false => runtime.compute_on(Pool::Replication, job).await,
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn decompress<R: Runtime>(
     };
     match len <= INLINE_COMPRESSED_BYTES_MAX {
         true => job(),
-        false => runtime.compute(job).await,
+        false => runtime.compute_on(Pool::Replication, job).await,
     }
 }
 

@@ -126,6 +126,7 @@ impl<R: Runtime> Log<R> {
             log.compaction.state.basis = Some(log.epoch_end_at(log.compaction.state.end()));
         }
         log.reconcile_start(&mut recovery);
+        log.probe_active_segment();
         for segment in log
             .segments
             .split_last_mut()

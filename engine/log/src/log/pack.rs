@@ -16,7 +16,8 @@ use super::{FileOf, Log, TempFile};
 use crate::cleaner::{CleanError, SegmentId};
 use crate::config::SegmentCompression;
 use crate::packed::{self, PackedSegment, SegmentFile, SegmentPacker};
-use crate::segment::Segment;
+use crate::scan::BatchScanner;
+use crate::segment::{FIRST_BATCH_AT, Segment};
 
 /// The plain size of a block, unless one batch is larger. Smaller blocks compress worse than the
 /// large batches of librdkafka's producers.
@@ -29,6 +30,10 @@ const ROLL_BYTES_MIN: u64 = 8 << 20;
 const ROLL_SHARE: u64 = 8;
 /// After `segment.compression.delay.ms`, it already rolls at that size divided by this.
 const LATE_ROLL_SHARE: u64 = 4;
+
+/// `retention.bytes` ignores a segment that awaits packing for twice the delay, but at most this
+/// long. A broker that has no time to pack thus exceeds the limit only by its latest writes.
+const UNCOUNTED_MS_MAX: u64 = 300_000;
 
 impl<R: Runtime> Log<R> {
     /// Whether a sealed segment that ends at or below `committed` is due for packing.
@@ -124,19 +129,54 @@ impl<R: Runtime> Log<R> {
         is_large.then_some(self.config.packing.delay_ms)
     }
 
-    fn segment_to_pack(&self, committed: Offset, now_ms: i64) -> Option<&Segment<FileOf<R>>> {
+    /// Estimates from its first batch how the active segment's batches arrived, after a restart.
+    pub(super) fn probe_active_segment(&mut self) {
+        let last = self.last();
+        // A smaller segment would not roll early, and later appends soon outweigh it.
+        if last.len < ROLL_BYTES_MIN / LATE_ROLL_SHARE {
+            return;
+        }
+        if let Ok(file) = self.healthy_file(last)
+            && let Ok(Some((_, head))) =
+                BatchScanner::new(&file, FIRST_BATCH_AT, last.len, self.crc_seed).next()
+        {
+            let len = last.len.cast_signed();
+            self.active.compression_balance = head.compression_balance().signum() * len;
+        }
+    }
+
+    /// The bytes after the first segment that count for `retention.bytes`. Counting the plain size
+    /// of segments that are about to shrink would delete records that fit.
+    pub(super) fn retained_bytes_after_first(&self, now_ms: i64) -> u64 {
         let config = &self.config.packing;
-        let delay_ms = i64::try_from(config.delay_ms).unwrap_or(i64::MAX);
-        let is_wanted = |segment: &Segment<_>| match config.compression {
+        let uncounted_ms = config.delay_ms.saturating_mul(2).min(UNCOUNTED_MS_MAX);
+        let counted = |pair: &[Segment<_>]| {
+            let (segment, age_ms) = (&pair[0], now_ms.abs_diff(pair[1].created_ms));
+            let is_known = config.compression == SegmentCompression::Zstd
+                || segment.arrived_compressed.is_some();
+            match is_known && self.awaits_packing(segment) && age_ms < uncounted_ms {
+                true => 0,
+                false => segment.stored_len(),
+            }
+        };
+        let rest = &self.segments[1..];
+        rest.windows(2).map(counted).sum::<u64>() + rest.last().map_or(0, |active| active.len)
+    }
+
+    fn awaits_packing(&self, segment: &Segment<FileOf<R>>) -> bool {
+        let is_wanted = match self.config.packing.compression {
             SegmentCompression::Producer => segment.arrived_compressed != Some(false),
             SegmentCompression::Zstd => true,
             SegmentCompression::None => false,
         };
+        is_wanted && segment.packed.is_none() && !segment.stays_plain
+    }
+
+    fn segment_to_pack(&self, committed: Offset, now_ms: i64) -> Option<&Segment<FileOf<R>>> {
+        let delay_ms = i64::try_from(self.config.packing.delay_ms).unwrap_or(i64::MAX);
         let due = self.segments.windows(2).find(|pair| {
             let (segment, sealed_ms) = (&pair[0], pair[1].created_ms);
-            segment.packed.is_none()
-                && !segment.stays_plain
-                && is_wanted(segment)
+            self.awaits_packing(segment)
                 && segment.start < segment.end
                 && self.start < segment.end
                 && segment.end <= committed

@@ -21,6 +21,10 @@ use crate::verified::VerifiedRanges;
 /// next entry is closer than this, except with large batches or corruption.
 const SEEK_BYTES_MAX: u64 = 1 << 20;
 
+/// A read from a packed segment returns at most this many bytes, or one batch. They are copied under
+/// the log's lock, and must stay in the block cache between the prefetch and the read.
+const PACKED_BYTES_MAX: usize = 2 << 20;
+
 /// Complete batches that may still need checksum verification before they are served.
 ///
 /// Verification reads every byte but does not need the log's lock.
@@ -133,6 +137,10 @@ impl<R: Runtime> Log<R> {
             return Ok(empty);
         }
         let (base, at) = (first.head.base_offset(), first.at);
+        let max_bytes = match segment.packed {
+            Some(_) => max_bytes.min(PACKED_BYTES_MAX),
+            None => max_bytes,
+        };
         let (end_at, end) = self.extent(segment, &first, limit, max_bytes);
         let bytes = first.file.view(at, (end_at - at) as usize)?;
         let slice = ReadSlice {
@@ -170,7 +178,11 @@ impl<R: Runtime> Log<R> {
         // The read itself will report any error.
         let file = self.healthy_file(segment).ok()?;
         if let Some(packed) = file.as_packed() {
-            return Some(Box::pin(packed.unpack_ahead(rt, from, max_bytes)?));
+            return Some(Box::pin(packed.unpack_ahead(
+                rt,
+                from,
+                max_bytes.min(PACKED_BYTES_MAX),
+            )?));
         }
         self.ensure_index(segment, &file).ok()?;
         let wanted = delta(from, segment.start);

@@ -265,9 +265,14 @@ impl<R: Runtime> Log<R> {
             let epochs = self.epochs_of(no, len, end);
             self.merge_epochs(&epochs, no, start, end);
         }
-        // Packing may have found corruption that was only a bad read.
-        let verified = self.segments.iter_mut().filter(|one| one.no == no);
-        verified.for_each(|one| one.stays_plain = false);
+        // Corruption that stopped packing or shortened the block table was only a bad read.
+        for one in self.segments.iter_mut().filter(|one| one.no == no) {
+            one.stays_plain = false;
+            if one.packed.is_some() {
+                let cache = one.cache_mut();
+                (cache.file, cache.index) = (None, None);
+            }
+        }
         self.rebuild_transactions(no);
     }
 

@@ -118,7 +118,7 @@ impl<R: Runtime> Log<R> {
         if first.end <= self.start {
             return Some(Cause::Start);
         }
-        let is_large = |most: u64| self.size() - first.stored_len() >= most;
+        let is_large = |most: u64| self.retained_bytes_after_first(now_ms) >= most;
         if self.config.retention_bytes.is_some_and(is_large) {
             return Some(Cause::Size);
         }
@@ -267,7 +267,7 @@ impl<R: Runtime> Log<R> {
             return None;
         }
         let over_size = self.config.retention_bytes.is_some_and(|most| {
-            self.segments.len() > 1 && self.size() - self.segments[0].stored_len() >= most
+            self.segments.len() > 1 && self.retained_bytes_after_first(now_ms) >= most
         });
         let first = &self.segments[0];
         let is_deleted = !first.is_empty() && first.end <= self.start;

@@ -18,7 +18,7 @@ pub(crate) struct Active {
     /// The fingerprint of the log's last batch. It ties a producer snapshot to that batch.
     /// `None` if it must be read from the log, which startup avoids because it loads the index.
     pub(crate) last_fingerprint: Option<u32>,
-    /// The sum of `BatchHead::compression_balance` over the batches that this process appended.
+    /// The sum of `BatchHead::compression_balance` over the batches; estimated after a restart.
     pub(crate) compression_balance: i64,
 }
 

@@ -17,7 +17,7 @@ pub use codec::{BlockCodec, compress_batches, decompress_batches};
 pub(crate) use format::Table;
 pub use format::{is_packed, unpack_intact_prefix};
 pub(crate) use packed_file::PackedFile;
-pub use packed_file::is_corrupt_block;
+pub use packed_file::corrupt_blocks_len;
 pub(crate) use packer::SUFFIX;
 pub use packer::{PackStep, PackedSegment, SegmentPacker};
 pub use segment_file::SegmentFile;

@@ -21,10 +21,12 @@ const CORRUPT_FILL: u8 = 0xbd;
 /// The size of the block table of a 1 GiB segment, with a margin.
 const TABLE_BYTES: u64 = 128 << 10;
 
-/// Whether `bytes`, read from a packed file, start inside a corrupt block.
+/// If `bytes`, read from a packed file, start inside a corrupt block: the distance to the next
+/// intact one, or to their end.
 #[must_use]
-pub fn is_corrupt_block(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[CORRUPT_FILL; FIXED_BYTES])
+pub fn corrupt_blocks_len(bytes: &[u8]) -> Option<usize> {
+    let len = bytes.iter().take_while(|it| **it == CORRUPT_FILL).count();
+    (len >= FIXED_BYTES).then_some(len)
 }
 
 /// An open packed file. It never changes.
@@ -55,11 +57,7 @@ impl<F: File> PackedFile<F> {
             return Ok(Arc::clone(table));
         }
         let table = Arc::new(Table::load(&self.file)?);
-        // An incomplete table may be the result of one bad read.
-        if table.plain_end() == self.plain_len {
-            let _ = self.table.set(Arc::clone(&table));
-        }
-        Ok(table)
+        Ok(Arc::clone(self.table.get_or_init(|| table)))
     }
 
     /// Returns the corruption in the preamble or the block table, which reads tolerate.

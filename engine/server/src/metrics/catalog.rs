@@ -64,7 +64,7 @@ metrics! {
     ProcessStart: Gauge "process_start_time_seconds" []
         "When the process started, as Unix time.";
     LongestPoll: Gauge "core_longest_poll_seconds" [core]
-        "The longest time for which one task kept the event loop of a core busy, in the last one to two minutes. All connections of the core waited that long. It includes time in which the thread was blocked or descheduled.";
+        "The longest time for which one task kept the event loop of a core busy, in the last one to two minutes. All connections of the core waited that long. It includes time in which the thread was blocked or descheduled. Core `main` also runs the background tasks.";
 
     Connections: Gauge "connections" [protocol listener]
         "Open connections of Kafka and MQTT clients.";

@@ -190,9 +190,12 @@ impl<'a> RetainedTopic<'a> {
             let mut requests = matching.map(|one| one.subscribe);
             let only = requests.next().filter(|it| it.attempts == 1);
             // What the client had received before it subscribed is not due to this subscription.
-            only.filter(|_| requests.next().is_none()).is_some_and(|only| {
-                all.any(|one| !one.retain && one.message == delivery.message && one.at > only.sent)
-            })
+            only.filter(|_| requests.next().is_none())
+                .is_some_and(|only| {
+                    all.any(|one| {
+                        !one.retain && one.message == delivery.message && one.at > only.sent
+                    })
+                })
         })
     }
 }

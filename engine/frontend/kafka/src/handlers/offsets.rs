@@ -70,7 +70,8 @@ pub(crate) async fn list<R: Runtime>(
                 .or_default() += 1;
         }
     }
-    let topics = request.topics.iter().map(|topic| {
+    let (mut topics, mut has_read) = (Vec::with_capacity(request.topics.len()), false);
+    for topic in &request.topics {
         let allowed = context.access.topic(Operation::Describe, &topic.name);
         let mut responded = BTreeSet::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -85,6 +86,11 @@ pub(crate) async fn list<R: Runtime>(
                     partitions.push(error_response(index, ResponseError::InvalidRequest));
                 }
                 continue;
+            }
+            // A lookup by timestamp reads the log, and may unpack a block.
+            let reads = requested.timestamp >= 0 || requested.timestamp == MAX_TIMESTAMP;
+            if std::mem::replace(&mut has_read, reads) {
+                broker.runtime().yield_to_io().await;
             }
             let partition = || {
                 broker
@@ -105,11 +111,10 @@ pub(crate) async fn list<R: Runtime>(
             };
             partitions.push(found);
         }
-        ListOffsetsTopicResponse::default()
-            .with_name(topic.name.clone())
-            .with_partitions(partitions)
-    });
-    ListOffsetsResponse::default().with_topics(topics.collect())
+        let response = ListOffsetsTopicResponse::default().with_name(topic.name.clone());
+        topics.push(response.with_partitions(partitions));
+    }
+    ListOffsetsResponse::default().with_topics(topics)
 }
 
 /// Whether the lookup succeeded but found no record.

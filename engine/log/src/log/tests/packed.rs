@@ -346,3 +346,51 @@ fn retention_by_size_counts_the_bytes_on_disk() {
         assert_eq!(log.apply_retention(log.end(), NOW_MS).by_size, deleted);
     }
 }
+
+#[test]
+fn retention_by_size_ignores_segments_that_await_packing_until_they_are_overdue() {
+    let rt = TestRuntime::new(1);
+    let mut log = plain_log(&rt);
+    let mut config = packing(SegmentCompression::Producer);
+    (config.retention_bytes, config.retention_ms) = (Some(3_000), None);
+    config.packing.delay_ms = 500;
+    log.reconfigure(config);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 999).by_size, 0);
+    assert_eq!(log.apply_retention(log.end(), NOW_MS + 1_000).by_size, 2);
+}
+
+#[test]
+fn an_idle_active_segment_of_compressing_producers_rolls_after_a_restart_too() {
+    for codec in [ZSTD, 0] {
+        let rt = TestRuntime::new(1);
+        let mut log = create_synced(&rt);
+        let mut config = packing(SegmentCompression::Producer);
+        config.segment_bytes = 1 << 30;
+        log.reconfigure(config.clone());
+        append_in(&mut log, codec, 3, &vec![0; 1 << 20]);
+        sync(&rt, &mut log);
+        let (mut log, _) = open(&rt.kill(), Some(log.checkpoint()), true);
+        log.reconfigure(config);
+        assert_eq!(log.roll_if_idle(NOW_MS), Ok(codec == ZSTD));
+    }
+}
+
+#[test]
+fn a_read_from_a_packed_segment_is_bounded_and_covered_by_its_prefetch() {
+    let rt = TestRuntime::new(1);
+    let mut log = create_synced(&rt);
+    let mut config = packing(SegmentCompression::Zstd);
+    (config.segment_bytes, config.packing.blocks) = (1 << 30, BlockCache::new(4 << 20));
+    log.reconfigure(config);
+    while log.segments().count() < 2 {
+        append_in(&mut log, ZSTD, 1, &vec![0; 100_000]);
+    }
+    sync(&rt, &mut log);
+    pack_all(&rt, &mut log);
+    let unpacking = log.prefetch(&rt, Offset(3), 50 << 20);
+    rt.block_on(unpacking.expect("it is not cached"))
+        .expect("it reads");
+    rt.disk().fail_reads(100);
+    let slice = log.read(Offset(3), log.end(), 50 << 20, true);
+    assert_eq!(slice.map(|slice| slice.end), Ok(Offset(23)));
+}

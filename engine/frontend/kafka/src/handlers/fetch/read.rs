@@ -27,6 +27,10 @@ use crate::response_stream::WINDOW_BYTES;
 /// The first Fetch version that followers also serve (KIP-392; kafka rule 60).
 const ANY_REPLICA_SINCE: i16 = 11;
 
+/// A response ends once this many of its bytes had to be loaded from disk or unpacked. The blocks
+/// of a larger one would leave the block cache before they are sent.
+const LOADED_BYTES_MAX: usize = 16 << 20;
+
 impl<R: Runtime> Fetch<'_, R> {
     /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
     /// elapses (kafka rule 62). Kafka: DelayedFetch.
@@ -118,6 +122,7 @@ impl<R: Runtime> Fetch<'_, R> {
         let mut left = self.bytes_max.min(memory.room());
         let mut results = Vec::with_capacity(self.plan.len());
         let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
+        let mut loadable = LOADED_BYTES_MAX;
         let (mut none_yet, mut work, mut reservations) = (true, 0, Vec::new());
         for (at, planned) in self.plan.iter().enumerate() {
             if work >= WINDOW_BYTES {
@@ -125,9 +130,10 @@ impl<R: Runtime> Fetch<'_, R> {
                 self.broker.runtime().yield_to_io().await;
                 left = left.min(memory.room());
             }
-            let mut load: Option<Fetching> = loads.remove(&at);
+            let mut load: Option<Fetching> = loads.remove(&at).filter(|_| left > 0);
+            let mut stall;
             let found = loop {
-                let stall = load.is_some();
+                stall = load.is_some();
                 if let Some(load) = load
                     && let Err(error) = load.await
                 {
@@ -141,11 +147,22 @@ impl<R: Runtime> Fetch<'_, R> {
                     break found;
                 }
                 if at >= prefetched_end {
-                    let left = left.saturating_sub(found.len);
+                    let left = left.min(loadable).saturating_sub(found.len);
                     prefetched_end = self.prefetch(at + 1, left, &mut loads);
                 }
             };
-            left = left.saturating_sub(found.len);
+            // A load counts even if its first batch did not fit. Otherwise the rest of the budget
+            // would make every further partition load bytes in vain.
+            let spent = match found.len {
+                0 if stall && !none_yet => usize::try_from(planned.params.max_bytes).unwrap_or(0),
+                len => len,
+            };
+            loadable = loadable.saturating_sub(if stall { spent } else { 0 });
+            left = if loadable == 0 {
+                0
+            } else {
+                left.saturating_sub(spent)
+            };
             none_yet &= found.len == 0;
             // Parsing the batch headers of a remainder costs a fraction of encoding it.
             work += found.records.encoded_len() + found.records.remainder_len() / 8;
