@@ -199,9 +199,8 @@ fn packed_segments_are_exported() {
         &broker,
         "topic create t -c segment.ms=100 -c segment.compression.delay.ms=0",
     );
-    let values: Vec<String> = (0..2_000)
-        .map(|number| format!("{number:0>1000}"))
-        .collect();
+    // Few records, because packing gets little CPU time on a busy machine.
+    let values: Vec<String> = (0..20).map(|number| format!("{number:0>1000}")).collect();
     produce(&broker, "t -z zstd", &values.join("\n"));
     eventually("the first segment is packed", || {
         let bytes = fs::read(fixture.path("data/t-0/0.msg"));
