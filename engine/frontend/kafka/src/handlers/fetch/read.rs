@@ -152,7 +152,7 @@ impl<R: Runtime> Fetch<'_, R> {
                 }
             };
             // A load counts even if its first batch did not fit. Otherwise the rest of the budget
-            // would make every further partition load bytes in vain.
+            // would make every further partition load bytes that are not sent.
             let spent = match found.len {
                 0 if stall && !none_yet => usize::try_from(planned.params.max_bytes).unwrap_or(0),
                 len => len,
