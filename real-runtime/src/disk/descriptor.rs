@@ -140,15 +140,25 @@ impl Descriptor {
         let Some(file) = self.get_if_open() else {
             return;
         };
-        let (start, len) = (
-            range.start.cast_signed(),
-            (range.end - range.start).cast_signed(),
-        );
-        // SAFETY: a plain system call on a descriptor that `file` keeps open.
-        if unsafe {
-            libc::sync_file_range(file.as_raw_fd(), start, len, libc::SYNC_FILE_RANGE_WRITE)
-        } != 0
+        self.sync_range(&file, range, libc::SYNC_FILE_RANGE_WRITE);
+    }
+
+    /// Waits until the device has completed the submitted writes of `range`. Makes nothing durable.
+    ///
+    /// Waiting consumes the writeback error of the open file description that it uses, and a
+    /// concurrent fsync would then succeed. So it uses one of its own, or does not wait.
+    pub(super) fn await_writeback(&self, range: Range<u64>) {
+        if let Some(file) = self.get_if_open()
+            && let Ok(own) = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
         {
+            self.sync_range(&own, range, libc::SYNC_FILE_RANGE_WAIT_BEFORE);
+        }
+    }
+
+    fn sync_range(&self, file: &File, range: Range<u64>, flags: libc::c_uint) {
+        let [start, len] = [range.start, range.end - range.start].map(u64::cast_signed);
+        // SAFETY: a plain system call on a descriptor that `file` keeps open.
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), start, len, flags) } != 0 {
             self.writeback_failed(io::Error::last_os_error());
         }
     }

@@ -22,10 +22,6 @@ use super::files::{Inode, OpenFiles, Removed};
 use super::map::Map;
 use super::{RealDisk, lost_job};
 
-/// Writeback starts for each completed range of this size, so that an fsync finds little to write
-/// and the device queue stays short. A multiple of the largest page cache folio: an append never
-/// touches a page under writeback, which could block.
-const WRITEBACK_BYTES: u64 = 4 * 1024 * 1024;
 /// Readahead after a prefetched range covers twice its length, within these bounds.
 const AHEAD_BYTES_MIN: u64 = 1024 * 1024;
 const AHEAD_BYTES_MAX: u64 = 8 * 1024 * 1024;
@@ -185,16 +181,6 @@ impl RealFile {
     pub(super) fn new(inner: Arc<FileInner>, disk: RealDisk) -> Self {
         Self { inner, disk }
     }
-
-    /// Starts writeback of the ranges that the append of `appended` has completed.
-    fn write_back(&self, appended: Range<u64>) {
-        let [start, end] = [appended.start, appended.end].map(|at| at - at % WRITEBACK_BYTES);
-        if start < end {
-            let descriptor = Arc::clone(&self.inner.descriptor);
-            let job = move || descriptor.start_writeback(start..end);
-            drop(self.disk.inner.writeback.run(job));
-        }
-    }
 }
 
 impl File for RealFile {
@@ -229,7 +215,8 @@ impl File for RealFile {
         };
         let end = start + added;
         inner.len.store(end, Ordering::Release);
-        self.write_back(start..end);
+        let writeback = &self.disk.inner.writeback;
+        writeback.on_append(&inner.descriptor, start..end);
         Ok(start)
     }
 

@@ -10,6 +10,7 @@ mod files;
 mod lock;
 mod map;
 mod publish;
+mod writeback;
 
 use std::fs;
 use std::future::Future;
@@ -33,6 +34,7 @@ use file::FileInner;
 use files::{OpenFiles, Removed};
 use lock::DirectoryLock;
 use publish::Publishing;
+use writeback::Writeback;
 
 /// The file that marks a directory as the data directory of one broker.
 pub(crate) const META_FILE: &str = "highwater.meta";
@@ -59,8 +61,7 @@ struct Inner {
     quorum: Blocking,
     /// Frees the blocks of removed files.
     closer: Blocking,
-    /// Starts writeback of appended data, which blocks while the device queue is full.
-    writeback: Blocking,
+    writeback: Writeback,
     /// Runs prefetches. Acknowledgements wait for fsyncs, so fsyncs must not queue behind reads.
     readers: Blocking,
     publishing: Arc<Publishing>,
@@ -100,7 +101,7 @@ impl RealDisk {
             pool: Blocking::new(),
             quorum: Blocking::with_threads(QUORUM_MAX),
             closer: Blocking::with_threads(1),
-            writeback: Blocking::named("wb", 1),
+            writeback: Writeback::new(),
             readers: Blocking::with_threads(READERS_MAX),
             publishing: Arc::new(Publishing::default()),
             lock,
