@@ -401,7 +401,7 @@ fn a_segment_recorded_in_neither_directory_is_left_to_the_broker() {
 
 /// Packs the sealed segments in `dir`.
 fn pack(dir: &str) {
-    with_log(dir, async |_, _, mut log| {
+    with_log(dir, async |runtime, _, mut log| {
         let mut config = LogConfig::default();
         config.packing.compression = SegmentCompression::Zstd;
         log.reconfigure(config);
@@ -411,7 +411,7 @@ fn pack(dir: &str) {
         while let Some(mut packer) = log.begin_packing(log.end(), NOW_MS).expect("it opens") {
             assert_eq!(packer.step(), Ok(PackStep::Done));
             log.create_packed_file(&mut packer).expect("space");
-            packer.write().await.expect("space");
+            packer.write(runtime).await.expect("space");
             let new = packer.finish(true).await.expect("the disk syncs");
             log.swap_packed(new).expect("nothing changed");
         }

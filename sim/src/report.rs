@@ -200,6 +200,7 @@ pub const SOMETIMES: &[&str] = &[
     "fetch.session",
     "fetch.tail",
     "group.rebalanced",
+    "log.index-prefetched",
     "log.rolled",
     "log.tail-truncated",
     "log.tail-rewritten",

@@ -46,8 +46,8 @@ pub use inspect::{
     Comparison, Difference, DifferenceKind, Finding, Side, diff, dump, stored_crc_seed, verify,
 };
 pub use log::{
-    Appended, CleanLimits, Log, ReadSlice, ReplaceError, Replacement, ReplicaAppended,
-    ReplicaSlice, RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob,
+    Appended, CleanLimits, Log, MaxTimestamps, Prefetch, ReadSlice, ReplaceError, Replacement,
+    ReplicaAppended, ReplicaSlice, RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob,
     SyncedReplacement, UnverifiedSlice,
 };
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};

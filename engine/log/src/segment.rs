@@ -1,6 +1,6 @@
 //! One segment file: its offset range, cached file handle and index. Kafka: `LogSegment`.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use highwater_record::{Corrupt, CorruptReason, SegmentHeader};
 use highwater_runtime::{Disk, DiskError, File};
@@ -60,6 +60,9 @@ pub(crate) struct Cache<F> {
     pub(crate) file: Option<F>,
     /// The position index, complete up to the segment's length unless it `is_partial`.
     pub(crate) index: Option<PositionIndex>,
+    /// The entries of the index store, once a prefetch has loaded them. Replaced whenever they
+    /// become stale, so that the result of a load in progress is discarded.
+    pub(crate) stored_index: Arc<OnceLock<PositionIndex>>,
     /// An unreadable sector ended the index early; the next search tries to complete it.
     pub(crate) is_partial: bool,
     /// The largest timestamp of a sealed segment; -1 for none.
@@ -70,6 +73,21 @@ pub(crate) struct Cache<F> {
     pub(crate) verified: VerifiedRanges,
     /// Whether the segment was used since the last `release_idle` call.
     pub(crate) used: bool,
+}
+
+impl<F> Cache<F> {
+    /// Drops the index, so that the next search loads it again.
+    pub(crate) fn drop_index(&mut self) {
+        (self.index, self.stored_index) = (None, Arc::default());
+    }
+
+    /// Drops the index entries at or after `position`.
+    pub(crate) fn truncate_index(&mut self, position: u64) {
+        self.stored_index = Arc::default();
+        if let Some(index) = &mut self.index {
+            index.truncate(position);
+        }
+    }
 }
 
 impl<F: File> Segment<SegmentFile<F>> {
@@ -84,6 +102,7 @@ impl<F: File> Segment<SegmentFile<F>> {
         let cache = Cache {
             file: None,
             index: None,
+            stored_index: Arc::default(),
             is_partial: false,
             max_timestamp: None,
             aborts: None,
@@ -204,7 +223,8 @@ impl<F: File> Segment<F> {
         if std::mem::take(&mut cache.used) {
             return false;
         }
-        (cache.index, cache.aborts) = (None, None);
+        cache.drop_index();
+        cache.aborts = None;
         cache.file.take().is_some()
     }
 

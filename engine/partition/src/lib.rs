@@ -1,8 +1,8 @@
 //! A partition replica: its log, watermarks, delayed requests and syncs. Kafka: `Partition`.
 //!
 //! Each kind of event has its own module: leadership changes (`role`), appends (`append`), syncs
-//! (`sync`), reads (`read`, `read_replica`), replication (`leader`, `follower`), transactions
-//! (`transactions`), time-based rolling and retention (`retention`), DeleteRecords
+//! (`sync`), reads (`read`, `read_replica`, `timestamps`), replication (`leader`, `follower`),
+//! transactions (`transactions`), time-based rolling and retention (`retention`), DeleteRecords
 //! (`delete_records`), corruption (`scrub`) and records lost by the disk (`lost_range`).
 //!
 //! The partition lock is held only for operations on the page cache, never across an await.
@@ -32,6 +32,7 @@ mod sync;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod timestamps;
 mod transactions;
 mod verification;
 
@@ -43,9 +44,10 @@ pub use error::{AckError, OffsetError, ProduceError};
 pub use metrics::{AppendCounts, LeaderSample, PartitionCounters, ReplicaSample};
 pub use offsets::Offsets;
 pub use partition::{Partition, PartitionConfig, Status};
-pub use read::{EpochFence, Fetching, FoundTime, Isolation, Lookup, Parked, ReadBudget, Readable};
+pub use read::{EpochFence, Fetching, Isolation, Lookup, Parked, ReadBudget, Readable};
 pub use ready_set::{Notified, PartitionKey, ReadySet};
 pub use role::AlterIsrOutcome;
 pub use scrub::UnreportedSegments;
 pub use tail::{TailBatch, TailBudget};
+pub use timestamps::FoundTime;
 pub use transactions::{Verification, marker_batch};

@@ -77,7 +77,7 @@ impl<R: Runtime> Partition<R> {
                 }
                 state.log.create_packed_file(&mut packer)?;
             }
-            packer.write().await?;
+            packer.write(&self.runtime).await?;
             if step == PackStep::Done {
                 return Ok(Some(packer));
             }

@@ -1,4 +1,4 @@
-//! The read path: fetches, watermarks, offset lookup by timestamp and leader epoch end offsets.
+//! The read path: fetches, watermarks and leader epoch end offsets.
 
 use std::fmt;
 use std::future::Future;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use highwater_log::{AbortedTransaction, ReadError, UnverifiedSlice};
+use highwater_log::{AbortedTransaction, Prefetch, ReadError, UnverifiedSlice};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_replication::LeaderState;
 use highwater_runtime::{DiskError, Runtime};
@@ -97,7 +97,7 @@ pub enum Lookup {
 }
 
 /// A prefetch from disk into the page cache. Dropping the future does not cancel the I/O.
-pub struct Fetching(Pin<Box<dyn Future<Output = Result<(), DiskError>>>>);
+pub struct Fetching(Prefetch);
 
 impl Future for Fetching {
     type Output = Result<(), DiskError>;
@@ -111,17 +111,6 @@ impl fmt::Debug for Fetching {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Fetching")
     }
-}
-
-/// The result of an offset lookup by timestamp.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundTime {
-    /// The record's offset.
-    pub offset: Offset,
-    /// Its timestamp in ms.
-    pub timestamp: i64,
-    /// The leader epoch of the record's batch.
-    pub epoch: LeaderEpoch,
 }
 
 impl<R: Runtime> Partition<R> {
@@ -356,54 +345,6 @@ impl<R: Runtime> Partition<R> {
         self.lock().readable(fence, false).map(drop)
     }
 
-    /// The first record below `isolation`'s limit with a timestamp of `timestamp` ms or more.
-    /// With `any_replica`, an in-sync follower also responds.
-    ///
-    /// # Errors
-    /// [`OffsetError`].
-    pub fn find_time(
-        &self,
-        timestamp: i64,
-        isolation: Isolation,
-        fence: EpochFence,
-        any_replica: bool,
-    ) -> Result<Option<FoundTime>, OffsetError> {
-        let state = self.lock();
-        let limit = isolation.limit(&state.readable(fence, any_replica)?);
-        let found = state.log.offset_for_time(timestamp, limit);
-        drop(state);
-        let found = found.map_err(|error| self.on_read_error(error))?;
-        self.runtime.mark("offsets.by-time");
-        Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
-            offset,
-            timestamp,
-            epoch,
-        }))
-    }
-
-    /// The first record with the largest timestamp below `isolation`'s limit. With `any_replica`,
-    /// an in-sync follower also responds.
-    ///
-    /// # Errors
-    /// [`OffsetError`].
-    pub fn find_max_time(
-        &self,
-        isolation: Isolation,
-        fence: EpochFence,
-        any_replica: bool,
-    ) -> Result<Option<FoundTime>, OffsetError> {
-        let state = self.lock();
-        let limit = isolation.limit(&state.readable(fence, any_replica)?);
-        let found = state.log.max_timestamp(limit);
-        drop(state);
-        let found = found.map_err(|error| self.on_read_error(error))?;
-        Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
-            offset,
-            timestamp,
-            epoch,
-        }))
-    }
-
     /// Returns the end offset of the largest epoch `<= asked`, or `None` if it is unknown. Serves
     /// OffsetForLeaderEpoch (KIP-101, KIP-279; kafka rule 31).
     ///
@@ -486,7 +427,11 @@ impl<R: Runtime> State<R> {
 
     /// Returns the watermarks if this broker serves reads and the caller's leader epoch is current
     /// (KIP-320; kafka rules 32 and 33). An offline leader still serves committed records.
-    fn readable(&self, fence: EpochFence, any_replica: bool) -> Result<Offsets, OffsetError> {
+    pub(crate) fn readable(
+        &self,
+        fence: EpochFence,
+        any_replica: bool,
+    ) -> Result<Offsets, OffsetError> {
         let current = self.epoch;
         match fence {
             Some(asked) if asked < current => return Err(OffsetError::Fenced { asked, current }),

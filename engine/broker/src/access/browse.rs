@@ -221,6 +221,9 @@ pub(crate) async fn handle_seek<R: Runtime>(
     let (mut results, mut parked) = (Vec::new(), Vec::new());
     for (index, target) in &query.partitions {
         let replica = broker.catalog().with_key((query.topic, *index)).cloned();
+        if let (Some(replica), SeekTarget::Time(time)) = (&replica, target) {
+            replica.prefetch_time(Some(*time)).await;
+        }
         let mut result = replica.as_ref().and_then(|it| resolve(it, *target));
         match replica.as_ref().zip(result.as_mut()) {
             Some((replica, result)) if result.offset < result.end => {

@@ -107,7 +107,8 @@ impl<R: Runtime> Log<R> {
         segment.set_file(SegmentFile::packed(file, &path, new.id.len, blocks));
         // The block table replaces the index, and the file is opened again on demand.
         let cache = segment.cache_mut();
-        (cache.file, cache.index, cache.is_partial) = (None, None, false);
+        cache.drop_index();
+        (cache.file, cache.is_partial) = (None, false);
         self.dir_dirty = true;
         Ok(())
     }

@@ -1,12 +1,9 @@
 //! The read path: finds complete batches in one segment, from the batch that contains the requested
 //! offset up to a limit.
 
-use std::future::Future;
-use std::pin::Pin;
-
 use bytes::Bytes;
 use highwater_record::{CrcSeed, StoredBatch};
-use highwater_runtime::{DiskError, File, Runtime};
+use highwater_runtime::{File, Runtime};
 use highwater_types::{Offset, Position, SegmentNo};
 
 use super::seek::LocatedBatch;
@@ -14,16 +11,12 @@ use super::{FileOf, Log};
 use crate::error::ReadError;
 use crate::index::delta;
 use crate::scan::BatchScanner;
-use crate::segment::{FIRST_BATCH_AT, Segment};
+use crate::segment::Segment;
 use crate::verified::VerifiedRanges;
-
-/// The maximum number of bytes after an index entry that a prefetch covers to find a batch. The
-/// next entry is closer than this, except with large batches or corruption.
-const SEEK_BYTES_MAX: u64 = 1 << 20;
 
 /// A read from a packed segment returns at most this many bytes, or one batch. They are copied under
 /// the log's lock, and must stay in the block cache between the prefetch and the read.
-const PACKED_BYTES_MAX: usize = 2 << 20;
+pub(super) const PACKED_BYTES_MAX: usize = 2 << 20;
 
 /// Complete batches that may still need checksum verification before they are served.
 ///
@@ -160,44 +153,6 @@ impl<R: Runtime> Log<R> {
             verified,
         });
         Ok(UnverifiedSlice { slice, unchecked })
-    }
-
-    /// Loads the bytes that [`Log::find`] would read at `from` into the page cache, or for a packed
-    /// segment into the block cache. Returns `None` if they are already cached or there is nothing
-    /// to read. The future does not need the log's lock.
-    pub fn prefetch(
-        &self,
-        rt: &R,
-        from: Offset,
-        max_bytes: usize,
-    ) -> Option<Pin<Box<dyn Future<Output = Result<(), DiskError>>>>> {
-        if from < self.start || from >= self.end() {
-            return None;
-        }
-        let segment = &self.segments[self.segment_at(from)];
-        // The read itself will report any error.
-        let file = self.healthy_file(segment).ok()?;
-        if let Some(packed) = file.as_packed() {
-            return Some(Box::pin(packed.unpack_ahead(
-                rt,
-                from,
-                max_bytes.min(PACKED_BYTES_MAX),
-            )?));
-        }
-        self.ensure_index(segment, &file).ok()?;
-        let wanted = delta(from, segment.start);
-        let (at, next) = segment.cache().index.as_ref()?.position_bounds(wanted);
-        let at = at.unwrap_or(FIRST_BATCH_AT);
-        let next = next.unwrap_or(segment.len).min(at + SEEK_BYTES_MAX);
-        let end = next.saturating_add(max_bytes as u64).min(segment.len);
-        let len = usize::try_from(end.checked_sub(at)?).ok()?;
-        let fetching = file.prefetch(at, len);
-        if fetching.is_some() {
-            // The segment was evicted from the page cache. The bytes now read from disk, in this
-            // range and in the read-ahead after it, may differ from those that were verified.
-            segment.reset_verified();
-        }
-        Some(Box::pin(fetching?))
     }
 
     /// The end of the last batch from `first` on that fits, as position and offset.

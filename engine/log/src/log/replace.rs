@@ -344,7 +344,8 @@ impl<R: Runtime> Log<R> {
             segment.len = len;
         }
         let cache = segment.cache_mut();
-        (cache.file, cache.index, cache.max_timestamp) = (None, None, None);
+        cache.drop_index();
+        (cache.file, cache.max_timestamp) = (None, None);
         cache.verified = VerifiedRanges::default();
         if self.kv.is_some() {
             self.kv_pending.push(self.kv_index.delete_from(no, 0));

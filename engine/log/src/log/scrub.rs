@@ -60,7 +60,7 @@ impl<R: Runtime> Log<R> {
             let cache = segment.cache_mut();
             cache.verified = VerifiedRanges::default();
             // The index may end early because of the corruption, or may predate it.
-            cache.index = None;
+            cache.drop_index();
         }
     }
 

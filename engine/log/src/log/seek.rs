@@ -141,8 +141,10 @@ impl<R: Runtime> Log<R> {
             return Ok(());
         }
         let mut index = known.unwrap_or_default();
+        let prefetched = std::mem::take(&mut segment.cache().stored_index);
         if let Some(kv) = self.kv.as_ref().filter(|_| !is_partial) {
-            index = self.kv_index.load(kv, segment.no, segment.len);
+            let load = || self.kv_index.load(kv, segment.no, segment.len);
+            index = prefetched.get().cloned().unwrap_or_else(load);
             if let Some(last) = index.last()
                 && !matches!(self.entry_is_valid(segment, file, last), Ok(true))
             {

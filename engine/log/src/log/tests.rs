@@ -12,6 +12,7 @@ mod lookups;
 mod misdirected;
 mod model;
 mod packed;
+mod prefetch;
 mod random_ops;
 mod random_truncation;
 mod recovery;

@@ -255,8 +255,8 @@ impl<R: Runtime> Log<R> {
         segment.len = position;
         let cache = segment.cache_mut();
         cache.max_timestamp = Some(stamps.max);
+        cache.truncate_index(position);
         if let Some(index) = &mut cache.index {
-            index.truncate(position);
             index.shrink();
         }
         if self.kv.is_some() {
@@ -295,9 +295,7 @@ impl<R: Runtime> Log<R> {
         let segment = &mut self.segments[at];
         (segment.len, segment.end) = (position, cut);
         let no = segment.no;
-        if let Some(index) = &mut segment.cache_mut().index {
-            index.truncate(position);
-        }
+        segment.cache_mut().truncate_index(position);
         if self.kv.is_some() {
             self.kv_pending
                 .push(self.kv_index.delete_from(no, position));

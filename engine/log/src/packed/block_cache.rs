@@ -63,12 +63,6 @@ impl BlockCache {
         }
     }
 
-    /// The size of the cached blocks in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.lock().bytes
-    }
-
     /// Drops the blocks that were not used since the last call.
     pub fn release_idle(&self) {
         let mut state = self.lock();
@@ -158,7 +152,8 @@ mod tests {
         cache.insert((0, 3), vec![0; 10].into());
         assert_eq!(cached(&cache), [1, 3]);
         cache.insert((0, 4), vec![0; 99].into());
-        assert_eq!((cached(&cache), cache.bytes()), (vec![4], 99));
+        assert_eq!(cached(&cache), [4]);
+        assert_eq!(cache.lock().bytes, 99);
     }
 
     #[test]

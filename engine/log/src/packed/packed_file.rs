@@ -1,17 +1,18 @@
 //! Reads a packed file by the positions of the plain one.
 
-use std::future::Future;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use highwater_record::{BatchHead, Corrupt, CorruptReason, FIXED_BYTES};
+use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, File, Runtime};
 use highwater_types::{Offset, Position};
 
 use super::codec::decompress_unchecked;
 use super::format::{BlockEntry, ENTRY_BYTES, PREAMBLE_BYTES, decode_preamble, read};
 use super::{BlockCache, Table};
+use crate::Prefetch;
 use crate::segment::FIRST_BATCH_AT;
 
 /// What the bytes of a corrupt block read as. No frame starts with them, so readers treat the block
@@ -107,48 +108,67 @@ impl<F: File> PackedFile<F> {
         self.stored_range_of(&table.blocks[table.overlapping(range)])
     }
 
-    /// Unpacks the blocks of a read of `max_bytes` at offset `from` into the cache, on the compute
-    /// pool. Returns `None` if they are cached.
+    /// Starts to unpack the blocks of a read of `max_bytes` at offset `from` into the cache, on the
+    /// compute pool. Returns `None` if they are cached.
     pub(crate) fn unpack_ahead<R: Runtime>(
         self: &Arc<Self>,
         rt: &R,
         from: Offset,
         max_bytes: usize,
-    ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<R, F>> {
-        let known = self.table.get().cloned();
-        if let Some(table) = &known
+    ) -> Option<Prefetch> {
+        if let Some(table) = self.table.get()
             && self.uncached(table, from, max_bytes).is_empty()
         {
             return None;
         }
-        let (rt, this) = (rt.clone(), Arc::clone(self));
-        Some(async move {
-            let table = match known {
-                Some(table) => table,
-                None => {
-                    let (len, this) = (this.file.len(), Arc::clone(&this));
-                    let at = len.saturating_sub(TABLE_BYTES);
-                    if let Some(cold) = this.file.prefetch(at, (len - at) as usize) {
-                        // The table is rebuilt if it is unreadable.
-                        let _ = cold.await;
-                    }
-                    rt.compute(move || this.table()).await?
+        // A task of its own, so that the partitions of one fetch are unpacked concurrently.
+        let unpacking = Arc::clone(self).unpack(rt.clone(), from, max_bytes);
+        let (done, result) = oneshot::channel();
+        rt.spawn("unpack", async move {
+            // The reader may be gone.
+            let _ = done.send(unpacking.await);
+        });
+        Some(Box::pin(async move { result.await.unwrap_or(Ok(())) }))
+    }
+
+    /// Fails only if the table cannot be loaded. The read that follows reports any other error.
+    async fn unpack<R: Runtime>(
+        self: Arc<Self>,
+        rt: R,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<(), DiskError> {
+        let table = match self.table.get() {
+            Some(table) => Arc::clone(table),
+            None => {
+                let (len, this) = (self.file.len(), Arc::clone(&self));
+                let at = len.saturating_sub(TABLE_BYTES);
+                if let Some(cold) = self.file.prefetch(at, (len - at) as usize) {
+                    // The table is rebuilt if it is unreadable.
+                    let _ = cold.await;
                 }
-            };
-            rt.mark("packed.read");
-            for index in this.uncached(&table, from, max_bytes) {
-                if let Some((at, len)) = this.stored_range_of(&table.blocks[index..=index])
-                    && let Some(cold) = this.file.prefetch(at, len)
-                    && cold.await.is_err()
-                {
-                    // The read that follows reports the error for its segment.
-                    break;
-                }
-                let (this, table) = (Arc::clone(&this), Arc::clone(&table));
-                let _ = rt.compute(move || this.block(&table, index)).await;
+                rt.compute(move || this.table()).await?
             }
-            Ok(())
-        })
+        };
+        let blocks = self.uncached(&table, from, max_bytes);
+        let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
+            return Ok(());
+        };
+        rt.mark("packed.read");
+        if let Some((at, len)) = self.stored_range_of(&table.blocks[*first..=*last])
+            && let Some(cold) = self.file.prefetch(at, len)
+        {
+            let _ = cold.await;
+        }
+        let start = |index| {
+            let (this, table) = (Arc::clone(&self), Arc::clone(&table));
+            rt.compute(move || drop(this.block(&table, index)))
+        };
+        let jobs: Vec<_> = blocks.into_iter().map(start).collect();
+        for job in jobs {
+            job.await;
+        }
+        Ok(())
     }
 
     fn uncached(&self, table: &Table, from: Offset, max_bytes: usize) -> Vec<usize> {

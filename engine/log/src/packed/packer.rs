@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_record::{BatchKind, Corrupt, CorruptReason, CrcSeed, SegmentHeader};
-use highwater_runtime::{Disk, File};
+use highwater_runtime::{Disk, File, Runtime};
 use highwater_types::{Offset, Position};
 
 use super::format::{BlockEntry, encode_preamble, read};
@@ -143,14 +143,15 @@ impl<D: Disk> SegmentPacker<D> {
     }
 
     /// Appends the blocks of the last step to the file that [`crate::Log::create_packed_file`]
-    /// created, and fsyncs it now and then.
+    /// created, on the compute pool, and fsyncs it now and then.
     ///
     /// # Errors
     /// [`CleanError::Write`].
-    pub async fn write(&mut self) -> Result<(), CleanError> {
+    pub async fn write<R: Runtime>(&mut self, rt: &R) -> Result<(), CleanError> {
         let (_, file) = self.output.as_ref().expect("the file was created");
-        file.append(&[&self.pending]).map_err(CleanError::Write)?;
-        self.pending.clear();
+        let (output, pending) = (file.clone(), std::mem::take(&mut self.pending));
+        let appended = rt.compute(move || output.append(&[&pending])).await;
+        appended.map_err(CleanError::Write)?;
         if file.len() - self.synced_len >= UNSYNCED_BYTES_MAX {
             self.synced_len = file.len();
             file.sync().await.map_err(CleanError::Write)?;

@@ -87,7 +87,7 @@ pub(crate) async fn list<R: Runtime>(
                 }
                 continue;
             }
-            // A lookup by timestamp reads the log, and may unpack a block.
+            // A lookup by timestamp scans batches.
             let reads = requested.timestamp >= 0 || requested.timestamp == MAX_TIMESTAMP;
             if std::mem::replace(&mut has_read, reads) {
                 broker.runtime().yield_to_io().await;
@@ -97,7 +97,12 @@ pub(crate) async fn list<R: Runtime>(
                     .partition_by_name(&topic.name, index)
                     .map_err(|error| error.wire())
             };
-            let found = match allowed.and_then(|()| partition()) {
+            let partition = allowed.and_then(|()| partition());
+            if reads && let Ok(partition) = &partition {
+                let timestamp = Some(requested.timestamp).filter(|it| *it >= 0);
+                partition.prefetch_time(timestamp).await;
+            }
+            let found = match partition {
                 Ok(partition) => match find(&partition, requested, isolation, any_replica, version)
                 {
                     // Another broker may be the leader by now and have newer records, which the

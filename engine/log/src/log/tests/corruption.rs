@@ -329,7 +329,10 @@ fn a_snapshot_of_a_truncated_and_rewritten_tail_is_ignored() {
 }
 
 /// A log with entries in an index store, reopened so that no index is in memory.
-fn with_kv(rt: &TestRuntime, change: impl FnOnce(&SimKv)) -> (TestLog, Vec<(u64, String)>) {
+pub(super) fn with_kv(
+    rt: &TestRuntime,
+    change: impl FnOnce(&SimKv),
+) -> (TestLog, Vec<(u64, String)>) {
     let kv = rt.open_kv("index").expect("a new store");
     let config = LogConfig {
         segment_bytes: 400_000,

@@ -61,7 +61,7 @@ fn write_next(rt: &TestRuntime, log: &mut TestLog) -> Option<PackedSegment<SimDi
             return None;
         }
         log.create_packed_file(&mut packer).expect("space");
-        rt.block_on(packer.write()).expect("space");
+        rt.block_on(packer.write(rt)).expect("space");
         if step == PackStep::Done {
             return Some(rt.block_on(packer.finish(true)).expect("it syncs"));
         }
@@ -128,6 +128,38 @@ fn after_a_prefetch_a_read_does_not_touch_the_file() {
     assert!(log.prefetch(&rt, Offset(5), 2_000).is_none());
     rt.disk().fail_reads(100);
     assert!(log.read(Offset(5), log.end(), 2_000, true).is_ok());
+}
+
+#[test]
+fn prefetches_run_without_being_awaited() {
+    let rt = TestRuntime::new(1);
+    let mut log = plain_log(&rt);
+    pack_all(&rt, &mut log);
+    let starts: Vec<_> = log.segments.iter().take(3).map(|it| it.start).collect();
+    let prefetch = |start: &Offset| log.prefetch(&rt, *start, 2_000);
+    let started: Vec<_> = starts.iter().filter_map(prefetch).collect();
+    assert_eq!(started.len(), 3);
+    // One job for the block table, then those for the blocks; each takes at most 1 ms.
+    rt.advance(std::time::Duration::from_millis(3));
+    assert_eq!(starts.iter().filter_map(prefetch).count(), 0);
+}
+
+#[test]
+fn after_two_prefetches_a_lookup_by_timestamp_does_not_touch_the_file() {
+    for timestamp in 0..90 {
+        let rt = TestRuntime::new(1);
+        let mut log = plain_log(&rt);
+        pack_all(&rt, &mut log);
+        for _ in 0..2 {
+            let load = log.prefetch_time(&rt, Some(timestamp));
+            rt.block_on(load.expect("it is not cached"))
+                .expect("it reads");
+        }
+        rt.disk().fail_reads(100);
+        let found = log.offset_for_time(timestamp, log.end());
+        let found = found.expect("it is cached").map(|(offset, ..)| offset);
+        assert_eq!(found, Some(Offset(timestamp as u64)));
+    }
 }
 
 #[test]

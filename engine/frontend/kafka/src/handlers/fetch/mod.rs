@@ -336,7 +336,12 @@ impl<R: Runtime> FetchTarget<R> {
 
     /// Names the partition in log messages.
     fn label(&self) -> String {
-        format!("{} partition {}", self.key.name, self.key.partition)
+        // From Fetch v13 on, the request has only the topic id.
+        let topic = match &self.partition {
+            Ok(partition) => partition.name().topic.to_string(),
+            Err(_) => self.key.name.to_string(),
+        };
+        format!("{topic} partition {}", self.key.partition)
     }
 }
 

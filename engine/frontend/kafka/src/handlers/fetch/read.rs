@@ -27,6 +27,10 @@ use crate::response_stream::WINDOW_BYTES;
 /// The first Fetch version that followers also serve (KIP-392; kafka rule 60).
 const ANY_REPLICA_SINCE: i16 = 11;
 
+/// The maximum number of partitions that one fetch loads ahead. More would only delay the jobs of
+/// other requests.
+const LOADS_MAX: usize = 16;
+
 /// A response ends once this many of its bytes had to be loaded from disk or unpacked. The blocks
 /// of a larger one would leave the block cache before they are sent.
 const LOADED_BYTES_MAX: usize = 16 << 20;
@@ -180,7 +184,7 @@ impl<R: Runtime> Fetch<'_, R> {
         loads: &mut BTreeMap<usize, Fetching>,
     ) -> usize {
         for (at, planned) in self.plan.iter().enumerate().skip(start) {
-            if left == 0 {
+            if left == 0 || loads.len() >= LOADS_MAX {
                 return at;
             }
             let params = &planned.params;

@@ -1,0 +1,194 @@
+//! Loads what a read needs before it starts, so that it does not wait for the disk under the log's
+//! lock: the stored index entries, the segments' largest timestamps, and the batches (ADR 11).
+
+use std::future::Future;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use highwater_runtime::{DiskError, File, Runtime};
+use highwater_types::{Offset, SegmentNo};
+
+use super::read::PACKED_BYTES_MAX;
+use super::{FileOf, Log};
+use crate::index::{PositionIndex, delta};
+use crate::segment::{FIRST_BATCH_AT, Segment};
+
+/// The maximum number of bytes after an index entry that a prefetch covers to find a batch. The
+/// next entry is closer than this, except with large batches or corruption.
+const SEEK_BYTES_MAX: u64 = 1 << 20;
+
+/// The maximum number of bytes after the last stored index entry that are loaded with the index.
+/// More follow only if the index store has lost entries.
+const UNINDEXED_BYTES_MAX: u64 = 8 << 20;
+
+/// The size of one read that only fills the page cache.
+const STEP_BYTES: usize = 256 << 10;
+
+/// A load that has already started. It does not need the log's lock.
+pub type Prefetch = Pin<Box<dyn Future<Output = Result<(), DiskError>>>>;
+
+/// The largest timestamps of sealed segments, as read from the index store. Each has the number
+/// and the summary tag of its segment.
+#[derive(Debug)]
+pub struct MaxTimestamps(Vec<(SegmentNo, u64, i64)>);
+
+impl<R: Runtime> Log<R> {
+    /// Loads the bytes that [`Log::find`] would read at `from` into the page cache, or for a packed
+    /// segment into the block cache. Returns `None` if they are already cached or there is nothing
+    /// to read.
+    pub fn prefetch(&self, rt: &R, from: Offset, max_bytes: usize) -> Option<Prefetch> {
+        if from < self.start || from >= self.end() {
+            return None;
+        }
+        let segment = &self.segments[self.segment_at(from)];
+        // The read itself will report any error.
+        let file = self.healthy_file(segment).ok()?;
+        if let Some(packed) = file.as_packed() {
+            return packed.unpack_ahead(rt, from, max_bytes.min(PACKED_BYTES_MAX));
+        }
+        let wanted = delta(from, segment.start);
+        if let Some(load) = self.load_index(rt, segment, &file, Some((wanted, max_bytes))) {
+            return Some(load);
+        }
+        self.ensure_index(segment, &file).ok()?;
+        let range = read_range(
+            segment.cache().index.as_ref()?,
+            (wanted, max_bytes),
+            segment.len,
+        );
+        let len = usize::try_from(range.end.checked_sub(range.start)?).ok()?;
+        let fetching = file.prefetch(range.start, len)?;
+        // The segment was evicted from the page cache. The bytes now read from disk, in this range
+        // and in the read-ahead after it, may differ from those that were verified.
+        segment.reset_verified();
+        Some(Box::pin(fetching))
+    }
+
+    /// Reads the largest timestamps of the sealed segments that are not in memory, for
+    /// [`Log::set_max_timestamps`]. Returns `None` if there are none. The future does not need the
+    /// log's lock.
+    pub fn load_max_timestamps(
+        &self,
+        rt: &R,
+    ) -> Option<impl Future<Output = MaxTimestamps> + use<R>> {
+        let (kv, kv_index) = (self.kv.clone()?, self.kv_index);
+        let unknown = self.segments.iter();
+        let unknown = unknown.filter(|it| self.known_max_timestamp(it).is_none());
+        let unknown: Vec<_> = unknown.map(|it| (it.no, it.summary_tag())).collect();
+        if unknown.is_empty() {
+            return None;
+        }
+        let rt = rt.clone();
+        let job = move || {
+            let found = |(no, tag)| Some((no, tag, kv_index.summary(&kv, no, tag)?));
+            MaxTimestamps(unknown.into_iter().filter_map(found).collect())
+        };
+        Some(async move { rt.compute(job).await })
+    }
+
+    /// Keeps the timestamps of those segments that have not changed since they were loaded.
+    pub fn set_max_timestamps(&self, loaded: MaxTimestamps) {
+        let sealed = &self.segments[..self.segments.len() - 1];
+        for (no, tag, max) in loaded.0 {
+            if let Ok(at) = sealed.binary_search_by_key(&no, |it| it.no)
+                && sealed[at].summary_tag() == tag
+            {
+                sealed[at].cache().max_timestamp.get_or_insert(max);
+            }
+        }
+    }
+
+    /// Like [`Log::prefetch`], for [`Log::offset_for_time`] with `timestamp`, or for
+    /// [`Log::max_timestamp`] without. The first call may load only the segment's index; a second
+    /// one then loads the batches.
+    pub fn prefetch_time(&self, rt: &R, timestamp: Option<i64>) -> Option<Prefetch> {
+        let live = self.segments.iter();
+        let mut live = live.filter(|it| it.end > self.start && !it.is_empty());
+        let largest = || (live.clone().filter_map(|it| self.known_max_timestamp(it))).max();
+        let timestamp = timestamp.or_else(largest)?;
+        let segment = live.find(|it| {
+            let max = self.known_max_timestamp(it);
+            max.is_none_or(|max| max >= timestamp)
+        })?;
+        let file = self.healthy_file(segment).ok()?;
+        let load = match file.as_packed() {
+            // No block contains this offset, so only the block table is loaded.
+            Some(packed) => packed.unpack_ahead(rt, Offset::MAX, 0),
+            None => self.load_index(rt, segment, &file, None),
+        };
+        if load.is_some() {
+            return load;
+        }
+        self.ensure_index(segment, &file).ok()?;
+        let entry = segment.cache().index.as_ref()?.floor_time(timestamp);
+        let offset_delta = entry.map_or(0, |it| it.offset_delta);
+        let from = segment.start.plus(offset_delta.into());
+        self.prefetch(rt, from.max(self.start), 0)
+    }
+
+    fn known_max_timestamp(&self, segment: &Segment<FileOf<R>>) -> Option<i64> {
+        match segment.no == self.last().no {
+            true => Some(self.active.max_timestamp),
+            false => segment.cache().max_timestamp,
+        }
+    }
+
+    /// Loads on the compute pool what [`Log::ensure_index`] reads: the stored entries, and the
+    /// batches after the last one. Also loads the batches of `read`, an offset delta with a byte
+    /// limit. Returns `None` if the entries are in memory.
+    fn load_index(
+        &self,
+        rt: &R,
+        segment: &Segment<FileOf<R>>,
+        file: &FileOf<R>,
+        read: Option<(u32, usize)>,
+    ) -> Option<Prefetch> {
+        let slot = {
+            let cache = segment.cache();
+            if cache.index.is_some() || cache.stored_index.get().is_some() {
+                return None;
+            }
+            Arc::clone(&cache.stored_index)
+        };
+        rt.mark("log.index-prefetched");
+        segment.reset_verified();
+        let (kv, kv_index, file) = (self.kv.clone(), self.kv_index, file.clone());
+        let (no, len) = (segment.no, segment.len);
+        let done = rt.compute(move || {
+            let index = kv.map(|kv| kv_index.load(&kv, no, len)).unwrap_or_default();
+            let last = index.last().map_or(0, |it| u64::from(it.position));
+            fill_page_cache(&file, last..len.min(last + UNINDEXED_BYTES_MAX));
+            if let Some(read) = read {
+                fill_page_cache(&file, read_range(&index, read, len));
+            }
+            // Another reader may have loaded the same entries.
+            let _ = slot.set(index);
+        });
+        Some(Box::pin(async move {
+            done.await;
+            Ok(())
+        }))
+    }
+}
+
+/// The positions that a read of `max_bytes` at the offset delta `wanted` may touch, in a segment of
+/// `len` bytes.
+fn read_range(index: &PositionIndex, (wanted, max_bytes): (u32, usize), len: u64) -> Range<u64> {
+    let (at, next) = index.position_bounds(wanted);
+    let at = at.unwrap_or(FIRST_BATCH_AT);
+    let next = next.unwrap_or(len).min(at + SEEK_BYTES_MAX);
+    at..next.saturating_add(max_bytes as u64).min(len)
+}
+
+/// Reads `range` and discards the bytes. Unlike a view, this is safe while the file is truncated.
+/// It stops at an error, which the read that follows reports.
+fn fill_page_cache<F: File>(file: &F, range: Range<u64>) {
+    let len = range.end.saturating_sub(range.start);
+    let mut buffer = vec![0; len.min(STEP_BYTES as u64) as usize];
+    for at in range.step_by(STEP_BYTES) {
+        if file.read_at(at, &mut buffer).is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Offset lookups by timestamp, which serve ListOffsets.
+
+use highwater_log::{Log, ReadError};
+use highwater_runtime::Runtime;
+use highwater_types::{LeaderEpoch, Offset};
+
+use crate::{EpochFence, Isolation, OffsetError, Partition};
+
+/// The result of an offset lookup by timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FoundTime {
+    /// The record's offset.
+    pub offset: Offset,
+    /// Its timestamp in ms.
+    pub timestamp: i64,
+    /// The leader epoch of the record's batch.
+    pub epoch: LeaderEpoch,
+}
+
+impl<R: Runtime> Partition<R> {
+    /// Loads what [`Partition::find_time`] reads for `timestamp`, or [`Partition::find_max_time`]
+    /// without one. These block their core on whatever is not in memory, and report any error.
+    pub async fn prefetch_time(&self, timestamp: Option<i64>) {
+        let runtime = &self.runtime;
+        if let Some(summaries) = self.with_readable_log(|log| log.load_max_timestamps(runtime)) {
+            let summaries = summaries.await;
+            self.lock().log.set_max_timestamps(summaries);
+        }
+        // First the index, then the batches.
+        for _ in 0..2 {
+            let load = self.with_readable_log(|log| log.prefetch_time(runtime, timestamp));
+            let Some(load) = load else { return };
+            let _ = load.await;
+        }
+    }
+
+    /// The first record below `isolation`'s limit with a timestamp of `timestamp` ms or more.
+    /// With `any_replica`, an in-sync follower also responds.
+    ///
+    /// # Errors
+    /// [`OffsetError`].
+    pub fn find_time(
+        &self,
+        timestamp: i64,
+        isolation: Isolation,
+        fence: EpochFence,
+        any_replica: bool,
+    ) -> Result<Option<FoundTime>, OffsetError> {
+        let find = |log: &Log<R>, limit| log.offset_for_time(timestamp, limit);
+        let found = self.find_below(isolation, fence, any_replica, find)?;
+        self.runtime.mark("offsets.by-time");
+        Ok(found)
+    }
+
+    /// The first record with the largest timestamp below `isolation`'s limit. With `any_replica`,
+    /// an in-sync follower also responds.
+    ///
+    /// # Errors
+    /// [`OffsetError`].
+    pub fn find_max_time(
+        &self,
+        isolation: Isolation,
+        fence: EpochFence,
+        any_replica: bool,
+    ) -> Result<Option<FoundTime>, OffsetError> {
+        self.find_below(isolation, fence, any_replica, Log::max_timestamp)
+    }
+
+    fn with_readable_log<T>(&self, read: impl FnOnce(&Log<R>) -> Option<T>) -> Option<T> {
+        let state = self.lock();
+        state.readable(None, true).ok()?;
+        read(&state.log)
+    }
+
+    fn find_below(
+        &self,
+        isolation: Isolation,
+        fence: EpochFence,
+        any_replica: bool,
+        find: impl FnOnce(&Log<R>, Offset) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError>,
+    ) -> Result<Option<FoundTime>, OffsetError> {
+        let state = self.lock();
+        let limit = isolation.limit(&state.readable(fence, any_replica)?);
+        let found = find(&state.log, limit);
+        drop(state);
+        let found = found.map_err(|error| self.on_read_error(error))?;
+        Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
+            offset,
+            timestamp,
+            epoch,
+        }))
+    }
+}
