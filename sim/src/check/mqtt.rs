@@ -23,7 +23,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     stored::check(evidence)?;
     cross_protocol::check(evidence)?;
     for session in &history.mqtt.sessions {
-        // After a loss, an offset of the in-flight list may belong to another record.
+        resends::check_not_replaced(history, session)?;
+        // A lost message is not resent.
         if is_all_exact(history) {
             resends::check(history, evidence.exemptions, session)?;
         }

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, topic};
-use highwater_record::{Flags, FrameView, Headers, HeadersBuilder, MqttFields};
+use highwater_record::{Flags, FrameView, Headers, HeadersBuilder, MqttFields, crc};
 
 /// A user property `mqtt.X` is stored as `mqtt.escaped.X`, so that it cannot forge a field.
 const ESCAPED_PREFIX: &[u8] = b"mqtt.escaped.";
@@ -55,6 +55,11 @@ pub(crate) fn to_record<'a>(
 pub(crate) fn remaining_seconds(expiry_ms: i64, now_ms: i64) -> Option<u32> {
     let remaining_ms = u64::try_from(expiry_ms.checked_sub(now_ms)?).ok()?;
     Some(remaining_ms.div_ceil(1_000).try_into().unwrap_or(u32::MAX))
+}
+
+/// The CRC-32C of a message's topic name and payload, by which a stored session recognizes it.
+pub(crate) fn checksum(topic: &str, payload: &[u8]) -> u32 {
+    crc::append(crc::crc32c(topic.as_bytes()), payload)
 }
 
 /// A record as an MQTT message.

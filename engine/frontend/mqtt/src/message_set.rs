@@ -1,5 +1,6 @@
 //! The messages of one read from the log, copied once and shared by all subscribers on a core.
 
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -7,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{Properties, Publish, QoS};
 use highwater_types::Offset;
 
-use crate::mapping::Message;
+use crate::mapping::{self, Message};
 use crate::memory::{DeliveryMemory, Reservation};
 
 /// Messages in the order of their offsets. The set refers to no segment file, so it may wait for a
@@ -27,6 +28,8 @@ pub(crate) struct Entry {
     pub(crate) offset: Offset,
     pub(crate) expiry_ms: Option<i64>,
     pub(crate) is_from_kafka: bool,
+    /// Computed for the first delivery that needs it.
+    checksum: OnceCell<u32>,
     topic: Range<usize>,
     properties: Range<usize>,
     payload: Range<usize>,
@@ -49,6 +52,15 @@ impl MessageSet {
             properties: Properties::from_encoded(&self.bytes[entry.properties.clone()]),
             payload: &self.bytes[entry.payload.clone()],
         }
+    }
+
+    /// The [`mapping::checksum`] of `entry`.
+    #[inline]
+    pub(crate) fn checksum(&self, entry: &Entry) -> u32 {
+        *entry.checksum.get_or_init(|| {
+            let publish = self.publish(entry);
+            mapping::checksum(publish.topic, publish.payload)
+        })
     }
 
     /// The payload of `entry`, without a copy. It keeps the bytes of the whole set in memory.
@@ -93,6 +105,7 @@ impl MessageSetBuilder {
             offset,
             expiry_ms: message.fields.expiry_ms,
             is_from_kafka: message.is_from_kafka,
+            checksum: OnceCell::new(),
             topic: topic_at..self.topics.len(),
             properties: properties_at..payload_at,
             payload: payload_at..self.bytes.len(),

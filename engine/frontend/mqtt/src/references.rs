@@ -7,6 +7,7 @@ use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
 use highwater_types::Offset;
 
+use crate::mapping::{Message, checksum};
 use crate::queue::QueuedSet;
 
 /// At most this many messages are read at once.
@@ -22,6 +23,9 @@ pub(crate) struct Reference {
     pub(crate) retain: bool,
     pub(crate) partition: PartitionKey,
     pub(crate) offset: Offset,
+    /// The checksum of the message that was sent; 0 if it was not. If the partition loses committed
+    /// records, the offset can come to hold another message.
+    pub(crate) checksum: u32,
     /// Set for a message of a shared subscription.
     pub(crate) ticket: Option<Ticket>,
 }
@@ -36,6 +40,11 @@ pub(crate) struct Ticket {
 impl Reference {
     pub(crate) fn is_resend(&self) -> bool {
         self.packet_id != 0
+    }
+
+    /// Whether `message`, which is now at the offset, is not the one that was sent.
+    pub(crate) fn is_replaced_by(&self, message: &Message<'_>) -> bool {
+        self.is_resend() && self.checksum != checksum(message.topic, message.payload)
     }
 }
 

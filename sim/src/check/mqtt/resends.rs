@@ -47,6 +47,20 @@ pub fn check(history: &History, exemptions: &Exemptions, session: &Session) -> R
     Ok(())
 }
 
+/// Checks that no resend to `session` is of another record that has taken the offset of a lost one.
+/// The client may never have had the original, so this looks for resends that cannot have had one:
+/// those with a higher QoS than their message's.
+pub fn check_not_replaced(history: &History, session: &Session) -> Result<(), Failure> {
+    let message = |delivery: &Delivery| &history.mqtt.messages[delivery.message];
+    let mut resends = (session.deliveries.iter()).filter(|one| one.dup && !one.is_shared);
+    let Some(resend) = resends.find(|one| one.qos > message(one).qos) else {
+        return Ok(());
+    };
+    let property = "MQTT resend: a resend is of the message that was sent before";
+    let what = format!("{} was resent as {resend:?}", message(resend));
+    Err(Failure::safety(property, what).since(resend.at))
+}
+
 /// Checks that the broker has completed every delivery to `session`, whose connection is open.
 ///
 /// # Errors

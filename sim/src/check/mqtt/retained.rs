@@ -187,15 +187,8 @@ impl<'a> RetainedTopic<'a> {
             let mut all = self.session.deliveries.iter();
             // A repeated SUBSCRIBE asks for the retained message again.
             let matching = subscriptions.filter(|one| topic::matches(one.filter, name));
-            let mut requests = matching.map(|one| one.subscribe);
-            let only = requests.next().filter(|it| it.attempts == 1);
-            // What the client had received before it subscribed is not due to this subscription.
-            only.filter(|_| requests.next().is_none())
-                .is_some_and(|only| {
-                    all.any(|one| {
-                        !one.retain && one.message == delivery.message && one.at > only.sent
-                    })
-                })
+            matching.map(|one| one.subscribe.attempts).sum::<usize>() == 1
+                && all.any(|one| !one.retain && one.message == delivery.message)
         })
     }
 }

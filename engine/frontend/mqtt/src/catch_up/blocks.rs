@@ -120,6 +120,7 @@ impl BlockCache {
                             .state()
                             .partition_by_id(partition)
                             .is_none() => {}
+                    Ok(_) if is_lost(router, partition, offset).await => {}
                     Ok(_) | Err(_) => break,
                 }
             }
@@ -166,6 +167,21 @@ impl BlockCache {
         }
         block
     }
+}
+
+/// Whether the log ends at `offset`, whose record was once committed. A read at that offset is just
+/// as empty on a replica that lags, but only the leader rejects a read after it.
+async fn is_lost<R: Runtime>(router: &Router<R>, partition: PartitionKey, offset: Offset) -> bool {
+    // Planted bug: the session waits until another record takes the offset.
+    if router
+        .broker()
+        .runtime()
+        .planted_bug("bug.awaits-lost-record")
+    {
+        return false;
+    }
+    let after = router.read(partition, offset.plus(1), 1, Duration::ZERO);
+    matches!(after.await, Err(ReadFailure::OutOfRange { end, .. }) if end <= offset)
 }
 
 impl Block {

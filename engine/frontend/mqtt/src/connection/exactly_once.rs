@@ -8,7 +8,7 @@ use highwater_broker::access::{self, Completer, Receipt};
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{PeerRejection, Reply};
-use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer, crc};
+use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
@@ -140,7 +140,7 @@ pub(super) fn deny<R: Runtime>(
 }
 
 fn checksum(publish: &Publish<'_>) -> u32 {
-    crc::append(crc::crc32c(publish.topic.as_bytes()), publish.payload)
+    crate::mapping::checksum(publish.topic, publish.payload)
 }
 
 /// Runs the rounds, one at a time, until one fails.

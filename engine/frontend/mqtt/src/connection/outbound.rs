@@ -286,6 +286,7 @@ fn encode_next<R: Runtime>(
             retain,
             partition,
             offset: entry.offset,
+            checksum: set.checksum(entry),
             ticket,
         });
     }

@@ -266,6 +266,7 @@ mod tests {
             retain: false,
             partition: (TopicId::NONE, 0),
             offset: Offset::ZERO,
+            checksum: 0,
             ticket: None,
         }
     }

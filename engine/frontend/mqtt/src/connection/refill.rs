@@ -111,7 +111,15 @@ async fn load_references<R: Runtime>(connection: &Connection<R>) {
         mapper.take_if(|(mapped, _)| *mapped != partition);
         let (_, mapper) =
             mapper.get_or_insert_with(|| (partition, RecordMapper::new(broker, partition)));
-        match mapper.messages(frame.into_iter()).next() {
+        let mut found = mapper.messages(frame.into_iter()).next();
+        if found.is_some_and(|(_, message)| reference.is_replaced_by(&message))
+            // Planted bug: whatever is at the offset is sent as a duplicate.
+            && !hub.runtime().planted_bug("bug.resends-replaced-record")
+        {
+            hub.runtime().mark("mqtt.reference-replaced");
+            found = None;
+        }
+        match found {
             Some((_, message)) => {
                 stage(
                     session,
@@ -121,7 +129,7 @@ async fn load_references<R: Runtime>(connection: &Connection<R>) {
                 );
                 set.push(reference.offset, &message);
             }
-            // Retention or compaction has deleted the record.
+            // Retention or compaction has deleted the record, or the partition has lost it.
             None if deliveries.list.is_empty() => {
                 hub.runtime().mark("mqtt.reference-deleted");
                 queued.pending.pop_front();

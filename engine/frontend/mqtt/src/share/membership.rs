@@ -308,6 +308,7 @@ impl Membership {
                     retain: false,
                     partition,
                     offset,
+                    checksum: 0,
                     ticket: Some(Ticket {
                         member: self.id,
                         serial,

@@ -139,6 +139,7 @@ impl Progress {
             );
             put_partition(out, message.partition);
             out.put_u64(message.offset.0);
+            out.put_u32(message.checksum);
             if let Some(Ticket { member, serial }) = ticket {
                 out.put_u64(member);
                 out.put_u64(serial);
@@ -195,6 +196,7 @@ fn in_flight(input: &mut Input) -> Result<(Reference, bool), RecordError> {
         retain: flags & 1 << 2 != 0,
         partition: partition(input)?,
         offset: Offset(input.u64()?),
+        checksum: input.u32()?,
         ticket: match flags & 1 << 4 {
             0 => None,
             _ => Some(Ticket {
@@ -383,6 +385,7 @@ mod tests {
             retain: true,
             partition: (TopicId([2; 16]), 1),
             offset: Offset(6),
+            checksum: 8,
             ticket: None,
         };
         let ticket = Some(Ticket {
