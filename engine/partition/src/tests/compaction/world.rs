@@ -243,7 +243,12 @@ impl World {
         };
         let leader = self.at(self.leader);
         leader.update_follower(broker(at), 1, &position);
-        let response = leader.read_for_follower(broker(at), &position, bytes_max);
+        let read = || leader.read_for_follower(broker(at), &position, bytes_max);
+        // The first read of a segment waits until its index is loaded.
+        let response = read().or_else(|| {
+            self.settle();
+            read()
+        });
         // A follower that has caught up would hold back the high watermark.
         leader.forget_replica(broker(at));
         let has_response = response.is_some();
