@@ -2,8 +2,10 @@
 
 import argparse
 import concurrent.futures
+import faulthandler
 import multiprocessing
 import os
+import signal
 import socket
 import sys
 import time
@@ -20,6 +22,8 @@ _running = []
 
 def child(case, bootstrap, pipe):
     """Runs one case in a forked process; what it prints on failure is one line."""
+    # Prints the stacks and exits. Unlike a handler in Python, it also runs while a client blocks in native code.
+    faulthandler.register(signal.SIGUSR2, chain=True)
     try:
         case.run(bootstrap)
         pipe.send(None)
@@ -44,7 +48,9 @@ def outcome(case, bootstrap):
     theirs.close()
     try:
         if not ours.poll(case.timeout_s):
-            return f"no result within {case.timeout_s} s"
+            os.kill(process.pid, signal.SIGUSR2)
+            process.join(5)
+            return f"no result within {case.timeout_s} s; the stacks of its threads are above"
         return ours.recv()
     except EOFError:
         return "the case's process died"

@@ -23,6 +23,16 @@ CASES = []
 WAIT_S, TIMEOUT_S = 240, 900
 # For the applications that run on a JVM; the log of a failed case shows their warnings.
 JVM = [*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dorg.slf4j.simpleLogger.showDateTime=true"]
+_until_exit = []
+
+
+def until_exit(client):
+    """Returns `client`, and keeps it until the process of the case exits, which runs no destructors.
+
+    Destroying a librdkafka client can deadlock once a broker was killed (librdkafka issues 4131 and 5476).
+    """
+    _until_exit.append(client)
+    return client
 
 
 class Process:
@@ -82,7 +92,7 @@ class Deployment:
             self.cluster.start(*self.cluster.brokers)
             self.cluster.await_whole(WAIT_S)
             self.bootstrap = self.cluster.bootstrap
-        self.client = confluent.Client(self.bootstrap)
+        self.client = until_exit(confluent.Client(self.bootstrap))
 
     def crash_broker(self, number, meanwhile):
         """Kills a broker with SIGKILL and restarts it. If other brokers are left, calls `meanwhile()` in between."""
@@ -166,8 +176,9 @@ class Follower:
     """Collects the committed records of a topic in `records`."""
 
     def __init__(self, client, topic, partitions):
-        self.consumer = ck.Consumer(client.base(group_id="unused", enable_auto_commit=False, check_crcs=True,
-                                                isolation_level="read_committed", reconnect_backoff_max_ms=500))
+        settings = client.base(group_id="unused", enable_auto_commit=False, check_crcs=True,
+                               isolation_level="read_committed", reconnect_backoff_max_ms=500)
+        self.consumer = until_exit(ck.Consumer(settings))
         self.consumer.assign([ck.TopicPartition(topic, p, ck.OFFSET_BEGINNING) for p in range(partitions)])
         self.records = []
 

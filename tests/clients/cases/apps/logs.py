@@ -6,7 +6,7 @@ import random
 import confluent_kafka as ck
 
 from ..model import equal
-from .deployment import WAIT_S, Follower, case
+from .deployment import WAIT_S, Follower, case, until_exit
 
 RECORD_COUNT = 60_000
 
@@ -20,7 +20,7 @@ def zstd_logs_are_packed_and_survive_sigkill(deployment):
     values = [json.dumps({"line": number, "level": draw.choice(["INFO", "WARN"]), "user": draw.randrange(10_000),
                           "message": " ".join(draw.choices(["request", "cache", "served", "timeout"], k=30))}).encode()
               for number in range(RECORD_COUNT)]
-    producer = ck.Producer(deployment.client.base(enable_idempotence=True, compression_type="zstd"))
+    producer = until_exit(ck.Producer(deployment.client.base(enable_idempotence=True, compression_type="zstd")))
     errors = []
     for value in values:
         producer.produce("logs", value, on_delivery=lambda error, _message: error and errors.append(error))

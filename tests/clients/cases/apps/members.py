@@ -19,7 +19,7 @@ import confluent_kafka.admin as cka
 
 from .. import confluent
 from ..external import HERE
-from .deployment import JVM
+from .deployment import JVM, until_exit
 
 GROUP = "group"
 HOSTS = {"java": [*JVM, "GroupMembers"], "confluent-kafka": [sys.executable, HERE / "cases/apps/members_host.py"]}
@@ -35,7 +35,7 @@ class Members:
         self.deployment, self.client = deployment, client
         self.host = deployment.run("members", *HOSTS[client], deployment.bootstrap)
         self.admin = deployment.client.admin()
-        self.producer = ck.Producer(deployment.client.base(enable_idempotence=True))
+        self.producer = until_exit(ck.Producer(deployment.client.base(enable_idempotence=True)))
         self.running, self.events, self.sent = set(), [], collections.Counter()
         self.configure({"consumer.heartbeat.interval.ms": 300})
 

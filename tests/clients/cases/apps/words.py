@@ -7,7 +7,7 @@ import random
 import confluent_kafka as ck
 
 from ..model import equal
-from .deployment import WAIT_S, Follower
+from .deployment import WAIT_S, Follower, until_exit
 
 PARTITIONS = 3
 VOCABULARY = [f"word{number}" for number in range(50)]
@@ -19,7 +19,8 @@ class Words:
     def __init__(self, deployment):
         self.deployment, self.random, self.rounds = deployment, random.Random(1), itertools.count()
         deployment.create_topics(PARTITIONS, "lines", "counts")
-        self.producer = ck.Producer(deployment.client.base(enable_idempotence=True, reconnect_backoff_max_ms=500))
+        settings = deployment.client.base(enable_idempotence=True, reconnect_backoff_max_ms=500)
+        self.producer = until_exit(ck.Producer(settings))
         self.output = Follower(deployment.client, "counts", PARTITIONS)
         self.expected, self.errors = collections.Counter(), []
 
