@@ -11,6 +11,7 @@ mod failing_disk;
 mod groups;
 mod metrics;
 mod mqtt_security;
+mod packed_fetch;
 mod quotas;
 mod random_requests;
 mod security;

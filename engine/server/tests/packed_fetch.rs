@@ -1,0 +1,72 @@
+//! How much a Fetch over many packed partitions unpacks (ADR 29).
+
+use std::time::Duration;
+
+use highwater_runtime::Runtime;
+use highwater_sim_disk::TestRuntime;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
+
+use crate::support::{Client, batch_of, name, packed, start_with, values};
+
+const PARTITION_COUNT: i32 = 24;
+const MIB: i32 = 1 << 20;
+/// The size of the one record in each batch.
+const VALUE_BYTES: i32 = 250_000;
+
+/// Packs the first segment of each partition, and then sends one Fetch for 1 MiB of each. Returns
+/// how many partitions had records in the response, and how many were unpacked for it.
+fn sent_and_unpacked(max_bytes: i32) -> (u64, u64) {
+    let world = TestRuntime::with_sync_time(1, Duration::from_millis(1));
+    world.block_on(async {
+        let settings = [
+            ("num.partitions", &*PARTITION_COUNT.to_string()),
+            ("log.segment.bytes", &*MIB.to_string()),
+            ("log.segment.compression.delay.ms", "0"),
+        ];
+        let (_broker, _, address) = start_with(&world, &settings).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let batch = packed(&batch_of(&[&"x".repeat(VALUE_BYTES as usize)]));
+        for index in 0..PARTITION_COUNT {
+            // The last batch rolls the segment.
+            for _ in 0..=MIB / VALUE_BYTES {
+                client.send_batches("t", &[&[index]], &batch, -1).await;
+                assert_eq!(client.produced().await.error_code, 0);
+            }
+        }
+        world.sleep(Duration::from_secs(120)).await;
+        assert!(world.marked("packed.swapped") >= PARTITION_COUNT as u64);
+
+        let partition = |index| {
+            FetchPartition::default()
+                .with_partition(index)
+                .with_partition_max_bytes(MIB)
+        };
+        let topic = FetchTopic::default()
+            .with_topic(name("t"))
+            .with_partitions((0..PARTITION_COUNT).map(partition).collect());
+        let request = FetchRequest::default()
+            .with_max_bytes(max_bytes)
+            .with_topics(vec![topic]);
+        let before = world.marked("packed.read");
+        client.send(ApiKey::Fetch, 12, &request).await;
+        let response: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
+        let partitions = &response.responses[0].partitions;
+        assert!(partitions.iter().all(|it| it.error_code == 0));
+        let sent = partitions.iter().filter(|it| !values(it).is_empty());
+        (sent.count() as u64, world.marked("packed.read") - before)
+    })
+}
+
+#[test]
+fn a_remainder_of_max_bytes_that_fits_no_batch_unpacks_one_more_partition() {
+    let (sent, unpacked) = sent_and_unpacked(VALUE_BYTES * 3 / 2);
+    assert_eq!((sent, unpacked), (1, 2));
+}
+
+#[test]
+fn a_response_ends_after_16_mib_of_unpacked_records() {
+    let (sent, unpacked) = sent_and_unpacked(50 * MIB);
+    assert_eq!((sent, unpacked), (17, 17));
+}
