@@ -150,6 +150,14 @@ class Client:
         finally:
             consumer.close()
 
+    def commit_start(self, group, topic, partitions):
+        """Commits offset 0 for an empty group, so that its members need no offset reset.
+
+        If a rebalance interrupts a reset, librdkafka may repeat it later and read records twice, also from Apache Kafka
+        (see docs/consumer-groups.md).
+        """
+        self.commit_alone(group, topic, dict.fromkeys(range(partitions), 0))
+
     # Admin
 
     def admin(self):

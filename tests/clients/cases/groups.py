@@ -3,7 +3,7 @@
 import threading
 import time
 
-from .model import Record, equal, eventually, fresh, in_threads
+from .model import Record, equal, eventually, fresh, in_threads, same_items
 from .shared import claim
 
 PARTITIONS = 6
@@ -92,6 +92,8 @@ def three_members_share_a_group_while_members_join_and_leave(client):
         sent += count
 
     produce(600)
+    if hasattr(client, "commit_start"):
+        client.commit_start(group, topic, PARTITIONS)
     crowd = Crowd(client, group, topic)
     try:
         first, _second = crowd.join(), crowd.join()
@@ -110,8 +112,7 @@ def three_members_share_a_group_while_members_join_and_leave(client):
         crowd.close()
     if crowd.errors:
         raise crowd.errors[0]
-    values = sorted(int(one.value) for one in crowd.seen)
-    equal(values, list(range(sent)), "each record once in the group")
+    same_items([int(one.value) for one in crowd.seen], range(sent), "each record once in the group")
     committed = client.committed(group, topic, range(PARTITIONS))
     equal(committed, {p: sent // PARTITIONS for p in range(PARTITIONS)}, "committed offsets")
     equal(crowd.committed, committed, "acknowledged commits")

@@ -1,5 +1,6 @@
 """Shared test support: record types, the case registry and polling helpers."""
 
+import collections
 import dataclasses
 import itertools
 import os
@@ -105,6 +106,14 @@ def equal(got, want, what):
     """Fails with both values if they differ; long values are truncated."""
     if got != want:
         raise AssertionError(f"{what}: got {short(got)}, want {short(want)}")
+
+
+def same_items(got, want, what):
+    """Fails with the extra and the missing items, unless both hold each item equally often."""
+    got, want = collections.Counter(got), collections.Counter(want)
+    if got != want:
+        raise AssertionError(f"{what}: extra {short([*(got - want).elements()])}, "
+                             f"missing {short([*(want - got).elements()])}")
 
 
 def refused(action, codes, what):

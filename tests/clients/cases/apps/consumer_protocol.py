@@ -8,7 +8,7 @@ import confluent_kafka.admin as cka
 
 from .. import confluent
 from ..external import APACHE_KAFKA, program
-from ..model import equal
+from ..model import equal, same_items
 from .deployment import JVM, Follower, case
 from .members import GROUP, HOSTS, Members
 
@@ -39,6 +39,7 @@ def highwater(members, *arguments):
 
 @claim
 def only_moving_partitions_are_revoked_and_each_record_is_read_once(members):
+    members.avoid_offset_resets("in", PARTITIONS)
     members.produce("in", PARTITIONS)
     members.start("a", "in")
     members.await_shares(6)
@@ -54,7 +55,7 @@ def only_moving_partitions_are_revoked_and_each_record_is_read_once(members):
     equal(len(members.reported("revoked")), 3 + 2 + 2, "revoked partitions")
     members.produce("in", PARTITIONS)
     members.await_committed()
-    equal(sorted(members.reported("read")), members.produced(), "records")
+    same_items(members.reported("read"), members.produced(), "records")
     equal(members.reported("lost"), [], "lost partitions")
 
 
@@ -142,6 +143,7 @@ def cooperative_members_are_converted_unless_their_assignments_have_user_data(me
 
 @claim
 def transactions_copy_each_record_once_across_rebalances(members):
+    members.avoid_offset_resets("in", PARTITIONS)
     members.deployment.create_topics(1, "out")
     follower = Follower(members.deployment.client, "out", 1)
     for name, shares in (("a", [6]), ("b", [3, 3]), ("c", [2, 2, 2])):
@@ -152,7 +154,7 @@ def transactions_copy_each_record_once_across_rebalances(members):
     members.stop("a")
     members.await_committed()
     members.wait(lambda: len(follower.poll()) >= len(members.produced()), "every record is copied")
-    equal(sorted(one.value.decode() for one in follower.poll()), members.produced(), "copies")
+    same_items([one.value.decode() for one in follower.poll()], members.produced(), "copies")
 
 
 @claim

@@ -46,6 +46,11 @@ class Members:
         resource = cka.ConfigResource(cka.ResourceType.GROUP, GROUP, incremental_configs=entries)
         confluent.result(self.admin.incremental_alter_configs([resource]), resource)
 
+    def avoid_offset_resets(self, topic, partitions):
+        """For a case that rejects duplicates, before its first member starts. Java's members still reset."""
+        if self.client == "confluent-kafka":
+            self.deployment.client.commit_start(GROUP, topic, partitions)
+
     def start(self, name, subscription, protocol="consumer", output="-", settings=None):
         # Until librdkafka has applied its first assignment, its heartbeats report that it owns nothing. As in Kafka,
         # the coordinator would give those partitions to a new member at once (see docs/consumer-groups.md).
