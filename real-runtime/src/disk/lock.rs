@@ -19,7 +19,7 @@ pub(super) struct DirectoryLock {
     file: File,
     /// The directory itself is locked too: an operator may remove a lock file whose pid looks
     /// stale, such as the pid of a process in another container.
-    _inode: Option<File>,
+    inode: Option<File>,
     /// Whether this process created the lock file and the directory. If so, they are removed on
     /// drop unless the directory was initialised as a data directory.
     created_file: bool,
@@ -75,17 +75,15 @@ impl DirectoryLock {
         Ok(Self {
             directory: dir.to_owned(),
             file,
-            _inode: inode_lock,
+            inode: inode_lock,
             created_file: made_file,
             created_directory: made_dir,
         })
     }
-}
 
-impl Drop for DirectoryLock {
     /// Restores the directory's original state if it was never initialised as a data directory. The
     /// lock file is removed while it is still locked.
-    fn drop(&mut self) {
+    fn remove_if_uninitialised(&self) {
         let path = self.directory.join(NAME);
         let is_ours = self.created_file && is_at(&self.file, &path);
         if !is_ours || self.directory.join(META_FILE).exists() {
@@ -96,6 +94,16 @@ impl Drop for DirectoryLock {
         if self.created_directory {
             let _ = fs::remove_dir(&self.directory);
         }
+    }
+}
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        self.remove_if_uninitialised();
+        // Closing is not enough: a child process that another thread is starting has copies of the
+        // descriptors until it calls exec, and they would keep the locks.
+        let _ = self.file.unlock();
+        let _ = self.inode.as_ref().map(File::unlock);
     }
 }
 
@@ -168,6 +176,22 @@ mod tests {
         assert!(DirectoryLock::take(world.path()).is_err());
         drop(lock);
         assert!(DirectoryLock::take(world.path()).is_ok());
+    }
+
+    #[test]
+    fn drop_releases_the_lock_while_a_child_process_has_its_descriptors() {
+        for is_initialised in [false, true] {
+            let world = tempfile::tempdir().expect("a temporary directory");
+            let lock = DirectoryLock::take(world.path()).expect("the directory is not locked");
+            if is_initialised {
+                fs::write(world.path().join(META_FILE), "").expect("the file is writable");
+            }
+            // `dup` shares the open file description, and so the lock, as `fork` does.
+            let duplicate = |file: &File| file.try_clone().expect("a free descriptor");
+            let _inherited = (duplicate(&lock.file), lock.inode.as_ref().map(duplicate));
+            drop(lock);
+            assert!(DirectoryLock::take(world.path()).is_ok());
+        }
     }
 
     #[test]
