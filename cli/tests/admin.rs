@@ -190,9 +190,7 @@ fn a_command_processes_every_name_even_after_a_failure() {
 #[test]
 fn a_list_of_addresses_is_tried_in_order() {
     let (_dir, _broker, b) = started();
-    let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let dead = free.local_addr().expect("it is bound").to_string();
-    drop(free);
+    let [dead] = crate::harness::reserved_addresses();
     let list = format!("{dead},PLAINTEXT://{b}");
     assert!(stdout_of(&["topic", "list", "-b", &list]).contains("t  "));
     let output = crate::harness::highwater(&["topic", "list"])

@@ -9,7 +9,7 @@ use std::process::Stdio;
 
 use crate::harness::member::Member;
 use crate::harness::{
-    Broker, eventually, failure_of, free_addresses, run, run_with_input, stdout_of, succeeded,
+    Broker, eventually, failure_of, reserved_addresses, run, run_with_input, stdout_of, succeeded,
 };
 use serde_json::{Value, json};
 
@@ -414,8 +414,8 @@ fn a_node_without_a_quorum_logs_the_missing_nodes_and_exits_on_a_signal() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("log");
     let log = File::create(&path).expect("it can be created");
-    let nodes = nodes_at(&free_addresses::<3>());
-    let [addr] = free_addresses();
+    let nodes = nodes_at(&reserved_addresses::<3>());
+    let [addr] = reserved_addresses();
     let mut command = crate::harness::highwater(&["start", "--ephemeral", "--kafka", &addr]);
     command.args(["--node-id", "1", "--cluster", &nodes]);
     let mut child = command.stderr(log).spawn().expect("the binary starts");
@@ -447,7 +447,7 @@ fn nodes_at(addresses: &[String]) -> String {
 #[test]
 fn a_node_whose_disk_is_lost_comes_back_at_another_address() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let [one, two, three, other] = free_addresses();
+    let [one, two, three, other] = reserved_addresses();
     let old = nodes_at(&[one.clone(), two, three.clone()]);
     let new = nodes_at(&[one, other, three]);
     let start = |number: usize, nodes: &str| {

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::harness::http::{HttpClient, JSON, Response};
-use crate::harness::{Broker, failure_of, free_addresses, stdout_of, text};
+use crate::harness::{Broker, failure_of, reserved_addresses, stdout_of, text};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -384,7 +384,7 @@ fn slow_clients_exhaust_the_api_and_are_displaced_but_do_not_starve_the_probes()
 #[test]
 fn the_probes_follow_a_node_from_its_wait_for_the_quorum_to_its_shutdown() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let [one, two, first, second] = free_addresses();
+    let [one, two, first, second] = reserved_addresses();
     let nodes = format!("1@{one},2@{two}");
     let start = |id: &str, client: &HttpClient| {
         let dir = Path::new(root.path()).join(id);

@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Broker, eventually, failure_of, free_addresses, highwater, run, run_with_input, stdout_of,
+    Broker, eventually, failure_of, highwater, reserved_addresses, run, run_with_input, stdout_of,
     succeeded, text,
 };
 
@@ -146,7 +146,7 @@ fn kafkas_log_directory_is_rejected_untouched() {
 #[test]
 fn kraft_nodes_0_to_2_form_one_cluster_that_survives_the_loss_of_node_0() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let ports: [String; 3] = free_addresses();
+    let ports: [String; 3] = reserved_addresses();
     let voters = format!("0@{},1@{},2@{}", ports[0], ports[1], ports[2]);
     let start = |id: usize| {
         let dir = root.path().join(id.to_string());

@@ -1,12 +1,13 @@
 //! The output and behaviour of `produce` when the broker is unavailable or the input is invalid.
 
 use std::io::Write;
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 use std::process::{Output, Stdio};
 use std::time::Instant;
 
-use crate::harness::{Broker, highwater, run_with_input, stdout_of};
+use crate::harness::{Broker, highwater, reserved_addresses, run_with_input, stdout_of};
 use serde_json::Value;
+use socket2::SockRef;
 
 fn consumed(broker: &Broker, topic: &str) -> String {
     stdout_of(&[
@@ -33,8 +34,8 @@ fn parts(output: Output) -> (Option<i32>, String, String) {
 #[test]
 fn a_broker_restart_neither_loses_nor_duplicates_records() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut broker = Broker::start(dir.path(), &[]);
-    let addr = broker.addr.clone();
+    let [addr] = reserved_addresses();
+    let mut broker = Broker::start_at(dir.path(), &addr, &[]);
     let mut command = highwater(&["produce", "t", "-b", &addr, "-o", "json"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().expect("the binary starts");
@@ -64,7 +65,10 @@ fn a_broker_restart_neither_loses_nor_duplicates_records() {
                 .expect("it reads its input");
             expected.push_str(&line);
             drop(nobody.accept().expect("it tries"));
-            drop(nobody);
+            // Closing is not enough: a child process that another test is starting has a copy of
+            // the descriptor until it calls exec.
+            let stopped = SockRef::from(&nobody).shutdown(Shutdown::Both);
+            stopped.expect("it is listening");
             broker = Broker::start_at(dir.path(), &addr, &[]);
         }
     }

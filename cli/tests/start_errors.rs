@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::harness::{Broker, failure_of, text};
+use crate::harness::{Broker, failure_of, reserved_addresses, text};
 
 /// Runs `start` with `args`, which must fail with `code`, and returns its standard error. The
 /// values in `hidden` differ between runs, so they are replaced by their names.
@@ -228,9 +228,7 @@ highwater: DIR is the data directory of a single broker. Start that broker witho
 
 #[test]
 fn an_unreachable_broker_has_its_own_exit_code() {
-    let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let addr = free.local_addr().expect("it is bound").to_string();
-    drop(free);
+    let [addr] = reserved_addresses();
     let (code, message) = failure_of(&["topic", "list", "--bootstrap", &addr]);
     assert_eq!(code, Some(3));
     insta::assert_snapshot!(message.replace(&addr, "ADDR"), @r#"

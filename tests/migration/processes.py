@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from driver import Broken, call
-from ledgers.nodes import free_ports
+from ledgers.ports import reserve_ports
 
 HERE = Path(__file__).resolve().parent
 JARS = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients")) / "java"
@@ -126,7 +126,7 @@ class Kafka(Process):
     def __init__(self, directory, driver):
         super().__init__(directory / "kafka.log")
         self.data, self.properties = directory / "kafka", directory / "kafka.properties"
-        self.address, controller = (f"127.0.0.1:{port}" for port in free_ports(2))
+        self.address, controller = (f"127.0.0.1:{port}" for port in reserve_ports(2))
         self.properties.write_text("\n".join([
             "process.roles=broker,controller", "node.id=1", f"controller.quorum.voters=1@{controller}",
             f"listeners=PLAINTEXT://{self.address},CONTROLLER://{controller}", "controller.listener.names=CONTROLLER",

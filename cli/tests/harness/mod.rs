@@ -9,12 +9,14 @@ pub mod txn_producer;
 
 use std::fs;
 use std::io::Write;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, Socket, Type};
 
 /// How long startup may take on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -243,9 +245,20 @@ impl Drop for Broker {
     }
 }
 
-pub fn free_addresses<const N: usize>() -> [String; N] {
-    let free = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    free.map(|port| port.local_addr().expect("it is bound").to_string())
+/// Returns loopback addresses whose ports the system gives to no other socket until this process
+/// exits. A broker can still bind them, because it sets `SO_REUSEADDR`. While none does,
+/// connections are refused.
+pub fn reserved_addresses<const N: usize>() -> [String; N] {
+    [(); N].map(|()| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a free descriptor");
+        socket.set_reuse_address(true).expect("it is a socket");
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        socket.bind(&any_port.into()).expect("a free port");
+        let addr = socket.local_addr().expect("it is bound").as_socket();
+        // The reservation is the socket itself, which is bound but never listens.
+        std::mem::forget(socket);
+        addr.expect("it is an IP address").to_string()
+    })
 }
 
 /// Converts `path` to a command-line argument.

@@ -15,7 +15,7 @@ fn keys(object: &Value) -> String {
 #[test]
 fn every_process_describes_the_cluster_also_while_another_is_paused() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let [one, two, three, http @ ..] = free_addresses::<6>();
+    let [one, two, three, http @ ..] = reserved_addresses::<6>();
     let nodes = format!("1@{one},2@{two},3@{three}");
     let start = |id: usize| {
         let (dir, addr, id) = (

@@ -52,7 +52,10 @@ fn wrong_passwords_on_any_path_do_not_lock_out_valid_ones() {
 
 #[test]
 fn unread_responses_hold_no_permit_and_the_oldest_is_dropped_at_the_byte_limit() {
-    let (dir, [addr]) = (tempfile::tempdir().expect("a directory"), free_addresses());
+    let (dir, [addr]) = (
+        tempfile::tempdir().expect("a directory"),
+        reserved_addresses(),
+    );
     let mut command = Broker::command(dir.path(), "127.0.0.1:0", &["--http", &addr]);
     // This leaves 16 connections and 4 concurrent API requests.
     crate::limits::limit(&mut command, libc::RLIMIT_NOFILE, 256);

@@ -17,7 +17,7 @@ struct Cluster {
 impl Cluster {
     fn start() -> Self {
         let root = tempfile::tempdir().expect("a temporary directory");
-        let [one, two, three, a, b, c, mqtt @ ..] = free_addresses::<9>();
+        let [one, two, three, a, b, c, mqtt @ ..] = reserved_addresses::<9>();
         let (nodes, http) = (format!("1@{one},2@{two},3@{three}"), [a, b, c]);
         let start = |at: usize| {
             let (dir, id) = (root.path().join(at.to_string()), (at + 1).to_string());

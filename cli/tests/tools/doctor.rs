@@ -9,6 +9,7 @@ use rcgen::{CertificateParams, KeyPair};
 use serde_json::Value;
 
 use super::{ADMIN, Site, directory, wait_until};
+use crate::harness::reserved_addresses;
 
 /// An address on which nothing listens.
 const CLOSED: &str = "127.0.0.1:1";
@@ -41,16 +42,12 @@ impl Site {
     }
 }
 
-fn free_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("it is bound").to_string()
-}
-
 /// Starts one process per broker. `advertised` maps the listen addresses to the advertised ones.
 fn cluster<const N: usize>(advertised: impl Fn([String; N]) -> [String; N]) -> [Site; N] {
-    let kafka = [(); N].map(|()| free_address());
+    let kafka = reserved_addresses::<N>();
     let nodes: Vec<String> = (1..=N)
-        .map(|id| format!("{id}@{}", free_address()))
+        .zip(reserved_addresses::<N>())
+        .map(|(id, addr)| format!("{id}@{addr}"))
         .collect();
     let (nodes, advertised) = (nodes.join(","), advertised(kafka.clone()));
     thread::scope(|scope| {

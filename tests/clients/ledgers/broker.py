@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 from .book import Broken
+from .ports import reserve_port
 
 HIGHWATER = "{binary} start --data-dir {data} --kafka {kafka} --mqtt {mqtt} --ready-file {ready}"
 
@@ -23,8 +24,10 @@ class Broker:
         self.command, self.binary, self.pid_file = command, binary, pid_file
         self.log = self.directory / "broker.log"
         self.ready = self.directory / "ready.json"
-        self.port = free_port() if "{port}" in command else 0
-        self.mqtt_port = 0  # from the ready file; stays 0 if the broker does not serve MQTT
+        # With --nodes, a fixed port is the first of several consecutive ones, so the broker picks them itself.
+        pick = (lambda: 0) if "--nodes" in command else reserve_port
+        self.port = free_port() if "{port}" in command else pick()
+        self.mqtt_port = pick() if "{mqtt}" in command else 0
         self.process, self.pid, self.starts_s = None, None, []
 
     def words(self):

@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -11,6 +10,7 @@ from pathlib import Path
 
 from .book import Broken
 from .broker import Broker
+from .ports import reserve_ports
 
 NUMBERS = (1, 2, 3)
 COMMAND = ("{{binary}} start --data-dir {{data}} --kafka {{kafka}} --mqtt {{mqtt}} --ready-file {{ready}} "
@@ -22,7 +22,7 @@ class Nodes:
 
     def __init__(self, binary, directory, settings=()):
         self.binary, self.directory = binary, Path(directory)
-        ports = free_ports(6)
+        ports = reserve_ports(6)
         told, listens = ports[:3], ports[3:]
         cluster = ",".join(f"{n}@127.0.0.1:{port}" for n, port in zip(NUMBERS, told))
         settings = " ".join(f"-c {one}" for one in settings)
@@ -116,23 +116,3 @@ class Nodes:
 
     def tails(self):
         return "; ".join(f"broker {n}: {broker.tail()}" for n, broker in self.brokers.items())
-
-
-def free_ports(count):
-    """Returns unused ports outside the ephemeral range."""
-    held, ports = [], []
-    # Processes with adjacent ids, such as concurrent cases, start their search 8 ports apart.
-    for port in range(21_000 + os.getpid() * 8 % 9_000, 32_768):
-        one = socket.socket()
-        try:
-            one.bind(("127.0.0.1", port))
-        except OSError:
-            one.close()
-            continue
-        held.append(one)
-        ports.append(port)
-        if len(ports) == count:
-            for one in held:
-                one.close()
-            return ports
-    raise RuntimeError("no free ports")

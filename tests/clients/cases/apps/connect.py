@@ -4,8 +4,10 @@ import json
 import urllib.error
 import urllib.request
 
+from ledgers.ports import reserve_port
+
 from ..model import equal
-from .deployment import JVM, Follower, case, unused_ports
+from .deployment import JVM, Follower, case
 
 claim = case("connect")
 
@@ -14,7 +16,7 @@ class Worker:
     """A worker with the settings of Kafka's connect-distributed.properties."""
 
     def __init__(self, deployment):
-        self.deployment, self.url = deployment, f"http://127.0.0.1:{unused_ports(1)[0]}"
+        self.deployment, self.url = deployment, f"http://127.0.0.1:{reserve_port()}"
         settings = {"bootstrap.servers": deployment.bootstrap, "group.id": "connect-cluster", "listeners": self.url,
                     "key.converter": "org.apache.kafka.connect.json.JsonConverter",
                     "value.converter": "org.apache.kafka.connect.json.JsonConverter",

@@ -13,6 +13,7 @@ import confluent_kafka.admin as cka
 
 from ledgers.broker import HIGHWATER, Broker
 from ledgers.nodes import Nodes
+from ledgers.ports import reserve_ports
 
 from .. import confluent
 from ..external import APACHE_KAFKA, JAVA, program
@@ -107,7 +108,7 @@ class Deployment:
 
     def apache_kafka(self, name):
         """Starts a single-node Apache Kafka; returns its process and its address."""
-        address, controller = (f"127.0.0.1:{port}" for port in unused_ports(2))
+        address, controller = (f"127.0.0.1:{port}" for port in reserve_ports(2))
         file = self.properties(name, {
             "process.roles": "broker,controller", "node.id": 1, "controller.quorum.voters": f"1@{controller}",
             "listeners": f"PLAINTEXT://{address},CONTROLLER://{controller}", "controller.listener.names": "CONTROLLER",
@@ -186,14 +187,6 @@ class Follower:
         """Returns all records so far."""
         self.records += [confluent.stored(one) for one in self.consumer.consume(100_000, 0.05) if confluent.checked(one)]
         return self.records
-
-
-def unused_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
 
 
 def accepts(address):

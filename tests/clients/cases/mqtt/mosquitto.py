@@ -5,7 +5,7 @@ import shutil
 import subprocess
 from functools import partial
 
-from ledgers.nodes import free_ports
+from ledgers.ports import reserve_port
 
 from ..external import program
 from ..model import Record, equal, eventually, in_threads
@@ -113,7 +113,7 @@ def rr_gets_its_response_from_a_kafka_service(world):
 @contextlib.contextmanager
 def edge_broker(world, address, *settings):
     """Runs a mosquitto that bridges `b/#` in both directions. Yields a subscriber of it, once the bridge works."""
-    port, config = free_ports(1)[0], world.directory / "mosquitto.conf"
+    port, config = reserve_port(), world.directory / "mosquitto.conf"
     config.write_text("\n".join([f"listener {port} 127.0.0.1", "allow_anonymous true", "connection highwater",
                                  f"address {address}", "remote_clientid edge", "topic b/# both 2", *settings, ""]))
     world.connect().publish(Message("b/ready", b"x", retain=True))

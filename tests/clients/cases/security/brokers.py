@@ -6,7 +6,7 @@ import shlex
 import subprocess
 
 from ledgers.broker import Broker
-from ledgers.nodes import free_ports
+from ledgers.ports import reserve_ports
 
 from ..external import APACHE_KAFKA, JVM, program
 from ..model import eventually
@@ -41,7 +41,7 @@ class Highwater:
         options = [part for key, value in settings.items() for part in ("-c", f"{key}={value}")]
         secret = directory / "cluster.secret"
         secret.write_text(os.urandom(32).hex())
-        voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(free_ports(count), 1))
+        voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(reserve_ports(count), 1))
         for node in range(1, count + 1):
             own = directory / f"node-{node}"
             own.mkdir()
@@ -82,7 +82,7 @@ class ApacheKafka:
         self.directory, self.users, self.process = directory, users, None
         listeners = {name: protocol for name, protocol in listeners.items() if not name.startswith("MQTT")}
         listeners |= {"BROKER": "PLAINTEXT", "CONTROLLER": "PLAINTEXT"}
-        bound = {name: f"127.0.0.1:{port}" for name, port in zip(listeners, free_ports(len(listeners)))}
+        bound = {name: f"127.0.0.1:{port}" for name, port in zip(listeners, reserve_ports(len(listeners)))}
         self.addresses = {1: bound}
         own = {"process.roles": "broker,controller", "node.id": 1, "log.dirs": directory / "data",
                "controller.quorum.voters": f"1@{bound['CONTROLLER']}", "controller.listener.names": "CONTROLLER",
