@@ -89,8 +89,8 @@ fn consumed_or_nothing(addr: &str) -> String {
 #[test]
 fn a_delivery_timeout_prints_a_summary_and_the_line_to_resume_from() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let broker = Broker::start(dir.path(), &[]);
-    let addr = broker.addr.clone();
+    let [addr] = reserved_addresses();
+    let broker = Broker::start_at(dir.path(), &addr, &[]);
     let args = ["produce", "t", "-b", &addr, "--delivery-timeout", "1"];
     let mut command = highwater(&args);
     command

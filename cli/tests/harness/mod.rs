@@ -5,6 +5,7 @@
 pub mod http;
 pub mod kafka_case;
 pub mod member;
+mod ports;
 pub mod txn_producer;
 
 use std::fs;
@@ -16,7 +17,8 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use socket2::{Domain, Socket, Type};
+#[allow(unused_imports, reason = "each test file uses a part")]
+pub use ports::reserved_addresses;
 
 /// How long startup may take on a loaded machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -98,6 +100,8 @@ pub struct Broker {
     pub addr: String,
     /// The Kafka listener address of each broker in the process.
     pub all: Vec<String>,
+    /// The address of every client listener in the process.
+    listeners: Vec<SocketAddr>,
 }
 
 impl Broker {
@@ -187,7 +191,18 @@ impl Broker {
         let addr = text(&facts["kafka"]);
         let all = facts["brokers"].as_array().expect("a list");
         let all = all.iter().map(text).collect();
-        Ok(Self { child, addr, all })
+        let by_name = facts["listener_brokers"].as_object().expect("a map");
+        let listeners = by_name
+            .values()
+            .flat_map(|each| each.as_array().expect("a list"))
+            .map(|each| text(each).parse().expect("an IP address and a port"))
+            .collect();
+        Ok(Self {
+            child,
+            addr,
+            all,
+            listeners,
+        })
     }
 
     /// Returns the broker's process id.
@@ -229,6 +244,11 @@ impl Broker {
             }
             thread::sleep(Duration::from_millis(5));
         }
+        // Clients that still retry must not reach another test's broker. A reservation fails only
+        // if that broker has taken the port already.
+        for addr in &self.listeners {
+            let _ = ports::reserve(*addr);
+        }
         let mut written = String::new();
         let mut stdout = self.child.stdout.take().expect("it is a pipe");
         stdout.read_to_string(&mut written).expect("it writes text");
@@ -243,22 +263,6 @@ impl Drop for Broker {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// Returns loopback addresses whose ports the system gives to no other socket until this process
-/// exits. A broker can still bind them, because it sets `SO_REUSEADDR`. While none does,
-/// connections are refused.
-pub fn reserved_addresses<const N: usize>() -> [String; N] {
-    [(); N].map(|()| {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a free descriptor");
-        socket.set_reuse_address(true).expect("it is a socket");
-        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
-        socket.bind(&any_port.into()).expect("a free port");
-        let addr = socket.local_addr().expect("it is bound").as_socket();
-        // The reservation is the socket itself, which is bound but never listens.
-        std::mem::forget(socket);
-        addr.expect("it is an IP address").to_string()
-    })
 }
 
 /// Converts `path` to a command-line argument.

@@ -24,10 +24,8 @@ class Broker:
         self.command, self.binary, self.pid_file = command, binary, pid_file
         self.log = self.directory / "broker.log"
         self.ready = self.directory / "ready.json"
-        # With --nodes, a fixed port is the first of several consecutive ones, so the broker picks them itself.
-        pick = (lambda: 0) if "--nodes" in command else reserve_port
-        self.port = free_port() if "{port}" in command else pick()
-        self.mqtt_port = pick() if "{mqtt}" in command else 0
+        self.port = free_port() if "{port}" in command else reserve_port()
+        self.mqtt_port = reserve_port() if "{mqtt}" in command else 0
         self.process, self.pid, self.starts_s = None, None, []
 
     def words(self):
@@ -35,12 +33,15 @@ class Broker:
                 "kafka": f"127.0.0.1:{self.port}", "port": self.port, "mqtt": f"127.0.0.1:{self.mqtt_port}"}
 
     def start(self):
-        """Starts and waits until clients can connect. The ports stay the same after the first start."""
+        """Starts and waits until clients can connect. The ports stay the same, except with `--nodes`."""
         self.spawn()
         self.await_start()
 
     def spawn(self):
         self.ready.unlink(missing_ok=True)
+        if "--nodes" in self.command:
+            # A fixed port would be the first of several consecutive ones, and the others are not reserved.
+            self.port = self.mqtt_port = 0
         self.begun = time.monotonic()
         arguments = shlex.split(self.command.format(**self.words()))
         with open(self.log, "ab") as log:

@@ -47,10 +47,6 @@ class World:
 
     def start(self, *nodes):
         """Starts the given nodes of `cluster`, or all brokers."""
-        for broker in self.brokers:
-            if not broker.pid or not broker.alive():
-                # A concurrent case may have taken the previous ports.
-                broker.port = broker.mqtt_port = 0
         if self.cluster:
             self.cluster.start(*(nodes or self.cluster.brokers))
         else:
