@@ -1,6 +1,7 @@
 //! The contract of `Kv` on both runtimes.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use highwater_runtime::{Kv, KvError, KvOp, Runtime};
 use highwater_sim_disk::Tear;
@@ -97,4 +98,23 @@ fn a_rocksdb_with_a_missing_table_is_reported() {
         matches!(refused, Some(KvError::Corrupt { .. })),
         "{refused:?}"
     );
+}
+
+/// The store is created in the background, so its space is not part of any admission check.
+#[test]
+fn a_new_rocksdb_takes_less_than_a_mebibyte_of_disk_space() {
+    let world = Real::start(1);
+    let kv = world.runtime().open_kv("index").expect("healthy");
+    let put = KvOp::Put {
+        key: "k".into(),
+        value: "v".into(),
+    };
+    kv.write(&[put]).expect("healthy");
+    world.run(kv.sync()).expect("healthy");
+    let files = fs::read_dir(world.dir().join("index")).expect("it is a directory");
+    let allocated: u64 = files
+        .filter_map(|file| file.ok()?.metadata().ok())
+        .map(|file| file.blocks() * 512)
+        .sum();
+    assert!((1..1 << 20).contains(&allocated), "{allocated} bytes");
 }

@@ -8,6 +8,8 @@ use librocksdb_sys as ffi;
 
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
 const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
+/// RocksDB's default is 4 MiB, far more than the manifest of a small index needs.
+const MANIFEST_PREALLOCATION_BYTES: usize = 64 * 1024;
 const OPEN_FILES_MAX: i32 = 64;
 const LOG_FILE_BYTES_MAX: usize = 1024 * 1024;
 
@@ -63,6 +65,10 @@ impl Settings {
             ffi::rocksdb_options_set_stats_persist_period_sec(options, 0);
             ffi::rocksdb_options_set_keep_log_file_num(options, 2);
             ffi::rocksdb_options_set_max_log_file_size(options, LOG_FILE_BYTES_MAX);
+            ffi::rocksdb_options_set_manifest_preallocation_size(
+                options,
+                MANIFEST_PREALLOCATION_BYTES,
+            );
             Self { raw, table, cache }
         }
     }
