@@ -65,14 +65,18 @@ impl Client {
     /// See [`ClientError`]. The request is rejected while the broker is alive or hosts replicas.
     pub fn remove_broker(&mut self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-        let response = self.call(&request, UNREGISTER_BROKER_MAX)?;
-        let message = response.error_message.map(|text| text.to_string());
-        self.check(
-            Right::Cluster("alter"),
-            "remove the broker",
-            response.error_code,
-            message,
-        )
+        // The controller makes one membership change at a time, and rejects another with a
+        // retriable error. A request without a response is not repeated: it may have taken effect.
+        self.retry(|client| {
+            let response = match client.call(&request, UNREGISTER_BROKER_MAX) {
+                Ok(response) => response,
+                Err(unanswered) => return Ok(Err(unanswered)),
+            };
+            let message = response.error_message.map(|text| text.to_string());
+            let right = Right::Cluster("alter");
+            client.check(right, "remove the broker", response.error_code, message)?;
+            Ok(Ok(()))
+        })?
     }
 
     /// Lists the brokers, including fenced ones.
