@@ -58,16 +58,16 @@ fn a_broker_restart_neither_loses_nor_duplicates_records() {
                 assert_eq!(broker.stop().0, Some(0));
             }
             // The next line arrives while the broker is down, so at least one attempt fails.
-            let nobody = TcpListener::bind(&addr).expect("the port is free");
+            let listener = TcpListener::bind(&addr).expect("the port is free");
             let line = format!("while it is away {n}\n");
             stdin
                 .write_all(line.as_bytes())
                 .expect("it reads its input");
             expected.push_str(&line);
-            drop(nobody.accept().expect("it tries"));
+            drop(listener.accept().expect("it tries"));
             // Closing is not enough: a child process that another test is starting has a copy of
             // the descriptor until it calls exec.
-            let stopped = SockRef::from(&nobody).shutdown(Shutdown::Both);
+            let stopped = SockRef::from(&listener).shutdown(Shutdown::Both);
             stopped.expect("it is listening");
             broker = Broker::start_at(dir.path(), &addr, &[]);
         }
