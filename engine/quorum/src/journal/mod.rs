@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! quorum/{number}.journal    a snapshot, the entries after it, then appended frames
+//! quorum/{number}-{n}.synced the sync marker: the first n bytes of that journal are durable
 //! ```
 //! A journal is created atomically under the next number, and then grows by appends with one fsync
 //! each. Only the newest journal is read; a crash may leave older ones, which are not needed. After
@@ -10,6 +11,7 @@
 //! happens at every startup, because the previous process may have died after a failed fsync.
 
 pub(crate) mod frame;
+pub(crate) mod marker;
 mod recover;
 
 use bytes::Bytes;
@@ -19,6 +21,7 @@ pub use recover::Truncation;
 pub(crate) use recover::{RecoveredJournal, recover};
 
 use self::frame::{Delta, FullState};
+use self::marker::SyncMarker;
 
 /// The subdirectory of the data directory that holds the journal.
 pub const DIR_NAME: &str = "quorum";
@@ -83,11 +86,11 @@ impl<D: Disk> Journal<D> {
         open.is_some_and(|open| open.synced >= open.full_at)
     }
 
-    /// Appends a frame and fsyncs it.
+    /// Appends a frame, fsyncs it, and advances the sync marker.
     ///
     /// # Errors
-    /// [`DiskError`]. If the append failed for lack of space, nothing changed and further appends
-    /// are allowed. After any other error the next write must be [`Journal::rotate`].
+    /// [`DiskError`]. If the append failed for lack of space, it may be repeated, and further
+    /// appends are allowed. After any other error the next write must be [`Journal::rotate`].
     pub async fn append(&mut self, step: &Delta) -> Result<(), DiskError> {
         let mut open = self
             .open
@@ -103,8 +106,12 @@ impl<D: Disk> Journal<D> {
         };
         open.file.sync().await?;
         open.synced = at + frame.len() as u64;
-        self.open = Some(open);
-        Ok(())
+        let (number, len) = (self.number, open.synced);
+        let marked = SyncMarker { number, len }.write(&self.disk).await;
+        let error = marked.as_ref().err();
+        let is_usable = error.is_none_or(|error| error.kind == DiskErrorKind::Full);
+        self.open = is_usable.then_some(open);
+        marked
     }
 
     /// Durably writes the full state as the next journal.

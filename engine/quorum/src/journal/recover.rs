@@ -4,6 +4,7 @@ use bytes::Bytes;
 use highwater_runtime::{Disk, DiskErrorKind};
 
 use super::frame::{self, BadHeader, Delta, FullState, HEADER_LEN};
+use super::marker::SyncMarker;
 use super::{DIR_NAME, journal_path, number_of};
 use crate::entry::Entry;
 use crate::error::{Corruption, OpenError};
@@ -35,17 +36,25 @@ pub(crate) struct RecoveredJournal {
 /// # Errors
 /// [`OpenError`], which names the file.
 pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Option<RecoveredJournal>, OpenError> {
-    let names = match disk.list(DIR_NAME) {
-        Ok(entries) => entries.into_iter().map(|entry| entry.name),
+    let entries = match disk.list(DIR_NAME) {
+        Ok(entries) => entries,
         Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    let Some(number) = names.filter_map(|name| number_of(&name)).max() else {
+    let marker = SyncMarker::find(&entries);
+    let numbers = entries.iter().filter_map(|entry| number_of(&entry.name));
+    // If the marker's journal is missing, reading it fails.
+    let Some(number) = numbers.chain(marker.map(|marker| marker.number)).max() else {
         return Ok(None);
     };
     let path = journal_path(number);
-    let content = disk.read(&path)?;
-    read(number, &path, content).map(Some)
+    let journal = read(number, &path, disk.read(&path)?)?;
+    let len = journal.content.len() as u64;
+    if marker > Some(SyncMarker { number, len }) {
+        let why = Corruption::Frame;
+        return Err(OpenError::Corrupt { path, at: len, why });
+    }
+    Ok(Some(journal))
 }
 
 fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredJournal, OpenError> {

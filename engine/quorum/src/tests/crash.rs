@@ -136,7 +136,7 @@ fn truncation_at_any_byte_keeps_earlier_commits_and_is_reported() {
 }
 
 #[test]
-fn any_bit_flip_is_corruption_or_a_reported_truncation_of_the_last_commit() {
+fn without_the_marker_a_bit_flip_in_the_last_frame_is_a_torn_write() {
     let (whole, witness) = journal();
     let last = frames(&whole)[3];
     for bit in 0..whole.len() * 8 {
@@ -165,4 +165,27 @@ fn a_newer_format_version_is_rejected_and_reported() {
         error.to_string(),
         "\"quorum/00000000000000000001.journal\" has format version 3; this version reads only 2"
     );
+}
+
+#[test]
+fn corruption_or_loss_of_an_acknowledged_last_frame_is_detected() {
+    let (whole, _) = journal();
+    let positions = frames(&whole)[3] as u64..whole.len() as u64;
+    for (at, truncates) in positions.flat_map(|at| [(at, false), (at, true)]) {
+        let (world, witness) = (TestRuntime::new(1), Arc::default());
+        let node = Node::open(&world, &witness, 1 << 20).expect("an empty disk");
+        (0..3).for_each(|_| node.commit());
+        let (world, path) = (world.power_loss(Tear::default()), journal_path(1));
+        if truncates {
+            let file = world.disk().open(&path).expect("it is there");
+            file.truncate(at).expect("a healthy disk");
+        } else {
+            assert!(world.disk().corrupt(&path, at, 0));
+        }
+        let error = Node::open(&world, &witness, 1 << 20).err();
+        assert!(
+            matches!(error, Some(OpenError::Corrupt { .. })),
+            "byte {at}"
+        );
+    }
 }

@@ -255,7 +255,7 @@ fn long_journals_are_rotated_and_old_ones_removed() {
     let node = Node::open(&world, &witness, 300).expect("an empty disk");
     (0..60).for_each(|_| node.commit());
     let names = world.disk().list(DIR_NAME).expect("it is there");
-    assert_eq!(names.len(), 1, "{names:?}");
+    assert_eq!(names.len(), 2, "a journal and its marker: {names:?}");
     assert_ne!(names[0].name, "00000000000000000001.journal");
     let node = Node::open(&world.kill(), &witness, 300).expect("recovered");
     assert_eq!(node.machine.state().numbers.len(), 60);
