@@ -62,6 +62,7 @@ fn fill_padded(dir: &Path, before: Option<&Path>, padding: &[u8]) {
             let registration = Registration {
                 broker,
                 clean: true,
+                is_unverified: false,
                 earlier_incarnations: Vec::new(),
             };
             metadata.register(&registration).await.expect("space");

@@ -79,6 +79,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.diverged-replica-counted") => "replication/deposed-leader-with-longer-log",
     Mutant::Engine("bug.divergence-ignored") => "elections/fast-double-failover",
     Mutant::Engine("bug.elects-outside-isr") => "elections/last-isr-member-fails",
+    Mutant::Engine("bug.lease-ignores-snapshot") => "quorum/lease-after-snapshot",
     Mutant::Engine("bug.log-ends-not-compared") => "power-loss/all-brokers-with-bit-rot",
     Mutant::Engine("bug.epoch-not-recorded") => "replication/isolated-leader",
     Mutant::Engine("bug.follower-commits-all") => "replication/isolated-leader",

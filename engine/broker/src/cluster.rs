@@ -50,9 +50,6 @@ pub(crate) struct Cluster<R: Runtime> {
     pub(crate) leaving: AtomicBool,
     /// This node was, or is about to be, demoted to learner although no operator requested that.
     pub(crate) lost_vote: AtomicBool,
-    /// Set once recovery has finished and data loss is reported. Until then, queries for log end
-    /// offsets are rejected.
-    pub(crate) serves_end_offsets: AtomicBool,
     /// The controller's broker sessions.
     pub(crate) sessions: Mutex<Sessions>,
     /// The fetch sessions of this broker's followers, by connection.
@@ -82,7 +79,6 @@ impl<R: Runtime> Cluster<R> {
             resigned: Mutex::default(),
             leaving: AtomicBool::new(false),
             lost_vote: AtomicBool::new(false),
-            serves_end_offsets: AtomicBool::new(false),
             sessions: Mutex::default(),
             follower_sessions: Mutex::default(),
             fetchers: Mutex::default(),

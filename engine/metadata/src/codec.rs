@@ -6,6 +6,7 @@ mod mapping;
 mod quotas;
 mod security;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
@@ -36,7 +37,7 @@ const QUOTAS_CHANGED: u8 = 18;
 const GROUP_CONFIGURED: u8 = 19;
 
 /// The version that this code writes and reads.
-pub const VERSION: u8 = 6;
+pub const VERSION: u8 = 7;
 
 /// Written for "no broker": -1 as a signed number, as in Kafka.
 const NO_BROKER: u32 = u32::MAX;
@@ -375,6 +376,14 @@ fn put_partition(state: &PartitionState, out: &mut Vec<u8>) {
     }
     out.put_u32(state.unclean.0);
     out.put_u32(state.last_known.map_or(NO_BROKER, |broker| broker.0));
+    out.put_u16(u16::try_from(state.unverified.len()).expect("there are few replicas"));
+    for (broker, end) in &state.unverified {
+        out.put_u32(broker.0);
+        out.put_u8(u8::from(end.is_some()));
+        if let Some(end) = end {
+            out.put_u64(end.0);
+        }
+    }
 }
 
 fn partition(input: &mut &[u8]) -> Option<PartitionState> {
@@ -389,7 +398,25 @@ fn partition(input: &mut &[u8]) -> Option<PartitionState> {
         removing: brokers(input)?,
         unclean: leader_epoch(input)?,
         last_known: optional_broker(input)?,
+        unverified: unverified(input)?,
     })
+}
+
+fn unverified(input: &mut &[u8]) -> Option<BTreeMap<BrokerId, Option<Offset>>> {
+    let mut members = BTreeMap::new();
+    for _ in 0..input.try_get_u16().ok()? {
+        let broker = BrokerId(input.try_get_u32().ok()?);
+        if members.keys().next_back() >= Some(&broker) {
+            return None;
+        }
+        let end = if flag(input)? {
+            Some(offset(input)?)
+        } else {
+            None
+        };
+        members.insert(broker, end);
+    }
+    Some(members)
 }
 
 /// Decodes a leader epoch. Clients receive it as an `i32`, so larger values are rejected.

@@ -74,6 +74,8 @@ pub(crate) struct Inner {
     /// The index of the last commit that took a partition leadership from each broker, among those
     /// that this process has applied.
     deposed_at: BTreeMap<BrokerId, u64>,
+    /// The index of the last restored snapshot. Any commit up to it may have deposed any broker.
+    pub snapshot_index: u64,
     failure: Option<DiskError>,
     /// The brokers that are known to be alive, while this node leads.
     responsive: ResponsiveBrokers,
@@ -142,6 +144,7 @@ impl MetadataStateMachine {
             last_ticket: 0,
             applied: 0,
             deposed_at: BTreeMap::new(),
+            snapshot_index: 0,
             failure: None,
             responsive: BTreeSet::new(),
             incarnations: Vec::new(),
@@ -446,7 +449,7 @@ impl Machine for MetadataStateMachine {
         let mut inner = self.lock();
         inner.visible = Arc::new(state);
         self.quotas_version.fetch_add(1, Ordering::Relaxed);
-        inner.applied = index;
+        (inner.applied, inner.snapshot_index) = (index, index);
         self.version.fetch_add(1, Ordering::Release);
         inner.complete_matching(ProposalOutcome::Unknown, |_| true);
         self.changes.push(Commit {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use highwater_log::RecoveryReport;
 use highwater_runtime::{Runtime, warn};
-use highwater_types::{Offset, SegmentNo};
+use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
 use crate::partition::State;
 use crate::role::Role;
@@ -31,10 +31,12 @@ impl<R: Runtime> Partition<R> {
         state.lost_from.is_some_and(|hole| hole < state.log.start())
     }
 
-    /// The log end offset; `None` if the log is offline or has lost records.
-    pub fn intact_end(&self) -> Option<Offset> {
+    /// The first offset that is known to be lost, or else the log end offset. `None` if the log is
+    /// offline, or if the replica is not in leader epoch `epoch`.
+    pub fn intact_end(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let state = self.lock();
-        (state.status == Status::Online && !state.has_lost_records()).then(|| state.log.end())
+        let end = state.log.end().min(state.lost_from.unwrap_or(Offset::MAX));
+        (state.status == Status::Online && state.epoch == epoch).then_some(end)
     }
 
     /// Queues the segment with the lost records for repair from another replica. Later records are

@@ -5,6 +5,7 @@ mod endpoint;
 mod fetch_result;
 mod ids;
 mod isr_change;
+mod log_end;
 mod mqtt_session;
 mod offset;
 mod replica;
@@ -18,6 +19,7 @@ pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
 };
 pub use isr_change::IsrChange;
+pub use log_end::LogEndReport;
 pub use mqtt_session::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
     SessionResponse, SessionUser, SessionWill,

@@ -312,7 +312,7 @@ pub fn all_requests() -> impl Iterator<Item = (&'static str, i16)> {
 }
 
 /// The kinds of peer messages, by name.
-pub const KINDS: [(&str, u8); 44] = [
+pub const KINDS: [(&str, u8); 42] = [
     ("ping", 0),
     ("discover", 1),
     ("join", 2),
@@ -328,7 +328,6 @@ pub const KINDS: [(&str, u8); 44] = [
     ("lost", 12),
     ("unreadable", 13),
     ("log-end-offsets", 14),
-    ("behind", 15),
     ("create-topics", 16),
     ("append", 17),
     ("read", 18),
@@ -346,7 +345,6 @@ pub const KINDS: [(&str, u8); 44] = [
     ("forwarded", 71),
     ("fetched", 72),
     ("chunk", 73),
-    ("log-end-offsets-response", 74),
     ("committed", 75),
     ("sequence-gap", 76),
     ("out-of-range", 77),

@@ -77,6 +77,10 @@ impl InSync {
                     place.is_some_and(|place| workload.durability(place) == Durability::Replicated);
                 let committed = commits.end((topic.id, partition));
                 for member in state.in_sync.iter().chain(&state.eligible) {
+                    // It cannot be elected, and is checked as soon as it can.
+                    if !state.is_verified(*member) {
+                        continue;
+                    }
                     let known = truth.broker(*member).map(|known| known.incarnation);
                     let reached = self.progress.get(&(member.0 as u8, topic.id, partition));
                     let is_current = |one: &&ReplicaProgress| {

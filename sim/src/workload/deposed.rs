@@ -5,7 +5,7 @@
 //! later on its own monotonic clock. After that it must reject all group requests, and must not
 //! report that a record does not exist (`engine/broker/src/membership/lease.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ use crate::world::OFFSETS_TOPIC;
 
 /// How often the client looks for brokers whose lease has expired.
 const INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often it repeats a request, in case an expired lease is renewed.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Groups without members, one for each partition of the offsets topic.
 const GROUPS: [&str; 2] = ["stale-0", "stale-1"];
@@ -138,17 +141,17 @@ fn served_too_long(
     Failure::safety(property, what).since(deposed)
 }
 
-/// Sends one request to each deposed leader and coordinator after its lease, until the faults end.
+/// Sends requests to each deposed leader and coordinator after its lease, until the faults end.
 pub(super) async fn run(workload: Rc<Workload>) {
     let mut route = Router::new(&workload, "stale");
-    let mut done = BTreeSet::new();
+    let mut next_at = BTreeMap::new();
     while workload.phase.get() == Phase::Faults {
         exec::sleep(INTERVAL).await;
         for deposed in workload.cluster.deposed() {
             let (topic, partition, node, _) = &deposed;
             let partition = (topic.as_str(), *partition);
             let is_due = workload.phase.get() == Phase::Faults
-                && !done.contains(&deposed)
+                && next_at.get(&deposed).is_none_or(|at| exec::now() >= *at)
                 && workload.cluster.node(*node).status() == Status::Up
                 && matches!(
                     standing(&workload, *node, partition, exec::now()),
@@ -161,7 +164,7 @@ pub(super) async fn run(workload: Rc<Workload>) {
             if let Err(error) = probe(&workload, &mut route, partition).await {
                 workload.log_error("stale", &error);
             }
-            done.insert(deposed);
+            next_at.insert(deposed, exec::now() + REPEAT_INTERVAL);
         }
     }
 }

@@ -124,7 +124,7 @@ impl SimCluster {
         let goes_on = |state: &PartitionState, min_in_sync: u8| {
             let (in_sync, replicas) = (state.in_sync.iter(), state.replicas.iter());
             state.adding.is_empty()
-                && in_sync.filter(stays).count() > 0
+                && in_sync.filter(stays).any(|id| state.is_verified(*id))
                 && replicas.filter(stays).count() >= usize::from(min_in_sync)
         };
         let min_in_sync = |name: &str| {

@@ -18,10 +18,12 @@ Examples:
   highwater cluster elect --dry-run
   highwater cluster elect
   highwater cluster elect orders payments:3
-  highwater cluster elect orders:0 --unclean         when the whole ISR is permanently lost
+  highwater cluster elect orders:0 --unclean         when it waits for a broker that is lost
+  highwater cluster elect --unclean --all            the same for every partition without a leader
 
-With --unclean, any live replica may become leader of a partition that has no live replica in the
-ISR or ELR. Acknowledged records that the new leader lacks are lost.";
+With --unclean, a partition without a leader stops waiting for the brokers that `highwater cluster
+status` names. The live ISR or ELR member with the longest log becomes the leader, or else any live
+replica. Acknowledged records that the new leader lacks are lost.";
 
 /// Arguments of `cluster elect`.
 #[derive(Args)]
@@ -29,10 +31,13 @@ pub struct ElectArgs {
     #[command(flatten)]
     moving: ChangeOptions,
     /// Topics or individual partitions [default: all].
-    #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
+    #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse, group = "selection")]
     which: Vec<PartitionSelector>,
-    /// Elect an out-of-sync replica if no ISR or ELR member is available.
-    #[arg(long, requires = "which")]
+    /// Select all partitions for an unclean election.
+    #[arg(long, group = "selection")]
+    all: bool,
+    /// Elect a live replica even if it may lack acknowledged records.
+    #[arg(long, requires = "selection")]
     unclean: bool,
     /// Do not ask for confirmation of an unclean election.
     #[arg(short, long, requires = "unclean")]

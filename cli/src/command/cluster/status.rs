@@ -142,6 +142,7 @@ fn health(view: &View, trouble: Option<&PartitionHealth>, quorum: &Quorum) -> Re
         fenced_brokers: fenced.map(|id| BrokerId(id.unsigned_abs())).collect(),
         leaving_brokers: Vec::new(),
         offline_partitions: trouble.map_or(0, |it| it.leaderless.len()),
+        leaderless: trouble.map(|it| it.awaited.clone()).unwrap_or_default(),
         under_min_isr_partitions: trouble.map_or(0, |it| it.under_min.len()),
         under_replicated_partitions: trouble.map_or(0, |it| it.under_replicated.len()),
     };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
+use highwater_metadata::state::LeaderlessPartitions;
 use highwater_server::health::PartitionFacts;
 
 use crate::client::{
@@ -147,6 +148,8 @@ fn broker_state(
 pub(super) struct PartitionHealth {
     /// Partitions without a leader; they cannot be written or read.
     pub leaderless: Vec<String>,
+    /// The brokers for which those partitions wait.
+    pub awaited: LeaderlessPartitions,
     /// Partitions whose ISR is too small, not counting replicas that a reassignment adds.
     pub under_replicated: Vec<String>,
     /// Partitions under `min.insync.replicas`; they reject `acks=all` writes.
@@ -204,6 +207,9 @@ impl PartitionHealth {
             if facts.is_under_min_isr() {
                 trouble.under_min.push(name);
             }
+        }
+        if !trouble.leaderless.is_empty() {
+            trouble.awaited = client.leaderless_partitions()?;
         }
         Ok(trouble)
     }

@@ -130,7 +130,9 @@ impl Source {
         let name = format!("{}-{number}", topic.name);
         let complete = [&partition.in_sync[..], &partition.eligible].concat();
         let mut candidates = self.among(&complete);
-        let proves_commit = !candidates.is_empty() && candidates.iter().all(|it| it.is_clean);
+        let proves_commit = partition.unverified.is_empty()
+            && !candidates.is_empty()
+            && candidates.iter().all(|it| it.is_clean);
         if candidates.is_empty() {
             candidates = self.among(&partition.replicas);
         }

@@ -80,6 +80,7 @@ impl<R: Runtime> Broker<R> {
                 leaving: false,
             },
             clean: asked.clean,
+            is_unverified: asked.is_unverified,
             earlier_incarnations: asked.after,
         };
         // A registered broker that is not a quorum member would never receive metadata.

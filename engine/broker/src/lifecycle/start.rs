@@ -25,6 +25,7 @@ use crate::packer::Packer;
 use crate::peer::{Identity, Peers, Secret, serve};
 use crate::publisher::mismatch_log::MismatchLog;
 use crate::publisher::no_effect_log::NoEffectLog;
+use crate::recovery::unclean_recovery::report_log_ends;
 use crate::{Broker, BrokerConfig, BrokerCounters};
 
 /// The index store's directory within the data directory.
@@ -240,7 +241,7 @@ impl<R: Runtime> Broker<R> {
             .notify(|frontend| frontend.leadership_changed());
         drop(turn);
         self.report_data_loss(report).await;
-        self.run_unclean_recovery().await;
+        report_log_ends(self).await;
         self.spawn_cluster_tasks();
         if let Err(error) = self.data_dir.remove_deleted() {
             warn!(
@@ -269,7 +270,8 @@ impl<R: Runtime> Broker<R> {
         match cluster {
             Some(cluster) => {
                 self.join(cluster).await;
-                self.register(kept_everything).await;
+                let registered_at = self.register(kept_everything).await;
+                self.extend_lease(registered_at);
                 // Opening the logs may take long. If this node is the controller, it must keep
                 // fencing unresponsive brokers meanwhile, so that their partitions fail over.
                 let controller = Arc::clone(self).run_controller();

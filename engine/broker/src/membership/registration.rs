@@ -14,6 +14,7 @@ use highwater_types::BrokerId;
 
 use crate::Broker;
 use crate::peer::{Caller, PeerError, Probe};
+use crate::recovery::unclean_recovery::UncleanRecovery;
 
 /// Backoff between attempts to find the controller.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -66,7 +67,7 @@ fn is_idempotent(call: &Call) -> bool {
             | Call::Sealed(_)
             | Call::Lost(_)
             | Call::Unreadable(_)
-            | Call::Behind { .. }
+            | Call::LogEndOffsets(_)
     )
 }
 
@@ -223,6 +224,7 @@ impl<R: Runtime> Broker<R> {
         let registration = Registered {
             broker: self.registered_as(false),
             clean,
+            is_unverified: false,
             // The metadata is in the same data directory, so an old copy of one is an old copy of
             // both.
             earlier_incarnations: Vec::new(),
@@ -258,7 +260,10 @@ impl<R: Runtime> Broker<R> {
 
     /// Registers with the controller and waits until this node has applied that commit. Its
     /// metadata has then caught up, so no client is served stale metadata (kafka rule 130).
-    pub(crate) async fn register(self: &Arc<Self>, clean: bool) {
+    ///
+    /// Returns when the successful request was sent. A lease may start at that time only once the
+    /// broker has given up the leaderships that it had before.
+    pub(crate) async fn register(self: &Arc<Self>, clean: bool) -> Duration {
         let state = self.registered_as(true);
         let registration = Registration {
             node: state.id,
@@ -267,6 +272,7 @@ impl<R: Runtime> Broker<R> {
             address: state.address,
             rack: state.rack,
             clean,
+            is_unverified: !clean || !self.data_dir.was_fully_synced(),
             after: self.data_dir.incarnations().to_vec(),
         };
         self.retry_disk_write(|| self.data_dir.add_incarnation(registration.incarnation))
@@ -278,7 +284,6 @@ impl<R: Runtime> Broker<R> {
             let asked_at = self.runtime.mono();
             match self.call_controller(call, CALL_LIMIT).await {
                 Ok(Reply::Registered { index }) => {
-                    self.extend_lease(asked_at);
                     while self.metadata.applied() < index {
                         if self.metadata.quorum().status().lost_entries {
                             self.rejoin().await;
@@ -296,7 +301,7 @@ impl<R: Runtime> Broker<R> {
                     self.data_dir
                         .confirm_incarnation(registration.incarnation)
                         .await;
-                    return;
+                    return asked_at;
                 }
                 Ok(other) if may_log() => {
                     warn!(
@@ -513,6 +518,8 @@ impl<R: Runtime> Broker<R> {
         runtime.spawn("scrub", Arc::clone(self).scrub());
         runtime.spawn("repair", Arc::clone(self).repair());
         runtime.spawn("voter", Arc::clone(self).become_voter());
+        let recovery = UncleanRecovery::default();
+        runtime.spawn("unclean-recovery", recovery.run(Arc::clone(self)));
         self.start_fetchers();
     }
 

@@ -13,6 +13,7 @@ use highwater_types::IsrChange;
 use crate::controller::commit_rejection;
 use crate::membership::bootstrap::PeerDispatcher;
 use crate::peer::{Caller, Service};
+use crate::recovery::unclean_recovery::handle_log_ends;
 use crate::repair;
 use crate::{Broker, access};
 
@@ -74,7 +75,6 @@ impl<R: Runtime> Broker<R> {
                 | Call::Segment(_)
                 | Call::Records { .. }
                 | Call::CompactedRecords { .. }
-                | Call::LogEndOffsets(_)
                 | Call::Append { .. }
                 | Call::AppendOnce { .. }
                 | Call::Seek(_)
@@ -160,10 +160,7 @@ impl<R: Runtime> Broker<R> {
                 self.handle_data_loss(from, partitions, Loss::Unreadable)
                     .await
             }
-            Call::LogEndOffsets(partitions) => self.handle_log_end_offsets(&partitions),
-            Call::Behind { ahead, partitions } => {
-                self.handle_shorter_logs(from, ahead, partitions).await
-            }
+            Call::LogEndOffsets(reports) => handle_log_ends(self, from, &reports).await,
         }
     }
 

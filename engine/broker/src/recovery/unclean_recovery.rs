@@ -1,185 +1,118 @@
-//! Unclean recovery: after all replicas crash, the longer of two logs in the ISR or ELR leads (ADR
-//! 17).
+//! The broker's part of unclean recovery (ADR 17): it reports the log end offsets of its unverified
+//! replicas, and logs for which brokers the partitions without a leader wait.
 //!
-//! After a crash, startup cannot distinguish a torn write from fsynced records that the disk lost,
-//! nor the data directory from a snapshot of it. If such a replica became the leader, the others
-//! would truncate the records that it lacks. So while it is still in the ISR or ELR, it compares
-//! its log end offset with that of another replica in the ISR or ELR before the broker is unfenced.
-//! All of them share the committed records, so the longer log has them if either does.
+//! After a crash, startup cannot distinguish a torn write from fsynced records that the disk lost.
+//! If such a replica became the leader, the others would truncate the records that it lacks. So the
+//! controller elects it only after comparing its log with others.
 //!
 //! Source: KIP-966, "unclean recovery".
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use highwater_metadata::settings::Durability;
-use highwater_partition::PartitionKey;
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_metadata::state::LeaderlessPartitions;
+use highwater_protocol_peer::{Call, Reply};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Runtime, warn};
-use highwater_types::{BrokerId, Offset};
+use highwater_runtime::{LogLimiter, Runtime, info, warn};
+use highwater_types::LogEndReport;
 
 use crate::Broker;
-use crate::controller::{PROBE_LIMIT, commit_rejection};
-use crate::membership::registration::RETRY_BACKOFF;
+use crate::controller::commit_rejection;
+use crate::membership::registration::{CALL_LIMIT, RETRY_BACKOFF};
 use crate::peer::Caller;
 
-/// How long to wait for a broker that is running but still opening its logs. A broker that is down
-/// gets one session timeout.
-const OPENING_LIMIT: Duration = Duration::from_secs(10);
+/// The maximum time between two checks. A log can come online without a metadata change.
+const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout for a [`Call::LogEndOffsets`] request.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long partitions wait for the same brokers before that is logged.
+const LOG_DELAY: Duration = Duration::from_secs(2);
 
-/// Log end offsets that have not been compared yet.
-type EndOffsets = BTreeMap<PartitionKey, Offset>;
+/// The task that handles partitions without a leader.
+#[derive(Default)]
+pub(crate) struct UncleanRecovery {
+    waiting: LeaderlessPartitions,
+    /// When to log `waiting`.
+    log_at: Duration,
+    /// Whether a wait was logged, and its end was not.
+    has_warned: bool,
+}
 
-impl<R: Runtime> Broker<R> {
-    /// Runs unclean recovery. Returns once each local replica in the ISR or ELR is at least as long
-    /// as another such replica, has been removed from the ISR and ELR, or has timed out waiting for
-    /// the others.
-    pub(crate) async fn run_unclean_recovery(self: &Arc<Self>) {
-        self.cluster
-            .serves_end_offsets
-            .store(true, Ordering::Release);
-        let is_sure = self.cluster.is_single_node() || self.data_dir.was_fully_synced();
-        if is_sure || self.runtime.planted_bug("bug.log-ends-not-compared") {
-            return;
-        }
-        let mut ends = self.unverified_end_offsets();
-        let began = self.runtime.mono();
-        let session = Duration::from_millis(self.settings().session_timeout_ms);
-        loop {
-            let mut is_opening = false;
-            for other in self.replicas_to_compare(&mut ends) {
-                is_opening |= self.compare_with(other, &mut ends).await;
-            }
-            if self.replicas_to_compare(&mut ends).is_empty() {
-                return;
-            }
-            let limit = if is_opening { OPENING_LIMIT } else { session };
-            if self.runtime.mono() >= began + limit {
-                break;
-            }
-            timeout(&self.runtime, RETRY_BACKOFF, self.metadata.next_event()).await;
-        }
-        self.runtime.mark("replica.end-unconfirmed");
-        warn!(
-            self.runtime,
-            "unclean recovery: no other ISR or ELR replica to compare with for {} partitions; \
-             continuing with the local logs",
-            ends.len()
-        );
-    }
-
-    /// Returns the end offsets of the logs to compare.
-    ///
-    /// A log with `durability=replicated` stays in the ISR or ELR only if the page cache survived,
-    /// and should not yield to records that exist only in memory. It is skipped unless the
-    /// checkpoint was lost too.
-    fn unverified_end_offsets(&self) -> EndOffsets {
-        let (catalog, is_blind) = (self.catalog(), self.data_dir.checkpoint_was_corrupt());
-        let topics = catalog.topics();
-        let topics = topics.filter(|one| is_blind || one.settings.durability == Durability::Fsync);
-        let partitions = topics.flat_map(|topic| topic.online_partitions());
-        partitions
-            .map(|partition| (partition.key(), partition.offsets().end))
-            .collect()
-    }
-
-    /// Retains the partitions in `ends` for which both this and another replica are in the ISR or
-    /// ELR, and returns those other replicas.
-    fn replicas_to_compare(&self, ends: &mut EndOffsets) -> BTreeSet<BrokerId> {
-        let (state, me) = (self.metadata.state(), self.metadata.broker());
-        let mut all = BTreeSet::new();
-        ends.retain(|key, _| {
-            let known = state.partition_by_id(*key);
-            let Some(known) = known.filter(|known| known.is_in_isr_or_elr(me)) else {
-                return false;
-            };
-            all.extend(known.isr_and_elr().filter(|one| *one != me));
-            known.isr_and_elr().any(|one| one != me)
-        });
-        all
-    }
-
-    /// Removes from `ends` the logs that are at least as long as those of `other`, and reports the
-    /// shorter ones to the controller. Returns whether `other` is still opening its logs.
-    async fn compare_with(self: &Arc<Self>, other: BrokerId, ends: &mut EndOffsets) -> bool {
-        let state = self.metadata.state();
-        let is_shared = |key: &PartitionKey| {
-            let known = state.partition_by_id(*key);
-            known.is_some_and(|known| known.is_in_isr_or_elr(other))
-        };
-        let keys: Vec<PartitionKey> = ends.keys().copied().filter(is_shared).collect();
-        let theirs = match self.request_end_offsets(other, &keys).await {
-            Some(Reply::LogEndOffsets(theirs)) => theirs,
-            reply => return matches!(reply, Some(Reply::Rejected(PeerRejection::Unavailable(_)))),
-        };
-        let mut behind = Vec::new();
-        for (key, their_end) in keys.into_iter().zip(theirs) {
-            match their_end {
-                Some(their_end) if their_end > ends[&key] => behind.push(key),
-                Some(_) => drop(ends.remove(&key)),
-                None => {}
+impl UncleanRecovery {
+    /// Runs until the broker stops. Start it after data loss was reported: a replica that is about
+    /// to leave the ISR and ELR must not take part in a comparison.
+    pub(crate) async fn run<R: Runtime>(mut self, broker: Arc<Broker<R>>) {
+        while !broker.is_stopping() {
+            self.log_wait(&broker);
+            if report_log_ends(&broker).await {
+                broker.runtime.sleep(RETRY_BACKOFF).await;
+            } else {
+                timeout(&broker.runtime, INTERVAL, broker.metadata.next_event()).await;
             }
         }
-        if !behind.is_empty() {
-            // These stay in `ends` until the metadata reflects the report: `other` may have left
-            // the ISR and ELR by then.
-            self.runtime.mark("replica.behind");
-            let call = Call::Behind {
-                ahead: other,
-                partitions: behind,
-            };
-            self.report_until_committed(&call).await;
-        }
-        false
     }
 
-    /// Requests the log end offsets of `keys` from `other`; `None` if no response arrives in time.
-    async fn request_end_offsets(&self, other: BrokerId, keys: &[PartitionKey]) -> Option<Reply> {
-        let peers = self.cluster.peers.as_ref().filter(|_| !keys.is_empty())?;
-        // A connection of its own: the shared one may still be in its reconnect backoff when
-        // `other` has just started, and the comparison would then time out.
-        let link = peers.dial(other, PROBE_LIMIT).await.ok()?;
-        let call = Call::LogEndOffsets(keys.to_vec());
-        link.call(call, RESPONSE_TIMEOUT).await.ok()
+    fn log_wait<R: Runtime>(&mut self, broker: &Broker<R>) {
+        let (runtime, now) = (&broker.runtime, broker.runtime.mono());
+        let waiting = LeaderlessPartitions::of(&broker.metadata.state());
+        if waiting != self.waiting {
+            (self.waiting, self.log_at) = (waiting, now + LOG_DELAY);
+        }
+        if self.waiting.is_empty() {
+            if std::mem::take(&mut self.has_warned) {
+                info!(runtime, "all partitions have a leader again");
+            }
+        } else if now >= self.log_at && !broker.lease_expired() {
+            (self.log_at, self.has_warned) = (now + LogLimiter::INTERVAL, true);
+            runtime.mark("partition.awaits-replica");
+            warn!(runtime, "partitions without a leader: {}", self.waiting);
+        }
     }
+}
 
-    /// Handles [`Call::LogEndOffsets`]. Rejects the request until this broker has reported its data
-    /// loss to the controller: no replica may yield to one that is about to leave the ISR and ELR.
-    pub(crate) fn handle_log_end_offsets(&self, keys: &[PartitionKey]) -> Reply {
-        if !self.cluster.serves_end_offsets.load(Ordering::Acquire) {
-            let why = "the node is opening its logs".to_owned();
-            return Reply::Rejected(PeerRejection::Unavailable(why));
-        }
-        let catalog = self.catalog();
-        let end = |key: &PartitionKey| catalog.with_key(*key)?.intact_end();
-        Reply::LogEndOffsets(keys.iter().map(end).collect())
+/// Sends the log end offsets that the controller needs from `broker`. Returns whether there were
+/// any; the metadata shows whether they arrived.
+pub(crate) async fn report_log_ends<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
+    let reports = due_reports(broker);
+    if reports.is_empty() {
+        return false;
     }
+    broker.runtime.mark("replica.log-end-reported");
+    let _ = broker
+        .call_controller(Call::LogEndOffsets(reports), CALL_LIMIT)
+        .await;
+    true
+}
 
-    /// Handles [`Call::Behind`] on the controller: `from` has shorter logs than `ahead` in
-    /// `partitions`.
-    pub(crate) async fn handle_shorter_logs(
-        &self,
-        from: &Caller,
-        ahead: BrokerId,
-        partitions: Vec<PartitionKey>,
-    ) -> Reply {
-        if !self.is_registered(from) {
-            return Reply::Rejected(PeerRejection::StaleIncarnation);
+fn due_reports<R: Runtime>(broker: &Broker<R>) -> Vec<LogEndReport> {
+    let (state, catalog) = (broker.metadata.state(), broker.catalog());
+    let mut reports = Vec::new();
+    for topic in state.topics() {
+        for (state, partition) in topic.partitions.iter().zip(0..) {
+            if state.awaits_log_end_of(broker.metadata.broker())
+                && let Some(replica) = catalog.with_key((topic.id, partition))
+                && let Some(end) = replica.intact_end(state.leader_epoch)
+            {
+                reports.push(LogEndReport {
+                    topic: topic.id,
+                    partition,
+                    leader_epoch: state.leader_epoch,
+                    end,
+                });
+            }
         }
-        let behind = partitions.into_iter().collect();
-        match self
-            .metadata
-            .record_shorter_logs(from.node, ahead, &behind)
-            .await
-        {
-            Ok(index) => Reply::Registered { index },
-            Err(error) => commit_rejection(error),
-        }
+    }
+    reports
+}
+
+/// Handles [`Call::LogEndOffsets`] on the controller.
+pub(crate) async fn handle_log_ends<R: Runtime>(
+    broker: &Broker<R>,
+    from: &Caller,
+    reports: &[LogEndReport],
+) -> Reply {
+    let sender = (from.node, from.incarnation);
+    match broker.metadata.record_log_ends(sender, reports).await {
+        Ok(index) => Reply::Registered { index },
+        Err(error) => commit_rejection(error),
     }
 }

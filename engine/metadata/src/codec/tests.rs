@@ -38,6 +38,7 @@ fn every_record() -> Vec<MetadataRecord> {
         replicas: vec![BrokerId(1), BrokerId(2), BrokerId(3)],
         in_sync: vec![BrokerId(2)],
         eligible: vec![BrokerId(1)],
+        unverified: [(BrokerId(1), Some(Offset(9))), (BrokerId(3), None)].into(),
         adding: vec![BrokerId(3)],
         removing: vec![BrokerId(1)],
         unclean: LeaderEpoch(2),
@@ -182,7 +183,7 @@ fn bytes_of_a_commit_are_golden() {
         fenced: true,
         leaving: false,
     };
-    let expected = [6, 0, 0, 0, 1, 11, 0, 0, 0, 3, 1, 0];
+    let expected = [7, 0, 0, 0, 1, 11, 0, 0, 0, 3, 1, 0];
     assert_eq!(encode_all(&[changed]), expected);
     let record = MetadataRecord::SegmentsSealed {
         id: TopicId([7; 16]),
@@ -190,7 +191,7 @@ fn bytes_of_a_commit_are_golden() {
         start: Offset(3),
         segments: vec![sealed(2, 4, 8)],
     };
-    let mut expected = vec![6, 0, 0, 0, 1, 13];
+    let mut expected = vec![7, 0, 0, 0, 1, 13];
     expected.extend([7; 16]);
     expected.extend([0, 0, 0, 1]);
     expected.extend([0, 0, 0, 0, 0, 0, 0, 3]);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use highwater_runtime::{Runtime, error, warn};
-use highwater_types::{BrokerId, IsrChange, SealedReport, TopicId};
+use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport, TopicId};
 
 use super::{CommitError, Metadata};
 use crate::settings::Durability;
@@ -45,12 +45,18 @@ impl<R: Runtime> Metadata<R> {
     }
 
     /// Whether a commit after `index` takes a partition leadership from `broker`. Pending proposals
-    /// count, because the other voters may have committed them. Commits that this node has only as
-    /// part of a snapshot do not.
+    /// count, because the other voters may have committed them. So does any commit that this node
+    /// has only as part of a snapshot.
     #[must_use]
     pub fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
         let inner = self.shared.state_machine.lock();
-        inner.is_deposed_after(broker, index)
+        // Planted bug: a snapshot is assumed to depose no broker.
+        let is_in_snapshot = inner.snapshot_index > index
+            && !self
+                .shared
+                .runtime
+                .planted_bug("bug.lease-ignores-snapshot");
+        is_in_snapshot || inner.is_deposed_after(broker, index)
     }
 
     /// Signals that committed changes have been published on this broker, waking the callers of
@@ -147,9 +153,11 @@ impl<R: Runtime> Metadata<R> {
             draft.add(record);
             lost.into_iter().for_each(|record| draft.add(record));
             self.reconcile(draft, (!goes_on).then_some(id));
-            if may_have_lost {
+            // Planted bug: the first replica that starts after a crash leads.
+            let compares = !is_bug("bug.log-ends-not-compared");
+            if registration.is_unverified && registration.broker.fenced && compares {
                 let records = self
-                    .with_draft_context(draft, |state, rulers| state.remove_from_elr(id, rulers));
+                    .with_draft_context(draft, |state, rulers| state.mark_unverified(id, rulers));
                 records.into_iter().for_each(|record| draft.add(record));
             }
             Ok(())
@@ -208,36 +216,6 @@ impl<R: Runtime> Metadata<R> {
         loss: Loss,
     ) -> Result<u64, CommitError<Infallible>> {
         let is_lost = |topic: &Topic, partition| partitions.contains(&(topic.id, partition));
-        self.commit_loss(broker, loss, is_lost).await
-    }
-
-    /// Records that the logs of `partitions` are shorter on `broker` than on `ahead`. Where `ahead`
-    /// is still in the ISR or ELR, `broker` is removed from both until it catches up. Returns the
-    /// index of a commit that includes the change.
-    ///
-    /// # Errors
-    /// [`CommitError`].
-    pub async fn record_shorter_logs(
-        &self,
-        broker: BrokerId,
-        ahead: BrokerId,
-        partitions: &BTreeSet<(TopicId, u32)>,
-    ) -> Result<u64, CommitError<Infallible>> {
-        self.commit_loss(broker, Loss::Partial, |topic, partition| {
-            partitions.contains(&(topic.id, partition))
-                && ahead != broker
-                && topic.partitions[partition as usize].is_in_isr_or_elr(ahead)
-        })
-        .await
-    }
-
-    /// Commits [`MetadataState::remove_lost_replicas`] and the elections that follow from it.
-    async fn commit_loss(
-        &self,
-        broker: BrokerId,
-        loss: Loss,
-        is_lost: impl Fn(&Topic, u32) -> bool,
-    ) -> Result<u64, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
             for record in draft.state().remove_lost_replicas(broker, loss, &is_lost) {
                 draft.add(record);
@@ -246,6 +224,24 @@ impl<R: Runtime> Metadata<R> {
             Ok(())
         };
         self.run(command, false).await?;
+        Ok(self.applied())
+    }
+
+    /// Records the log end offsets of the unverified replicas of `sender`, a broker and its
+    /// incarnation. Outdated reports are ignored. Returns the index of a commit that includes the
+    /// change and the elections that follow from it.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn record_log_ends(
+        &self,
+        sender: (BrokerId, u64),
+        reports: &[LogEndReport],
+    ) -> Result<u64, CommitError<Infallible>> {
+        self.run_each(reports, |state, report, context| {
+            Ok::<_, Infallible>(state.record_log_end(sender, report, context))
+        })
+        .await?;
         Ok(self.applied())
     }
 

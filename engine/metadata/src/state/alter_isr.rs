@@ -81,6 +81,9 @@ impl MetadataState {
         }
         let mut next = state.clone();
         let (min, unclean) = (rulers.topic)(topic);
+        // A replica that joins has caught up with the leader.
+        let joins = |broker: &_| in_sync.contains(broker) && !state.in_sync.contains(broker);
+        next.unverified.retain(|broker, _| !joins(broker));
         next.in_sync = in_sync;
         if next.in_sync.len() < min.min(next.original_replica_count()) {
             // Under min ISR nothing is committed, so the removed replicas keep all committed
@@ -112,15 +115,12 @@ impl MetadataState {
 /// Returns the partition's state after its leader resigned. Another ISR or ELR member becomes
 /// leader.
 ///
-/// If none of them is alive, the topic's durability decides. With `durability=fsync` the old leader
-/// still has all committed records, so it continues in a new epoch, in which followers truncate any
-/// divergence. With `durability=replicated` (`acks_before_fsync`) it may have lost records that
-/// others have. The partition then waits for one of those, and the old leader continues only if the
-/// ISR and ELR have no other member.
+/// While the partition is under min ISR, the old leader stays in the ELR, because its successor may
+/// lose records too. `is_complete` is set if it resigns without suspecting data loss. Otherwise it
+/// becomes unverified, or with `durability=replicated` (`from_memory`) leaves the ELR.
 ///
-/// `is_complete` is set if the leader resigns without suspecting data loss. It then stays in the
-/// ELR while the partition is under min ISR, because its successor may already have crashed and
-/// lost its unsynced records.
+/// If no other member is alive, the partition waits for one. The old leader continues in a new
+/// epoch only if it is still a verified member, or if the ISR and ELR have no other.
 fn resigned(
     state: &PartitionState,
     (leader, is_complete): (BrokerId, bool),
@@ -128,6 +128,10 @@ fn resigned(
     rules: (usize, bool),
     from_memory: bool,
 ) -> Result<PartitionState, AlterIsrError> {
+    let mut state = state.clone();
+    if !is_complete && !from_memory {
+        state.unverified.insert(leader, None);
+    }
     let mut successors = state.clone();
     successors.in_sync.retain(|member| *member != leader);
     if successors.in_sync.is_empty() {
@@ -135,10 +139,10 @@ fn resigned(
     }
     let complete = successors.in_sync.iter().chain(&successors.eligible);
     let standings: Vec<BrokerStatus> = complete
-        .map(|member| (rulers.broker_status)(*member))
+        .map(|member| state.candidate_status(rulers.broker_status, *member))
         .collect();
     let is_there = |status: &BrokerStatus| status.is_active() || *status == BrokerStatus::Leaving;
-    if is_complete {
+    if is_complete || (!from_memory && rules.0 > 1) {
         successors.eligible.push(leader);
     }
     let next = if standings.iter().any(is_there) {
@@ -149,7 +153,7 @@ fn resigned(
     } else if from_memory && !standings.is_empty() {
         successors
     } else {
-        state.clone()
+        state
     };
     let next = next.reconciled(rulers.broker_status, rules, Some(leader));
     Ok(next.expect("a resignation always bumps the leader epoch"))

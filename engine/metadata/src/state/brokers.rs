@@ -14,8 +14,10 @@ use super::record::{BrokerState, MetadataRecord, PartitionState, Topic};
 pub struct Registration {
     /// The broker, with the initial values of `fenced` and `leaving`.
     pub broker: BrokerState,
-    /// Whether the previous incarnation shut down cleanly, so that no records were lost.
+    /// Whether the unsynced records of the previous incarnation have survived.
     pub clean: bool,
+    /// Whether the logs were recovered without knowing where they should end, as after a crash.
+    pub is_unverified: bool,
     /// The incarnations recorded in the data directory, which should include the last registered
     /// one. Empty if unknown.
     pub earlier_incarnations: Vec<u64>,
@@ -56,7 +58,7 @@ pub type ResponsiveBrokers = BTreeSet<BrokerId>;
 
 impl PartitionState {
     /// The record that gives `partition` of the topic `id` this state, in the next partition epoch.
-    fn changed(mut self, id: TopicId, partition: u32) -> MetadataRecord {
+    pub(super) fn changed(mut self, id: TopicId, partition: u32) -> MetadataRecord {
         self.partition_epoch += 1;
         self.check();
         MetadataRecord::PartitionChanged {
@@ -224,30 +226,6 @@ impl MetadataState {
         records
     }
 
-    /// Returns the records that remove `broker` from the ELR after an unclean shutdown, wherever an
-    /// ISR member is alive. Its disk should have every record that it acknowledged, but may be an
-    /// older copy or may have ignored an fsync. Source: KIP-966; kafka rule 58.
-    #[must_use]
-    pub fn remove_from_elr(
-        &self,
-        broker: BrokerId,
-        rulers: &ElectionContext<'_>,
-    ) -> Vec<MetadataRecord> {
-        let mut records = Vec::new();
-        for topic in self.topics() {
-            for (state, partition) in topic.partitions.iter().zip(0..) {
-                let mut in_sync = state.in_sync.iter();
-                let is_eligible = state.eligible.contains(&broker);
-                if is_eligible && in_sync.any(|one| (rulers.broker_status)(*one).is_active()) {
-                    let mut next = state.clone();
-                    next.eligible.retain(|member| *member != broker);
-                    records.push(next.changed(topic.id, partition));
-                }
-            }
-        }
-        records
-    }
-
     /// The record that sets whether a broker is fenced and whether it is leaving;
     /// `None` if nothing changes.
     #[must_use]
@@ -276,10 +254,9 @@ impl MetadataState {
         };
         let could_move = |state: &PartitionState| {
             state.leader == Some(broker)
-                && state
-                    .in_sync
-                    .iter()
-                    .any(|member| *member != broker && may_lead(*member))
+                && state.in_sync.iter().any(|member| {
+                    *member != broker && state.is_verified(*member) && may_lead(*member)
+                })
         };
         let mut partitions = self.topics().flat_map(|topic| &topic.partitions);
         partitions.any(could_move)

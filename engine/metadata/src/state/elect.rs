@@ -7,8 +7,13 @@
 //! - ELR members: nothing was committed since they left the ISR. A leader commits nothing while the
 //!   ELR is not empty, whatever `min.insync.replicas` it sees.
 //!
+//! A member that may have lost records in a crash counts as down until it is verified (see
+//! `unverified`).
+//!
 //! If none of these is alive and `unclean.leader.election.enable` is set, another live replica is
 //! elected and committed records may be lost. Source: KIP-966; kafka rules 53 to 59.
+
+use std::borrow::Cow;
 
 use highwater_types::{BrokerId, TopicId};
 use thiserror::Error;
@@ -98,6 +103,30 @@ impl PartitionState {
         (min_in_sync, unclean): (usize, bool),
         over: Option<BrokerId>,
     ) -> Option<Self> {
+        let mut verified = Cow::Borrowed(self);
+        let mut unclean = unclean;
+        if !self.unverified.is_empty() {
+            verified.to_mut().verify_members(min_in_sync);
+            unclean = unclean && verified.to_mut().accept_longest_log(status);
+        }
+        let status = |broker| verified.candidate_status(status, broker);
+        let mut next = verified.elected(&status, (min_in_sync, unclean), over);
+        next.verify_members(min_in_sync);
+        if *self == next {
+            return None;
+        }
+        next.partition_epoch += 1;
+        next.check();
+        Some(next)
+    }
+
+    /// The part of [`PartitionState::reconciled`] that follows the verification of logs.
+    fn elected(
+        &self,
+        status: &dyn Fn(BrokerId) -> BrokerStatus,
+        (min_in_sync, unclean): (usize, bool),
+        over: Option<BrokerId>,
+    ) -> Self {
         let mut next = self.clone();
         let is = |broker: BrokerId, wanted| status(broker) == wanted;
         let min = min_in_sync.min(self.original_replica_count());
@@ -159,12 +188,7 @@ impl PartitionState {
         {
             next.unclean = next.leader_epoch;
         }
-        if *self == next {
-            return None;
-        }
-        next.partition_epoch += 1;
-        next.check();
-        Some(next)
+        next
     }
 
     /// The number of replicas, excluding those being added by a reassignment. This caps
@@ -303,6 +327,10 @@ impl PartitionState {
                 in_sync.contains(leader),
                 "the leader is not in the ISR: {self:?}"
             );
+            assert!(
+                self.is_verified(*leader),
+                "the leader is unverified: {self:?}"
+            );
         }
     }
 }
@@ -377,8 +405,8 @@ impl MetadataState {
         if state.leader == Some(wanted) {
             return Err(ElectError::NotNeeded);
         }
-        let can =
-            state.in_sync.contains(&wanted) && (rulers.broker_status)(wanted) == BrokerStatus::Live;
+        let can = state.in_sync.contains(&wanted)
+            && state.candidate_status(rulers.broker_status, wanted) == BrokerStatus::Live;
         if !can {
             return Err(ElectError::PreferredNotAvailable);
         }

@@ -10,6 +10,7 @@ mod elect;
 mod error;
 mod flush_messages;
 mod group_configs;
+mod leaderless;
 mod names;
 mod partitions;
 mod placement;
@@ -18,6 +19,7 @@ mod record;
 mod sealed;
 #[cfg(test)]
 mod tests;
+mod unverified;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +49,7 @@ pub use error::{
     AlterConfigError, AssignmentError, CreatePartitionsError, CreateTopicError, DeleteTopicError,
     NameError, UnknownTopic,
 };
+pub use leaderless::LeaderlessPartitions;
 pub use names::{TOPIC_NAME_BYTES_MAX, check_topic_name};
 pub use reassign::ReassignError;
 pub use record::{BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic};

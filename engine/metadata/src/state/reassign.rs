@@ -73,7 +73,11 @@ impl MetadataState {
         next.in_sync.retain(stays);
         next.eligible.retain(stays);
         let rules = (rulers.topic)(topic);
-        let is_there = |broker: &BrokerId| (rulers.broker_status)(*broker).is_active();
+        let is_there = |broker: &BrokerId| {
+            state
+                .candidate_status(rulers.broker_status, *broker)
+                .is_active()
+        };
         let enough = rules.0.max(2).min(next.original_replica_count()).max(1);
         let complete = |one: &PartitionState| one.in_sync.len() + one.eligible.len();
         let loses = complete(&next) < complete(state);

@@ -1,5 +1,6 @@
 //! The records of metadata. The state is the result of applying them in order.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, TopicId};
@@ -236,6 +237,10 @@ pub struct PartitionState {
     /// The eligible leader replicas (ELR): replicas that left the ISR while it was below min ISR.
     /// They still have all committed records and may be elected. Source: KIP-966.
     pub eligible: Vec<BrokerId>,
+    /// The ISR and ELR members that had a crash or a disk error, and may not lead until their logs
+    /// are known to be complete (ADR 17). Each has the log end offset that it has reported since
+    /// the partition lost its leader.
+    pub unverified: BTreeMap<BrokerId, Option<Offset>>,
     /// The replica that left the ISR last. It may lack committed records, but fewer than any other
     /// replica outside the ISR and ELR. Source: KIP-966 (last known leader).
     pub last_known: Option<BrokerId>,

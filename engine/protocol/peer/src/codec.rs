@@ -7,9 +7,10 @@
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
-    EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, Offset, ProducerEpoch,
-    ProducerId, ProducerIdAndEpoch, SaveSession, SealedReport, SegmentNo, SessionInfo,
-    SessionRequest, SessionResponse, SessionUser, SessionWill, TopicId, TransactionSequence,
+    EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
+    ProducerEpoch, ProducerId, ProducerIdAndEpoch, SaveSession, SealedReport, SegmentNo,
+    SessionInfo, SessionRequest, SessionResponse, SessionUser, SessionWill, TopicId,
+    TransactionSequence,
 };
 
 use super::admin::{AccessQuery, AdminCall, MappingStatus, SessionDescription};
@@ -116,8 +117,7 @@ tagged!(Call {
     11 Records { topic, partition, from },
     12 Lost(partitions),
     13 Unreadable(partitions),
-    14 LogEndOffsets(partitions),
-    15 Behind { ahead, partitions },
+    14 LogEndOffsets(reports),
     16 CreateTopics(topics),
     17 Append { partition, batch },
     18 Read { partition, from, bytes_max, wait_ms },
@@ -142,7 +142,6 @@ tagged!(Reply {
     71 Forwarded(frame),
     72 Fetched(update),
     73 Chunk(bytes),
-    74 LogEndOffsets(ends),
     75 Committed,
     76 SequenceGap,
     77 OutOfRange { start, end },
@@ -479,6 +478,7 @@ fields!(Registration {
     address: String,
     rack: Option<String>,
     clean: bool,
+    is_unverified: bool,
     after: Vec<u64>,
 });
 
@@ -487,6 +487,13 @@ fields!(Heartbeat {
     incarnation: u64,
     published: u64,
     leaving: bool,
+});
+
+fields!(LogEndReport {
+    topic: TopicId,
+    partition: u32,
+    leader_epoch: LeaderEpoch,
+    end: Offset,
 });
 
 fields!(IsrChange {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, CompactionState, Endpoint, FetchResult, IsrChange, LeaderEpoch, Offset,
+    BrokerId, CompactionState, Endpoint, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
     ProducerIdAndEpoch, SealedReport, SegmentNo, SessionInfo, SessionResponse, TopicId,
 };
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
@@ -79,16 +79,8 @@ pub enum Call {
     Lost(Vec<(TopicId, u32)>),
     /// Reports that the sender cannot read these partitions: other replicas should lead them.
     Unreadable(Vec<(TopicId, u32)>),
-    /// Requests the receiver's log end offsets for these partitions.
-    LogEndOffsets(Vec<(TopicId, u32)>),
-    /// Reports that the sender's logs of these partitions are shorter than those of another
-    /// replica. The sender leaves the ISR and ELR if that replica is still in either.
-    Behind {
-        /// The replica with the longer logs.
-        ahead: BrokerId,
-        /// The partitions.
-        partitions: Vec<(TopicId, u32)>,
-    },
+    /// Reports the log end offsets of the sender's unverified replicas to the controller.
+    LogEndOffsets(Vec<LogEndReport>),
     /// Asks the controller to create topics that a broker needs. Errors of single topics are not
     /// reported: the sender looks for the topics in its metadata.
     CreateTopics(Vec<NewTopic>),
@@ -166,9 +158,9 @@ pub enum Reply {
     },
     /// Response to [`Call::Join`]: the quorum replicates to the sender from now on.
     Joined,
-    /// Response to [`Call::Register`], [`Call::Lost`], [`Call::Unreadable`] and [`Call::Behind`]:
-    /// the change was committed. After a registration, the broker must apply this commit before it
-    /// serves clients.
+    /// Response to [`Call::Register`], [`Call::Lost`], [`Call::Unreadable`] and
+    /// [`Call::LogEndOffsets`]: the change was committed. After a registration, the broker must
+    /// apply this commit before it serves clients.
     Registered {
         /// The commit index.
         index: u64,
@@ -208,9 +200,6 @@ pub enum Reply {
         /// About 1 MiB of whole stored batches; none if their transaction is still open.
         bytes: Bytes,
     },
-    /// Response to [`Call::LogEndOffsets`], in request order. `None` if the log is absent, offline,
-    /// or missing records.
-    LogEndOffsets(Vec<Option<Offset>>),
     /// Response to [`Call::CreateTopics`] and [`Call::Append`]: the change is committed. Response
     /// to [`TransactionCall::WriteMarker`]: the marker is durable, or a later one has replaced it.
     Committed,
@@ -316,6 +305,8 @@ pub struct Registration {
     /// The broker has lost no data since its previous run: it shut down cleanly, or only the
     /// process crashed.
     pub clean: bool,
+    /// The logs were recovered without knowing where they should end, as after a crash.
+    pub is_unverified: bool,
     /// The earlier incarnations recorded in the data directory. If the last registered incarnation
     /// is not among them, the directory is an old copy. Empty if unknown.
     pub after: Vec<u64>,

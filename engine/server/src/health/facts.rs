@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_broker::{Broker, HostedPartition};
+use highwater_metadata::state::LeaderlessPartitions;
 use highwater_metadata::{MetadataState, PartitionState, Topic};
 use highwater_partition::Status;
 use highwater_runtime::Runtime;
@@ -34,6 +35,8 @@ pub struct ClusterFacts {
     pub leaving_brokers: Vec<BrokerId>,
     /// The number of partitions that are [`PartitionFacts::is_offline`].
     pub offline_partitions: usize,
+    /// The brokers for which those partitions wait.
+    pub leaderless: LeaderlessPartitions,
     /// The number of partitions that are [`PartitionFacts::is_under_min_isr`].
     pub under_min_isr_partitions: usize,
     /// The number of partitions that are [`PartitionFacts::is_under_replicated`].
@@ -176,6 +179,7 @@ impl ClusterFacts {
         let mut facts = Self {
             node_count: nodes.len(),
             voter_count: members.iter().filter(|(_, is_voter)| *is_voter).count(),
+            leaderless: LeaderlessPartitions::of(state),
             ..Self::default()
         };
         for id in nodes {

@@ -52,8 +52,12 @@ pub fn assess(facts: &Facts) -> Report {
 fn assess_cluster(cluster: &ClusterFacts, report: &mut Report) {
     if cluster.offline_partitions > 0 {
         let subject = counted(cluster.offline_partitions, "partition");
-        let message = format!("{subject} without a leader.");
-        report.add(Status::Down, "offline_partitions", message);
+        let message = format!("{subject} without a leader. {}", cluster.leaderless);
+        report.add(
+            Status::Down,
+            "offline_partitions",
+            message.trim_end().to_owned(),
+        );
     }
     let mut degraded = |code, message| report.add(Status::Degraded, code, message);
     if cluster.under_min_isr_partitions > 0 {

@@ -1,5 +1,8 @@
 //! All brokers crash, and the tail of one log is corrupt: that replica must not become the leader.
 
+use highwater_metadata::state::Election;
+use highwater_server::health::{Facts, assess};
+
 use super::*;
 
 /// Returns the position of the last byte before the preallocated space of the segment at `path`.
@@ -16,11 +19,11 @@ type Crash = fn(TestRuntime) -> TestRuntime;
 /// replica.
 const KILL: (Crash, Duration) = (|machine| machine.kill(), Duration::from_secs(20));
 
-/// After a power loss the corruption looks like a torn write, and the partition waits one session
-/// timeout for the other replica.
+/// After a power loss the corruption looks like a torn write, and the partition waits to compare
+/// the two logs.
 const POWER_LOSS: (Crash, Duration) = (
     |machine| machine.power_loss(Tear::default()),
-    Duration::from_secs(1),
+    Duration::from_secs(20),
 );
 
 /// Crashes all brokers when two replicas hold two records each, and checks that no record is lost.
@@ -35,7 +38,7 @@ fn survives(
     let world = TestRuntime::new(seed);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
-        make_on(&world, &[1, 2], Some("1"), "u").await;
+        make_on(&world, &[1, 2], Some("2"), "u").await;
         let mut client = client_of_leader(&world, &nodes, "u").await;
         for value in ["a", "b"] {
             assert_eq!(client.produce("u", &batch_of(&[value])).await.error_code, 0);
@@ -97,48 +100,42 @@ fn a_replica_that_lost_its_tail_yields_leadership() {
 }
 
 #[test]
-fn a_replica_becomes_leader_if_the_other_replica_never_returns() {
+fn a_partition_waits_for_a_lost_replica_until_an_operator_elects_a_leader() {
     let world = TestRuntime::new(45);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
-        make_on(&world, &[1, 2], Some("1"), "u").await;
+        make_on(&world, &[1, 2], Some("2"), "u").await;
         let mut client = client_of_leader(&world, &nodes, "u").await;
         assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
         let machines = nodes.into_iter().map(|node| POWER_LOSS.0(node.runtime));
         let machines: Vec<TestRuntime> = machines.collect();
 
         let [first, third] = [1, 3].map(|node: u32| begin(&machines[node as usize - 1], node, 3));
-        let (first, _third) = (first.await.expect("it starts"), third.await);
-        assert_eq!(machines[0].marked("replica.end-unconfirmed"), 1);
-        let (runtime, broker) = (machines[0].clone(), first);
-        let nodes = [Node { runtime, broker }];
+        let nodes = [(0, first.await), (2, third.await)].map(|(at, broker)| Node {
+            runtime: machines[at].clone(),
+            broker: broker.expect("it starts"),
+        });
+        world.sleep(Duration::from_secs(30)).await;
+        assert_eq!(partition(&nodes[0], "u").leader, None);
+        assert_eq!(machines[0].marked("partition.awaits-replica"), 1);
+        let health = &assess(&Facts::of(&nodes[0].broker)).reasons[0].message;
+        assert!(health.contains("u-0 waits for broker 2."), "{health}");
+        assert!(health.contains("cluster elect u:0 --unclean"), "{health}");
+        let mut client = client_of_leader(&world, &nodes[..1], "t").await;
+        assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
+
+        let mut all = nodes.iter().map(|node| node.broker.metadata());
+        let controller = all
+            .find(|it| it.is_controller())
+            .expect("two voters are up");
+        let id = controller.state().topic("u").expect("it is known").id;
+        let elected = controller.elect(&[(id, 0, Election::Unclean)]).await;
+        assert_eq!(elected.expect("it is committed"), [Ok(())]);
         until(&world, "it leads", || {
             partition(&nodes[0], "u").leader == Some(BrokerId(1))
         })
         .await;
         let mut client = client_of_leader(&world, &nodes, "u").await;
         assert_eq!(client.read("u", 0).await, [(0, "a".to_owned())]);
-    });
-}
-
-#[test]
-fn no_replica_yields_to_one_outside_the_isr_and_elr() {
-    let world = TestRuntime::new(46);
-    world.block_on(async {
-        let nodes = three_with_topic(&world).await;
-        make_on(&world, &[1, 2], Some("1"), "u").await;
-        let is_controller = |node: &&Node| node.broker.metadata().is_controller();
-        let controller = nodes.iter().find(is_controller).expect("there is one");
-        let metadata = controller.broker.metadata();
-        let behind = [(metadata.state().topic("u").expect("it is known").id, 0)].into();
-        let gives_way = async |broker, ahead| {
-            let fell = metadata.record_shorter_logs(BrokerId(broker), BrokerId(ahead), &behind);
-            fell.await.expect("it is committed");
-            partition(controller, "u").in_sync
-        };
-        assert_eq!(gives_way(1, 3).await, [BrokerId(1), BrokerId(2)]);
-        assert_eq!(gives_way(1, 2).await, [BrokerId(2)]);
-        assert_eq!(gives_way(2, 1).await, [BrokerId(2)]);
-        assert_eq!(partition(controller, "u").unclean.0, 0);
     });
 }

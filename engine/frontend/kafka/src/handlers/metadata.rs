@@ -365,7 +365,8 @@ impl<'a, R: Runtime> View<'a, R> {
         };
         // The controller keeps the last ISR members of a partition without a leader in the ISR.
         // Kafka moves them to the ELR (kafka rule 59), and monitoring relies on the empty ISR.
-        let is_down = |id: &_| state.leader.is_none() && offline.contains(id);
+        let is_down =
+            |id: &_| state.leader.is_none() && (offline.contains(id) || !state.is_verified(*id));
         let (mut eligible, in_sync): (Vec<_>, Vec<_>) =
             state.in_sync.iter().copied().partition(is_down);
         eligible.extend(&state.eligible);
@@ -521,6 +522,9 @@ fn page_of<R: Runtime>(
         .take(room);
     let partitions = partitions.map(|(state, index)| {
         let facts = view.partition_info(topic, state, index);
+        // As in KIP-966: members that are back after a crash, and may not lead.
+        let crashed = state.reported_log_ends();
+        let crashed = crashed.map(|(id, _)| BrokerId(id.0.cast_signed()));
         DescribeTopicPartitionsResponsePartition::default()
             .with_error_code(facts.error)
             .with_partition_index(index.cast_signed())
@@ -529,7 +533,7 @@ fn page_of<R: Runtime>(
             .with_replica_nodes(facts.replicas)
             .with_isr_nodes(facts.in_sync)
             .with_eligible_leader_replicas(Some(facts.elr))
-            .with_last_known_elr(Some(Vec::new()))
+            .with_last_known_elr(Some(crashed.collect()))
             .with_offline_replicas(facts.offline)
     });
     DescribeTopicPartitionsResponseTopic::default()

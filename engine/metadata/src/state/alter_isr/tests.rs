@@ -115,16 +115,13 @@ fn a_resigning_leader_leaves_the_isr_and_elr() {
 }
 
 #[test]
-fn the_last_live_replica_continues_in_a_new_epoch() {
+fn the_last_live_replica_waits_for_another_after_a_disk_error() {
     let alone = |broker| match broker {
         ONE => BrokerStatus::Live,
         _ => BrokerStatus::Gone,
     };
     let state = resign(&alone).expect("no other broker is alive");
-    assert_eq!(
-        (state.leader, state.leader_epoch),
-        (Some(ONE), LeaderEpoch(1))
-    );
+    assert!(state.awaits_log_end_of(ONE), "{state:?}");
 }
 
 #[test]
@@ -150,7 +147,11 @@ fn a_live_elr_member_replaces_a_resigning_leader() {
         (state.leader, state.leader_epoch),
         (Some(THREE), LeaderEpoch(1))
     );
-    assert_eq!((state.in_sync, state.eligible), (vec![THREE], vec![TWO]));
+    assert_eq!(
+        (state.in_sync, state.eligible),
+        (vec![THREE], vec![ONE, TWO])
+    );
+    assert_eq!(state.unverified, [(ONE, None)].into());
 }
 
 #[test]
@@ -166,12 +167,9 @@ fn with_replicated_durability_a_resignation_waits_for_an_elr_member() {
 }
 
 #[test]
-fn with_fsync_durability_a_resigning_leader_continues_while_the_others_are_down() {
+fn with_fsync_durability_a_resigning_leader_is_unverified_while_the_others_are_down() {
     let state = resign_from(alone_in_sync(), &only(&[ONE]), false).expect("the leadership ended");
-    assert_eq!(
-        (state.leader, state.leader_epoch),
-        (Some(ONE), LeaderEpoch(1))
-    );
+    assert!(state.awaits_log_end_of(ONE), "{state:?}");
     assert_eq!(state.eligible, [TWO, THREE]);
 }
 

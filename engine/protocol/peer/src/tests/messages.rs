@@ -71,6 +71,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         address: "a:9093".to_owned(),
         rack: Some("r1".to_owned()),
         clean: true,
+        is_unverified: true,
         after: vec![7, 8],
     };
     let join = Call::Join {
@@ -191,13 +192,14 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ("records", call(records_from)),
         ("lost", call(Call::Lost(vec![(TOPIC, 3)]))),
         ("unread", call(Call::Unreadable(vec![(TOPIC, 3)]))),
-        ("ends", call(Call::LogEndOffsets(vec![(TOPIC, 3)]))),
         (
-            "behind",
-            call(Call::Behind {
-                ahead: BrokerId(2),
-                partitions: vec![(TOPIC, 3)],
-            }),
+            "ends",
+            call(Call::LogEndOffsets(vec![highwater_types::LogEndReport {
+                topic: TOPIC,
+                partition: 3,
+                leader_epoch: LeaderEpoch(5),
+                end: Offset(7),
+            }])),
         ),
         (
             "not_controller",
@@ -252,10 +254,6 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
             }),
         ),
         ("piece", reply(Reply::Chunk(Bytes::from_static(b"piece")))),
-        (
-            "ended",
-            reply(Reply::LogEndOffsets(vec![Some(Offset(7)), None])),
-        ),
         (
             "quorum",
             Frame::Notice(Notice::Quorum(Bytes::from_static(b"vote"))),

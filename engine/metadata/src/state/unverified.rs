@@ -1,0 +1,152 @@
+//! Unverified replicas: ISR and ELR members that may have lost fsynced records without knowing it,
+//! and so may not lead yet (ADR 17).
+//!
+//! ```text
+//!  verified -- crash, disk error --> unverified -- no leader --> log end offset reported
+//!     ^                                  |                                |
+//!     +------- catches up, joins ISR ----+                                |
+//!     +------- at least as long as `min.insync.replicas` reported logs ---+
+//! ```
+//! Fewer than `min.insync.replicas` disks are faulty, so one of that many members has all committed
+//! records, and so has every member whose log is at least as long.
+//!
+//! Source: KIP-966, "unclean recovery".
+
+use highwater_types::{BrokerId, LogEndReport, Offset};
+
+use super::MetadataState;
+use super::elect::{BrokerStatus, ElectionContext};
+use super::record::{MetadataRecord, PartitionState};
+
+impl PartitionState {
+    /// Whether `broker` is an ISR or ELR member that may be elected without a comparison of logs.
+    #[must_use]
+    pub fn is_verified(&self, broker: BrokerId) -> bool {
+        self.is_in_isr_or_elr(broker) && !self.unverified.contains_key(&broker)
+    }
+
+    /// Whether the controller needs a [`LogEndReport`] from `broker`.
+    #[must_use]
+    pub fn awaits_log_end_of(&self, broker: BrokerId) -> bool {
+        self.leader.is_none() && self.unverified.get(&broker) == Some(&None)
+    }
+
+    /// The unverified members that have reported their log end offsets, with those offsets.
+    pub fn reported_log_ends(&self) -> impl Iterator<Item = (BrokerId, Offset)> {
+        let members = self.unverified.iter();
+        members.filter_map(|(broker, end)| Some((*broker, (*end)?)))
+    }
+
+    /// The brokers for which an election waits; none if there is a leader. The election may need
+    /// only some of them.
+    pub fn awaited_brokers(&self) -> impl Iterator<Item = BrokerId> {
+        let has_reported = |broker| matches!(self.unverified.get(&broker), Some(Some(_)));
+        self.isr_and_elr()
+            .filter(move |broker| self.leader.is_none() && !has_reported(*broker))
+    }
+
+    /// The status of `broker` in an election: an unverified member counts as down.
+    pub(super) fn candidate_status(
+        &self,
+        status: &dyn Fn(BrokerId) -> BrokerStatus,
+        broker: BrokerId,
+    ) -> BrokerStatus {
+        if self.unverified.contains_key(&broker) {
+            return BrokerStatus::Gone;
+        }
+        status(broker)
+    }
+
+    /// Verifies the members whose logs are long enough, and discards outdated entries.
+    pub(super) fn verify_members(&mut self, min_in_sync: usize) {
+        let mut unverified = std::mem::take(&mut self.unverified);
+        let needed = self.logs_to_compare(min_in_sync);
+        unverified.retain(|broker, _| needed > 1 && self.is_in_isr_or_elr(*broker));
+        if self.leader.is_some() {
+            // The logs grow again.
+            unverified.values_mut().for_each(|end| *end = None);
+        }
+        let mut ends: Vec<Offset> = unverified.values().flatten().copied().collect();
+        ends.sort_unstable();
+        if let Some(sufficient) = ends.get(needed.saturating_sub(1)) {
+            unverified.retain(|_, end| end.is_none_or(|end| end < *sufficient));
+        }
+        self.unverified = unverified;
+    }
+
+    /// The number of members among which at least one has all committed records. There are fewer
+    /// members than `min_in_sync` if faulty ones were removed.
+    fn logs_to_compare(&self, min_in_sync: usize) -> usize {
+        min_in_sync.min(self.isr_and_elr().count())
+    }
+
+    /// Prepares an unclean election. If no verified member may be alive, the live member with the
+    /// longest reported log becomes the only one.
+    ///
+    /// Returns whether a replica outside the ISR and ELR may be elected. That is not so while an
+    /// unverified member may be alive, because it probably has all committed records.
+    pub(super) fn accept_longest_log(&mut self, status: &dyn Fn(BrokerId) -> BrokerStatus) -> bool {
+        let is_gone = |broker| self.candidate_status(status, broker) == BrokerStatus::Gone;
+        let live = (self.reported_log_ends()).filter(|(broker, _)| status(*broker).is_active());
+        let longest = live.max_by_key(|(_, end)| *end);
+        if let Some((longest, _)) = longest.filter(|_| self.isr_and_elr().all(is_gone)) {
+            self.in_sync = vec![longest];
+            self.eligible.clear();
+            self.unverified.clear();
+            self.unclean = self.leader_epoch.next();
+        }
+        (self.unverified.keys()).all(|broker| status(*broker) == BrokerStatus::Gone)
+    }
+}
+
+impl MetadataState {
+    /// Returns the records that mark the ISR and ELR replicas of `broker` as unverified after a
+    /// crash. The broker must be fenced.
+    #[must_use]
+    pub fn mark_unverified(
+        &self,
+        broker: BrokerId,
+        context: &ElectionContext<'_>,
+    ) -> Vec<MetadataRecord> {
+        let mut records = Vec::new();
+        for topic in self.topics() {
+            let (min_in_sync, _) = (context.topic)(topic);
+            for (state, partition) in topic.partitions.iter().zip(0..) {
+                if state.is_in_isr_or_elr(broker) && state.logs_to_compare(min_in_sync) > 1 {
+                    let mut next = state.clone();
+                    next.unverified.insert(broker, None);
+                    records.extend((next != *state).then(|| next.changed(topic.id, partition)));
+                }
+            }
+        }
+        records
+    }
+
+    /// Returns the record that stores a `report` from an incarnation of a broker, and elects a
+    /// leader if that is now possible. `None` if the report is outdated.
+    #[must_use]
+    pub fn record_log_end(
+        &self,
+        (broker, incarnation): (BrokerId, u64),
+        report: &LogEndReport,
+        context: &ElectionContext<'_>,
+    ) -> Option<MetadataRecord> {
+        let topic = self.topic_by_id(report.topic)?;
+        let state = topic.partitions.get(report.partition as usize)?;
+        if self.broker(broker)?.incarnation != incarnation
+            || state.leader_epoch != report.leader_epoch
+            || !state.awaits_log_end_of(broker)
+        {
+            return None;
+        }
+        let mut next = state.clone();
+        next.unverified.insert(broker, Some(report.end));
+        let elected = next.reconciled(context.broker_status, (context.topic)(topic), None);
+        let mut next = elected.unwrap_or(next);
+        next.partition_epoch = state.partition_epoch;
+        Some(next.changed(topic.id, report.partition))
+    }
+}
+
+#[cfg(test)]
+mod tests;
