@@ -156,6 +156,7 @@ impl BulkLoader {
         let (len, now_ms) = (batches.len() as u64, self.now_ms());
         if !bulk.has_batches && base > Offset::ZERO {
             bulk.log.reset_to(base, now_ms)?;
+            bulk.log.accept_producer_loss();
             self.sync(bulk)?;
         }
         bulk.has_batches = true;
@@ -209,6 +210,7 @@ impl BulkLoader {
             log.expect_old_producers(ProducerId(i64::MAX));
         }
         log.follow_start(start)?;
+        log.accept_producer_loss();
         if let Some(epoch) = epoch.filter(|it| start == log.end() && Some(*it) > log.epoch_newest())
         {
             log.become_leader(epoch)?;

@@ -47,9 +47,6 @@ pub enum Exemption {
     AmbiguousTopicId,
     /// A read of the recreated topic during the faults ended before an acknowledged record.
     LaggingRead,
-    /// A leader lacks the state of a producer whose records were deleted, because it replicated its
-    /// log after that or lost its producer snapshots.
-    ProducerForgotten,
     /// A partition that may have lost records lacks a producer's state, a transaction marker or an
     /// acks=0 record, or reports that a consumer has diverged.
     LogRolledBack,
@@ -106,7 +103,6 @@ impl Exemption {
             Self::LateRequest => "late-request",
             Self::AmbiguousTopicId => "ambiguous-topic-id",
             Self::LaggingRead => "lagging-read",
-            Self::ProducerForgotten => "producer-forgotten",
             Self::LogRolledBack => "log-rolled-back",
             Self::LogStartReverted => "log-start-reverted",
             Self::FetchWithoutEpoch => "fetch-without-epoch",

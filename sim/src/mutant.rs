@@ -97,6 +97,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.reads-uncommitted") => "replication/isolated-leader",
     Mutant::Engine("bug.recovery-unchecked") => "power-loss/torn-batches",
     Mutant::Engine("bug.restart-keeps-watermark") => "retention/follower-log-fully-expired",
+    Mutant::Engine("bug.producers-not-copied") => "retention/retry-after-log-restart",
     Mutant::Engine("bug.session-forgets-epoch") => "admin/reassignment",
     Mutant::Engine("bug.timeout-means-rejected") => "replication/alter-isr-response-lost",
     Mutant::Engine("bug.incarnation-read-late") => "replication/alter-isr-with-stale-incarnation",

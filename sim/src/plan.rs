@@ -294,12 +294,6 @@ impl Plan {
         place.filter(|place| self.all_topics().any(|(index, _)| index == place.topic))
     }
 
-    /// Whether a leader of `place` may lack the state of a producer: as a follower, it may have
-    /// restarted its log after the producer's last batch (docs/guarantees.md).
-    pub fn may_forget_producers(&self, place: TopicPartition) -> bool {
-        self.brokers > 1 && self.topic(place).may_advance_log_start()
-    }
-
     /// Number of MQTT hubs on each broker.
     pub fn hub_count(&self) -> u16 {
         let has_subscribers = self.keyed.as_ref().is_some_and(|one| one.subscribers > 0);

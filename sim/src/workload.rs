@@ -332,7 +332,16 @@ impl Workload {
 
     /// Whether the log start offset of `place` may advance.
     pub fn may_advance_log_start(&self, place: TopicPartition) -> bool {
-        self.plan.topic(place).may_advance_log_start()
+        self.plan.topic(place).may_advance_log_start() || self.reported_head_losses(place) > 0
+    }
+
+    /// How often a leader has logged that it lacks its oldest segments, if the topic of `place`
+    /// allows the election of such a replica.
+    pub fn reported_head_losses(&self, place: TopicPartition) -> u64 {
+        match self.plan.topic(place).unclean {
+            true => self.marks.count("partition.leads-without-head"),
+            false => 0,
+        }
     }
 
     /// Adds a line from `client` to the trace.

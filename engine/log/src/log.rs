@@ -22,6 +22,7 @@ mod offsets;
 mod open;
 mod pack;
 mod prefetch;
+mod producer_transfer;
 mod read;
 mod recover;
 mod replace;

@@ -2,9 +2,9 @@
 //! compaction state.
 //!
 //! ```text
-//! "HWPM" | version u8 (3) | topic_id [16] | partition u32 | log_start u64 | next_segment u64
+//! "HWPM" | version u8 (4) | topic_id [16] | partition u32 | log_start u64 | next_segment u64
 //!   | epoch_count u32 | (epoch u32 | start u64)*
-//!   | clean u64 | purged u64 | basis_end u64 (0: none) | basis_epoch u32
+//!   | clean u64 | purged u64 | basis_end u64 (0: none) | basis_epoch u32 | restart_epoch u32
 //!   | tombstone_offset i64 (-1: none) | tombstone_horizon i64 | crc u32
 //! ```
 //!
@@ -20,7 +20,7 @@ use crate::epochs::LeaderEpochCache;
 
 pub(crate) const FILE: &str = "partition.meta";
 const MAGIC: [u8; 4] = *b"HWPM";
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionMeta {
@@ -84,6 +84,7 @@ impl PartitionMeta {
         out.put_u64(compaction.purged.0);
         out.put_u64(compaction.end().0);
         out.put_u32(compaction.basis.map_or(0, |basis| basis.epoch.0));
+        out.put_u32(compaction.restart_epoch.0);
         out.put_i64(self.first_tombstone.map_or(-1, |(offset, _)| offset.wire()));
         out.put_i64(self.first_tombstone.map_or(0, |(_, horizon)| horizon));
         coding::finish(out)
@@ -114,6 +115,7 @@ impl PartitionMeta {
                 (Offset::ZERO, _) => return None,
                 _ => Some(EpochEnd { epoch, end_offset }),
             },
+            restart_epoch: LeaderEpoch(take.u32()?),
         };
         let first_tombstone = match (take.i64()?, take.i64()?) {
             (-1, 0) => None,

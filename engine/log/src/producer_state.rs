@@ -5,6 +5,7 @@
 //! rest. Idle time is measured by the broker's clock, not by record timestamps, so that records
 //! with old timestamps do not expire their producer.
 
+mod page;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -154,6 +155,9 @@ pub(crate) struct ProducerState {
     /// its records are gone. Ids increase and are never reused, so a producer with a larger id and
     /// no entry has never appended.
     pub(crate) forgotten: ProducerId,
+    /// The state of the producers from this id on may be missing or stale although they have not
+    /// expired. No snapshot is taken meanwhile, so that recovery finds the same after a crash.
+    pub(crate) missing_from: Option<ProducerId>,
     /// The first rejected batch of each producer that has no entry. Later in-flight batches must
     /// not overtake it. Not persisted, because no batch stays in flight across a restart.
     rejected: BTreeMap<ProducerId, RejectedBatch>,
@@ -219,6 +223,7 @@ impl Default for ProducerState {
         Self {
             entries: BTreeMap::new(),
             forgotten: NONE_FORGOTTEN,
+            missing_from: None,
             rejected: BTreeMap::new(),
             transactions: Transactions::default(),
             newest_marker: None,
@@ -231,7 +236,16 @@ impl ProducerState {
     pub(crate) fn unknown() -> Self {
         Self {
             forgotten: ALL_FORGOTTEN,
+            missing_from: Some(ProducerId(0)),
             ..Self::default()
+        }
+    }
+
+    /// Records that the batches in `[hidden, end)` could not be read.
+    pub(crate) fn skip_unreadable(&mut self, hidden: Offset, end: Offset) {
+        if hidden < end {
+            self.missing_from = Some(ProducerId(0));
+            self.transactions.skip_unreadable(hidden, end);
         }
     }
 
@@ -265,7 +279,7 @@ impl ProducerState {
 
     /// Whether it is certain that no producer has appended.
     pub(crate) fn never_wrote(&self) -> bool {
-        self.is_empty() && self.forgotten == NONE_FORGOTTEN
+        self.is_empty() && self.forgotten == NONE_FORGOTTEN && self.missing_from.is_none()
     }
 
     pub(crate) fn len(&self) -> usize {

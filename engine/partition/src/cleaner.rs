@@ -63,6 +63,10 @@ impl<R: Runtime> Partition<R> {
     fn clean_limits(&self, state: &State<R>, keep_from: Offset) -> Option<CleanLimits> {
         state.log.config().compaction?;
         state.check_writable().ok()?;
+        if state.log.missing_producers().is_some() {
+            // A pass would remove the sequence numbers of the missing producers.
+            return None;
+        }
         let committed = state.offsets.high_watermark;
         // Planted bug: records of open transactions are treated as committed.
         let stable = match self.runtime.planted_bug("bug.cleans-past-last-stable") {

@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::{CleanError, ReadError, RewrittenSegment, SegmentWriter};
 use highwater_replication::{state_after_repair, state_for_fetch};
+use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Runtime, warn};
 use highwater_types::{
     BrokerId, CleanOffsets, CompactionState, EpochEnd, Offset, ReplicaPosition, SegmentNo,
 };
@@ -38,6 +38,8 @@ pub(crate) struct Cleaning {
     followers: BTreeMap<BrokerId, Offset>,
     /// Shared with every [`CleaningPause`].
     pauses: Arc<()>,
+    /// A corrupt segment can be replaced only along with the whole log: see `restart`.
+    pub(crate) requests_restart: bool,
 }
 
 /// While this guard lives, no tombstone or transaction marker is removed from the local replica.
@@ -139,18 +141,8 @@ impl<R: Runtime> Partition<R> {
         }
         let Some(next) = next else {
             self.runtime.mark("replica.missed-tombstones");
-            warn!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = state.epoch.0,
-                "partition {}: the log ends at offset {end} and cannot be continued from the \
-                 leader's compacted log; fetching it again from offset {log_start}",
-                self.name()
-            );
-            state.end_before_loss = state.end_before_loss.max(Some(end));
-            (state.lost_from, state.lost_end_from) = (None, None);
-            self.truncate_fully_and_start_at(state, log_start);
+            let why = "the log cannot be continued from the leader's compacted log";
+            self.discard_log(state, log_start, why);
             return false;
         };
         if state.log.adopt_compaction(next) {
@@ -199,7 +191,8 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Replaces a corrupt segment with `new`, whose batches were read with the compaction states
-    /// `sources`. Returns false, and changes nothing, if they cannot be combined with this log.
+    /// `sources`. Returns false if they cannot be combined with this log. If that is permanent, the
+    /// replica fetches its whole log again.
     ///
     /// # Errors
     /// See [`CleanError`].
@@ -215,6 +208,12 @@ impl<R: Runtime> Partition<R> {
                 .iter()
                 .try_fold(state.log.pending_compaction(), combine);
             fits = next.is_some();
+            // This log cannot catch up with the source: the cleaner stops at the corrupt segment.
+            let reachable = state.log.pending_compaction().clean.max(start);
+            if sources.iter().any(|source| source.purged > reachable) {
+                state.cleaning.requests_restart = true;
+                state.subscribers.notify(self.key());
+            }
             Ok(state.log.adopt_compaction(next.ok_or(CleanError::Changed)?))
         });
         match swapped.await {

@@ -35,10 +35,13 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// The fetch position to send to the leader; `None` unless this is an online follower with a
-    /// leader.
+    /// leader, and until a sync has made the producer state from the leader durable.
     pub fn position(&self) -> Option<ReplicaPosition> {
         let state = self.lock();
         if !matches!(state.role, Role::Following(Some(_))) || state.status != Status::Online {
+            return None;
+        }
+        if state.log.has_unsynced_producers() {
             return None;
         }
         let mut reached = state.local_offsets();
@@ -68,6 +71,8 @@ impl<R: Runtime> Partition<R> {
             },
             compaction: state.log.compaction(),
             replicas_clean: state.cleaning.replicas,
+            missing_producers: state.log.missing_producers(),
+            requests_restart: state.cleaning.requests_restart,
         })
     }
 
@@ -125,19 +130,28 @@ impl<R: Runtime> Partition<R> {
                 self.truncate(&mut state, to);
             }
             FetchResult::OutOfRange { start, end } => {
-                let own = state.log.end();
-                if end < own {
-                    self.truncate(&mut state, end);
-                } else if start > own {
-                    self.truncate_fully_and_start_at(&mut state, start);
-                } else {
-                    // The leader does not know this log's latest epoch, or did not when it
-                    // responded.
-                    self.notify_after(REFETCH_BACKOFF);
-                }
+                self.handle_out_of_range(&mut state, start, end)
             }
+            FetchResult::Producers(page) => self.install_producers(&mut state, &page),
+            FetchResult::Restart {
+                start,
+                restart_epoch,
+            } => self.restart_log(&mut state, start, restart_epoch),
             // Wait for a metadata update, or for the leader's disk to recover.
             FetchResult::NotLeader | FetchResult::Unavailable => {}
+        }
+    }
+
+    /// Moves the log end into the leader's range of offsets, `[start, end]`.
+    fn handle_out_of_range(self: &Arc<Self>, state: &mut State<R>, start: Offset, end: Offset) {
+        let own = state.log.end();
+        if end < own {
+            self.truncate(state, end);
+        } else if start > own {
+            self.truncate_fully_and_start_at(state, start);
+        } else {
+            // The leader does not know this log's latest epoch, or did not when it responded.
+            self.notify_after(REFETCH_BACKOFF);
         }
     }
 
@@ -306,12 +320,12 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Discards the log and restarts it at `start`, because the leader's log starts after the local
-    /// log end. Kafka: `truncateFullyAndStartAt`.
+    /// log end. Returns whether that succeeded. Kafka: `truncateFullyAndStartAt`.
     pub(crate) fn truncate_fully_and_start_at(
         self: &Arc<Self>,
         state: &mut State<R>,
         start: Offset,
-    ) {
+    ) -> bool {
         let now_ms = self.runtime.wall_ms();
         match state.log.reset_to(start, now_ms) {
             Ok(()) => {
@@ -325,8 +339,12 @@ impl<R: Runtime> Partition<R> {
                 state.append_sizes.truncate(start);
                 self.start_sync(state);
                 state.subscribers.notify(self.key());
+                true
             }
-            Err(error) => self.truncation_failed(state, &error),
+            Err(error) => {
+                self.truncation_failed(state, &error);
+                false
+            }
         }
     }
 

@@ -32,9 +32,17 @@ impl<R: Runtime> Partition<R> {
             // records.
             return false;
         }
+        let is_incomplete = position.missing_producers.is_some()
+            || position.requests_restart
+            || state.must_restart(broker, position);
         let Role::Leading(leader_state) = &mut state.role else {
             return false;
         };
+        if is_incomplete {
+            // An earlier position must not get the follower into the ISR either.
+            leader_state.remove_follower(broker);
+            return false;
+        }
         let reached = ReplicaOffsets {
             start: position.log_start,
             end: position.end,
@@ -78,31 +86,18 @@ impl<R: Runtime> Partition<R> {
             return None;
         }
         let (start, end) = (state.log.start(), state.log.end());
-        if position.end < start {
-            return Some(FetchResult::OutOfRange { start, end });
+        if state.must_restart(asker, position) {
+            let restart_epoch = state.log.compaction().restart_epoch;
+            return Some(FetchResult::Restart {
+                start,
+                restart_epoch,
+            });
         }
-        if let Some(last) = position.last_epoch
-            && !self.runtime.planted_bug("bug.divergence-ignored")
-        {
-            match state.log.end_offset_for(last) {
-                Some(ours) if ours.epoch == last && ours.end_offset >= position.end => {}
-                // Planted bug: an epoch that this log never had is taken to end at the log end
-                // (KAFKA-6857).
-                Some(ours)
-                    if ours.epoch != last
-                        && self.runtime.planted_bug("bug.unknown-epoch-passes") => {}
-                Some(ours) => {
-                    return Some(FetchResult::Diverged(ours));
-                }
-                None => return Some(FetchResult::OutOfRange { start, end }),
-            }
+        if let Some(mismatch) = self.check_position(&state, position) {
+            return Some(mismatch);
         }
-        if let Some(ours) = state.diverged_basis(position) {
-            self.runtime.mark("replica.basis-diverged");
-            return Some(FetchResult::Diverged(ours));
-        }
-        if position.end > end {
-            return Some(FetchResult::OutOfRange { start, end });
+        if let Some(page) = self.read_producers(&mut state, position) {
+            return Some(FetchResult::Producers(page));
         }
         let high_watermark = state.offsets.high_watermark;
         let place = state.log.active_segment();
@@ -147,6 +142,38 @@ impl<R: Runtime> Partition<R> {
             replicas_clean: state.cleaning.replicas,
             bytes,
         })
+    }
+
+    /// Returns the response for a follower at `position` that is out of range or has diverged.
+    fn check_position(&self, state: &State<R>, position: &ReplicaPosition) -> Option<FetchResult> {
+        let (start, end) = (state.log.start(), state.log.end());
+        if position.end < start {
+            return Some(FetchResult::OutOfRange { start, end });
+        }
+        if let Some(last) = position.last_epoch
+            && !self.runtime.planted_bug("bug.divergence-ignored")
+        {
+            match state.log.end_offset_for(last) {
+                Some(ours) if ours.epoch == last && ours.end_offset >= position.end => {}
+                // Planted bug: an epoch that this log never had is taken to end at the log end
+                // (KAFKA-6857).
+                Some(ours)
+                    if ours.epoch != last
+                        && self.runtime.planted_bug("bug.unknown-epoch-passes") => {}
+                Some(ours) => {
+                    return Some(FetchResult::Diverged(ours));
+                }
+                None => return Some(FetchResult::OutOfRange { start, end }),
+            }
+        }
+        if let Some(ours) = state.diverged_basis(position) {
+            self.runtime.mark("replica.basis-diverged");
+            return Some(FetchResult::Diverged(ours));
+        }
+        if position.end > end {
+            return Some(FetchResult::OutOfRange { start, end });
+        }
+        None
     }
 
     /// Returns whether the records at `from` are in the page cache. If not, starts a prefetch and

@@ -6,12 +6,12 @@
 //! ```
 //! Until the records are restored, this replica leads only if no other can. While the head of its
 //! log is missing, it is also removed from the ISR and ELR, because a replica that is down may
-//! still have the head (see the broker's `tell_lost`).
+//! still have the head (see the broker's `report_data_loss`).
 
 use std::sync::Arc;
 
 use highwater_log::RecoveryReport;
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::{Runtime, error, warn};
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
 use crate::partition::State;
@@ -52,6 +52,20 @@ impl<R: Runtime> Partition<R> {
             // No better replica is available, so this log is authoritative from now on.
             (state.lost_from, state.lost_end_from, state.end_before_loss) = (None, None, None);
             state.log.accept_head_loss();
+            let start = state.log.start();
+            if hole < start && state.has_other_replicas() {
+                self.runtime.mark("partition.leads-without-head");
+                error!(
+                    self.runtime,
+                    topic = %self.name().topic,
+                    partition = self.name().partition,
+                    epoch = state.epoch.0,
+                    "partition {}: became leader although the disk lost its oldest segments: the \
+                     records from offset {hole} to {start} are lost, and the other replicas delete \
+                     them too",
+                    self.name()
+                );
+            }
         }
         self.suspect_offset(state, hole);
     }

@@ -121,6 +121,7 @@ impl<R: Runtime> Partition<R> {
     fn become_leader(self: &Arc<Self>, state: &mut State<R>, wanted: &PartitionState) {
         let (epoch, end) = (wanted.leader_epoch, state.log.end());
         let lacks_committed = state.began_uncleanly();
+        let is_copying = end < state.log.compaction().end();
         // The epoch of an unclean election must survive a restart: see `began_uncleanly`.
         let record_epoch = match wanted.replicas.len() == 1 && !lacks_committed {
             true => Log::become_sole_leader,
@@ -149,16 +150,7 @@ impl<R: Runtime> Partition<R> {
             return;
         }
         if lacks_committed {
-            self.runtime.mark("partition.leads-uncleanly");
-            error!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = epoch.0,
-                "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
-                 (unclean leader election): acknowledged records from offset {end} on may be lost",
-                self.name()
-            );
+            self.report_unclean_election(epoch, end, is_copying);
         }
         state.epoch = epoch;
         state.abandoned_below = Offset::ZERO;
@@ -208,6 +200,10 @@ impl<R: Runtime> Partition<R> {
                 false => now,
             };
             self.resign(state, ask_at);
+        } else if state.log.missing_producers().is_some() && wanted.isr_and_elr().count() > 1 {
+            // The broker reports this replica's loss: see `must_leave_isr`. The resignation is sent
+            // only if the other members have left in the meantime.
+            self.resign(state, now + RESIGN_AGAIN_PAUSE);
         } else if state.has_lost_records()
             && wanted.in_sync.len() + wanted.eligible.len() > 1
             && (!had_resigned || !state.config.fsync)
@@ -222,6 +218,7 @@ impl<R: Runtime> Partition<R> {
         } else if state.has_lost_records() && !state.config.fsync {
             self.report_unsynced_loss(state, end);
         }
+        self.accept_producer_loss(state);
         self.repair_lost_range(state);
         state.tail.clear();
         state.delayed_fetches.wake();
@@ -229,6 +226,26 @@ impl<R: Runtime> Partition<R> {
             self.start_sync(state);
         }
         self.advance_high_watermark(state);
+    }
+
+    /// Logs what an unclean election of a log that ends at `end` loses. `is_copying` is set if the
+    /// log holds compacted batches whose newer values it had not fetched yet.
+    fn report_unclean_election(&self, epoch: LeaderEpoch, end: Offset, is_copying: bool) {
+        self.runtime.mark("partition.leads-uncleanly");
+        let earlier = match is_copying {
+            true => ", and so may all earlier values of their keys, which compaction had removed",
+            false => "",
+        };
+        error!(
+            self.runtime,
+            topic = %self.name().topic,
+            partition = self.name().partition,
+            epoch = epoch.0,
+            "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
+             (unclean leader election): acknowledged records from offset {end} on may be \
+             lost{earlier}",
+            self.name()
+        );
     }
 
     /// Logs that this leader has lost records that were acknowledged before an fsync, and lets

@@ -270,6 +270,7 @@ impl<R: Runtime> Partition<R> {
                 Ok(()) => {
                     self.runtime.mark("partition.recovered");
                     state.status = Status::Online;
+                    self.accept_producer_loss(&mut state);
                     self.update_last_stable(&mut state);
                     if let Role::Resigned { ask_at, .. } = &mut state.role {
                         *ask_at = Duration::ZERO;

@@ -9,7 +9,7 @@ use highwater_types::{CleanOffsets, CompactionState, Offset};
 
 /// Returns the state that a follower must have durably before it appends the leader's batches at
 /// `from`. Returns `None` if it must discard its log instead. `is_empty` is set if the follower has
-/// neither batches nor producer state.
+/// neither batches nor open transactions.
 #[must_use]
 pub fn state_for_fetch(
     own: CompactionState,
@@ -71,6 +71,7 @@ mod tests {
                 epoch: LeaderEpoch(1),
                 end_offset: Offset(basis),
             }),
+            ..CompactionState::default()
         }
     }
 

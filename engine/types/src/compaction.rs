@@ -1,6 +1,6 @@
 //! The offsets that describe how far a replica is compacted (ADR 23).
 
-use crate::{EpochEnd, Offset};
+use crate::{EpochEnd, LeaderEpoch, Offset};
 
 /// What compaction has done to one replica's log. Stored in `partition.meta`.
 ///
@@ -17,6 +17,10 @@ pub struct CompactionState {
     /// the last one. If one of them is lost, the log is no longer a valid prefix of the leader's.
     /// `None` if the log holds no compacted data.
     pub basis: Option<EpochEnd>,
+    /// The last epoch whose leader was elected uncleanly before it had copied the records up to
+    /// `basis`, or 0. That leader lacks old values which other replicas may have, so logs with
+    /// different values here must not be combined.
+    pub restart_epoch: LeaderEpoch,
 }
 
 impl CompactionState {

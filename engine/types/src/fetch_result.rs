@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{CleanOffsets, CompactionState, LeaderEpoch, Offset, SegmentBoundary};
+use crate::{CleanOffsets, CompactionState, LeaderEpoch, Offset, ProducerId, SegmentBoundary};
 
 /// The leader's response to a follower fetch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +41,27 @@ pub enum FetchResult {
     NotLeader,
     /// The leader cannot read the records now.
     Unavailable,
+    /// The producer state that the follower has requested.
+    Producers(ProducerPage),
+    /// The follower must discard its compacted log and fetch it again. It is in neither the ISR nor
+    /// the ELR.
+    Restart {
+        /// The leader's log start offset.
+        start: Offset,
+        /// The leader's [`CompactionState::restart_epoch`].
+        restart_epoch: LeaderEpoch,
+    },
+}
+
+/// The leader's state of a range of producer ids, as of the follower's fetch offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProducerPage {
+    /// The first id of the range.
+    pub from: ProducerId,
+    /// The first id of the next page; `None` for the last page.
+    pub next: Option<ProducerId>,
+    /// The producers and their open transactions, encoded as a producer snapshot.
+    pub snapshot: Bytes,
 }
 
 /// The end offset of a leader epoch, as in an OffsetsForLeaderEpoch response.

@@ -14,7 +14,7 @@ mod transaction;
 
 pub use compaction::{CleanOffsets, CompactionState};
 pub use endpoint::Endpoint;
-pub use fetch_result::{EpochEnd, FetchResult};
+pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
 pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
 };

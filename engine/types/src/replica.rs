@@ -1,6 +1,6 @@
 //! Follower fetch positions, and the segment boundaries that leaders send to followers.
 
-use crate::{CleanOffsets, CompactionState, LeaderEpoch, Offset, SegmentNo, TopicId};
+use crate::{CleanOffsets, CompactionState, LeaderEpoch, Offset, ProducerId, SegmentNo, TopicId};
 
 /// The per-partition state that a follower reports to its leader in a follower fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +30,10 @@ pub struct ReplicaPosition {
     pub compaction: CompactionState,
     /// What the leader last told the follower about the compaction of all replicas.
     pub replicas_clean: CleanOffsets,
+    /// The follower may lack the state of the producers from this id on, and requests it.
+    pub missing_producers: Option<ProducerId>,
+    /// The follower cannot repair its compacted log, and requests [`crate::FetchResult::Restart`].
+    pub requests_restart: bool,
 }
 
 impl ReplicaPosition {

@@ -33,8 +33,8 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let history = &evidence.history.keyed;
     let committed = Committed::of(history);
     for place in places {
-        order::check(evidence.plan, evidence.exemptions, history, place)?;
-        fetches::check(evidence.plan, evidence.exemptions, &committed, place)?;
+        order::check(history, place)?;
+        fetches::check(evidence.plan, &committed, place)?;
         newest::check(evidence, &committed, place)?;
         subscribers::check(&committed, place)?;
     }

@@ -26,6 +26,8 @@ struct Deletable {
     in_flight: u32,
     /// The number of such requests that got no response. Each may still delete once.
     unanswered: u32,
+    /// The number of advances that an unclean election of a log without its head has caused.
+    head_losses: u64,
 }
 
 impl Retention {
@@ -82,7 +84,9 @@ impl Retention {
         if start <= deletable.start_max {
             return Ok(());
         }
-        if let Some(why) = deletable.objection(workload, place, start) {
+        if let Some(why) = deletable.objection(workload, place, start)
+            && !deletable.excuses_lost_head(workload, place, node)
+        {
             let is_late_request = deletable.unanswered > 0 && start <= deletable.committed_end;
             let exemption = Exemption::UnansweredDeleteRecords;
             if !workload.exemptions.excuses(exemption, is_late_request) {
@@ -99,6 +103,15 @@ impl Retention {
 }
 
 impl Deletable {
+    /// Whether `node` was elected uncleanly after its disk lost files, and has logged that loss.
+    fn excuses_lost_head(&mut self, workload: &Workload, place: TopicPartition, node: u8) -> bool {
+        let applies = self.head_losses < workload.reported_head_losses(place)
+            && workload.cluster.node(node).data_losses().disks > 0
+            && workload.may_lose(place);
+        self.head_losses += u64::from(applies);
+        (workload.exemptions).excuses(Exemption::UncleanElection, applies)
+    }
+
     /// Why the retention limits do not justify the log start offset `start`, if they do not.
     fn objection(&self, workload: &Workload, place: TopicPartition, start: i64) -> Option<String> {
         let topic = workload.plan.topic(place);

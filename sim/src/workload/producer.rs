@@ -54,10 +54,6 @@ struct PartitionQueue {
     next_sequence: i32,
     /// Number of batches created so far.
     batch_count: u64,
-    /// The end offset of the contiguous prefix of acknowledged records, if known.
-    acknowledged: Option<i64>,
-    /// A later batch was acknowledged before the first one.
-    acked_out_of_order: bool,
     batches: VecDeque<Batch>,
     epochs: epoch::AckedEpochs,
 }

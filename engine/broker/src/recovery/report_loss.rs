@@ -46,7 +46,9 @@ impl<R: Runtime> Broker<R> {
             self.retry_offline_partitions().await;
         }
         let catalog = self.catalog();
-        let fronts = catalog.partitions().filter(|one| one.has_lost_head());
+        let fronts = catalog.partitions().filter(|one| {
+            one.has_lost_head() || (one.lacks_producers() && self.may_leave_isr(&one.key()))
+        });
         let lost: BTreeSet<(TopicId, u32)> = fronts
             .map(|partition| partition.key())
             .chain(self.data_dir.possible_losses())
@@ -59,8 +61,8 @@ impl<R: Runtime> Broker<R> {
             self.runtime.mark("replica.lost-head");
             error!(
                 self.runtime,
-                "the disk lost, or may have lost, records of {count} partitions: this broker \
-                 cannot lead them until it has caught up from another replica"
+                "the disk lost, or may have lost, records of {count} partitions or their producer \
+                 state: this broker cannot lead them until it has caught up from another replica"
             );
         }
         let catalog = self.catalog();
@@ -78,6 +80,51 @@ impl<R: Runtime> Broker<R> {
                 "cannot open {count} partitions (I/O error): other brokers lead them"
             );
         }
+    }
+
+    /// Reports the replicas that must leave the ISR and ELR while the broker runs. Called
+    /// periodically, so a failed report is repeated.
+    pub(crate) async fn report_incomplete_replicas(self: &Arc<Self>) {
+        let catalog = self.catalog();
+        let leaving = catalog.partitions().filter(|one| one.must_leave_isr());
+        let lost: Vec<_> = leaving
+            .map(|one| one.key())
+            .chain(self.blocked_by_corruption())
+            .filter(|key| self.may_leave_isr(key))
+            .collect();
+        drop(catalog);
+        if !lost.is_empty() {
+            self.runtime.mark("replica.leaves-isr");
+            let _ = self.call_controller(Call::Lost(lost), CALL_LIMIT).await;
+        }
+    }
+
+    /// Partitions that this broker leads, whose followers wait for records that are corrupt here,
+    /// and that have another live ISR or ELR member. This disk is the faulty one, so that member has
+    /// all committed records. A resignation is not enough: the longest log would be elected again.
+    fn blocked_by_corruption(&self) -> BTreeSet<(TopicId, u32)> {
+        let (state, me, catalog) = (
+            self.metadata.state(),
+            self.metadata.broker(),
+            self.catalog(),
+        );
+        let is_live = |id| id != me && state.broker(id).is_some_and(|broker| !broker.fenced);
+        let mut blocked = self.unrepaired_partitions();
+        blocked.retain(|key| {
+            let known = state.partition_by_id(*key);
+            known.is_some_and(|known| known.isr_and_elr().any(is_live))
+                && catalog
+                    .with_key(*key)
+                    .is_some_and(|one| one.stuck_at().is_some())
+        });
+        blocked
+    }
+
+    /// Whether both this and another replica are in the ISR or ELR.
+    fn may_leave_isr(&self, place: &(TopicId, u32)) -> bool {
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let known = state.partition_by_id(*place);
+        known.is_some_and(|known| known.is_in_isr_or_elr(me) && known.isr_and_elr().count() > 1)
     }
 
     /// Retries `call` until the controller has committed it, however long there is no controller.
@@ -120,7 +167,7 @@ impl<R: Runtime> Broker<R> {
 
     /// Whether another replica is in the ISR or ELR. If this replica is the only one, the partition
     /// stays offline until its disk works again.
-    fn has_other_eligible_replica(&self, place: &(TopicId, u32)) -> bool {
+    pub(crate) fn has_other_eligible_replica(&self, place: &(TopicId, u32)) -> bool {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let known = state.partition_by_id(*place);
         known.is_some_and(|known| known.isr_and_elr().any(|one| one != me))

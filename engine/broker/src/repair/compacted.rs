@@ -3,7 +3,7 @@
 //! Replicas compact alone, so there is no checksum to compare with, and the other replica may hold
 //! more or fewer records than the corrupt segment did. Its batches are accepted if both logs'
 //! compaction states allow it. Otherwise the repair is retried: the replica that is behind cleans up
-//! to the other's offset soon.
+//! to the other's offset soon. If that is the corrupt replica, it fetches its whole log again.
 
 use std::sync::Arc;
 

@@ -295,6 +295,22 @@ impl<R: Runtime> Broker<R> {
                  records are not served until a healthy replica can be copied: {why}"
             );
         }
+        if let Some(offset) = partition
+            .stuck_at()
+            .filter(|_| !self.has_other_eligible_replica(&partition.key()))
+        {
+            error!(
+                self.runtime,
+                topic = %name.topic,
+                partition = name.partition,
+                "partition {name} accepts no acks=all writes: followers cannot fetch the corrupt \
+                 record at offset {offset}, and no other replica is in the ISR or ELR. To give up \
+                 the records from there on, stop this broker, run `highwater cluster elect \
+                 {}:{} --unclean`, and start the broker again",
+                name.topic,
+                name.partition
+            );
+        }
     }
 
     /// The replicas to repair from: the other ISR members. A replica outside the ISR may have

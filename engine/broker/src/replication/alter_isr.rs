@@ -1,7 +1,6 @@
 //! AlterIsr on the leader: sends ISR changes and resignations to the controller. Kafka:
 //! AlterPartitionManager.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +72,7 @@ impl<R: Runtime> Broker<R> {
                     full_at = Some(swept);
                 }
                 self.resign_from_unwritable(is_full).await;
+                self.report_incomplete_replicas().await;
             }
             if !proposals.is_empty() {
                 self.submit_isr_changes(proposals).await;
@@ -129,18 +129,14 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Returns resignations for partitions that another live replica can lead: those that could not
-    /// be opened, those whose followers are blocked by local corruption, and with `is_full` all of
-    /// them.
+    /// be opened, and with `is_full` all of them.
     fn unwritable_resignations(&self, is_full: bool) -> Vec<IsrChange> {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let is_there =
             |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
-        let stuck = self.blocked_by_corruption();
         let catalog = self.catalog();
-        let lacks_any = |entry: &&Arc<TopicEntry<R>>| {
-            let is_stuck = stuck.iter().any(|(topic, _)| *topic == entry.id);
-            is_stuck || entry.partitions.iter().any(HostedPartition::is_offline)
-        };
+        let lacks_any =
+            |entry: &&Arc<TopicEntry<R>>| entry.partitions.iter().any(HostedPartition::is_offline);
         // A partition that resigned on its own may have lost records with its disk.
         let is_complete = |place: &HostedPartition<R>| {
             let here = place.online();
@@ -151,7 +147,7 @@ impl<R: Runtime> Broker<R> {
             let known = state.topic_by_id(entry.id);
             let known = known.iter().flat_map(|topic| &topic.partitions);
             for ((place, known), partition) in entry.partitions.iter().zip(known).zip(0..) {
-                let is_useless = place.is_offline() || stuck.contains(&(entry.id, partition));
+                let is_useless = place.is_offline();
                 let mut eligible = known.eligible.iter().filter(|_| is_useless);
                 let has_successor = known.in_sync.iter().any(is_there) || eligible.any(is_there);
                 let others = known.in_sync.iter().filter(|id| **id != me);
@@ -171,18 +167,6 @@ impl<R: Runtime> Broker<R> {
         }
         changes.truncate(CHANGES_MAX);
         changes
-    }
-
-    /// Partitions that this broker leads and whose followers wait for uncommitted records that are
-    /// corrupt here. No other replica has these records, so only a new leader can make progress.
-    fn blocked_by_corruption(&self) -> BTreeSet<PartitionKey> {
-        let unrepaired = self.unrepaired_partitions();
-        let catalog = self.catalog();
-        let is_stuck = |key: &PartitionKey| {
-            let partition = catalog.with_key(*key);
-            partition.is_some_and(|partition| partition.stuck_at().is_some())
-        };
-        unrepaired.into_iter().filter(is_stuck).collect()
     }
 
     /// Confirms with the controller that this broker still leads the partition. Sends a no-op ISR

@@ -202,8 +202,8 @@ impl<R: Runtime> Broker<R> {
                 continue;
             }
             followed.insert(key);
-            // A partition has no position while it recovers from a disk error. It notifies the
-            // ready set when it is back online.
+            // A partition has no position while it recovers from a disk error or fsyncs the leader's
+            // producer state. It notifies the ready set afterwards.
             positions.extend(partition.and_then(|partition| partition.position()));
         }
         (positions, forgotten)

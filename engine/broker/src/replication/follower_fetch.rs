@@ -281,6 +281,7 @@ impl<R: Runtime> Broker<R> {
             let Some(lacks) = lacks else { continue };
             let len = match &lacks {
                 FetchResult::Records { bytes, .. } => bytes.len(),
+                FetchResult::Producers(page) => page.snapshot.len(),
                 _ => 0,
             };
             room = room.saturating_sub(len);
@@ -338,6 +339,8 @@ mod tests {
             log_start: Offset(0),
             compaction: Default::default(),
             replicas_clean: Default::default(),
+            missing_producers: None,
+            requests_restart: false,
         };
         let mut positions = Positions::default();
         positions

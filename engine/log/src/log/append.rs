@@ -149,6 +149,9 @@ impl<R: Runtime> Log<R> {
                 requested: epoch,
             });
         }
+        if self.end() < self.compaction.state.end() {
+            self.compaction.state.restart_epoch = epoch;
+        }
         self.clamp_compaction(self.end());
         Ok(())
     }

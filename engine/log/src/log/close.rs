@@ -11,7 +11,9 @@ impl<R: Runtime> Log<R> {
     /// `None`. From then on [`Log::checkpoint`] is clean until the next append.
     pub fn close(&mut self) {
         if self.failed.is_none() {
-            self.take_snapshot();
+            if !self.producers.never_wrote() {
+                self.take_snapshot();
+            }
             // There may be space for `partition.meta` by now.
             self.meta_stalled = false;
         }
@@ -36,7 +38,9 @@ impl<R: Runtime> Log<R> {
             && point.offset == last.end
             && !self.needs_sync();
         // A corrupt snapshot only costs the next startup a replay.
-        let is_replayed = self.producers.is_empty() || self.snapshots.durable.contains(&last.end);
+        let is_replayed = self.producers.is_empty()
+            || self.producers.missing_from.is_some()
+            || self.snapshots.durable.contains(&last.end);
         LogCheckpoint {
             clean: is_whole && is_replayed && self.failed.is_none() && !self.tail_unverified,
             segment: point.segment,

@@ -74,10 +74,11 @@ impl<R: Runtime> Log<R> {
         self.config.compaction.is_some() || self.compaction.state.basis.is_some()
     }
 
-    /// Whether the log has neither batches nor producer state.
+    /// Whether the log has neither batches nor open transactions.
     #[must_use]
     pub fn is_blank(&self) -> bool {
-        self.producers.is_empty() && self.segments.iter().all(|segment| segment.is_empty())
+        self.producers.transactions.first_open().is_none()
+            && self.segments.iter().all(|segment| segment.is_empty())
     }
 
     /// The compaction state including changes that are not durable yet.
@@ -130,6 +131,7 @@ impl<R: Runtime> Log<R> {
             clean: state.clean.min(end),
             purged: state.purged.min(end),
             basis: (end > Offset::ZERO).then(|| self.epoch_end_at(end)),
+            ..state
         });
         self.awaits_sync = true;
         self.truncations += 1;

@@ -64,9 +64,10 @@ impl<R: Runtime> Log<R> {
         self.snapshots.durable.sort_unstable();
         // The log does not start at 0 and no snapshot covers the earlier records, so any producer
         // may have written.
-        // Compaction also removes the batches of expired producers.
-        let is_partial = from > Offset::ZERO && !is_empty_at_from;
-        if !loaded && (is_partial || from < self.compaction.state.end()) {
+        if !loaded && from > Offset::ZERO && !is_empty_at_from {
+            self.producers = ProducerState::unknown();
+        } else if !loaded && from < self.compaction.state.end() {
+            // Compaction removes the batches of expired producers.
             self.producers.forget_up_to(producer_state::ALL_FORGOTTEN);
         }
         if from < self.transactions_start() {
@@ -139,8 +140,12 @@ impl<R: Runtime> Log<R> {
             ))
         });
         let (from, mut producers) = newest.unwrap_or_else(|| match first {
-            Offset::ZERO if self.compaction.state.basis.is_none() => {
-                (first, ProducerState::default())
+            Offset::ZERO => {
+                let mut producers = ProducerState::default();
+                if self.compaction.state.basis.is_some() {
+                    producers.forget_up_to(producer_state::ALL_FORGOTTEN);
+                }
+                (first, producers)
             }
             _ => (first, ProducerState::unknown()),
         });
@@ -150,7 +155,7 @@ impl<R: Runtime> Log<R> {
         self.walk(from, end, |step| match step {
             Step::Batch(head) => producers.appended(head, now_ms),
             Step::Gap(_) => producers.reset(),
-            Step::Unreadable(from, end) => producers.transactions.skip_unreadable(from, end),
+            Step::Unreadable(from, end) => producers.skip_unreadable(from, end),
         })?;
         Ok(producers)
     }
@@ -184,7 +189,7 @@ impl<R: Runtime> Log<R> {
             Step::Gap(_) => producers.reset(),
             Step::Unreadable(from, end) => {
                 let from = from.max(producers_from);
-                producers.transactions.skip_unreadable(from, end);
+                producers.skip_unreadable(from, end);
             }
         })?;
         recovery.report.batches_replayed += replayed;

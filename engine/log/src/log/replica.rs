@@ -219,6 +219,9 @@ impl<R: Runtime> Log<R> {
         self.reset_segments(no, at, place.created_ms)?;
         if is_behind {
             self.clear_derived_state();
+        } else {
+            // The old log end is inside the next batch, so a snapshot there would not match.
+            self.replace_snapshots(|_| true);
         }
         Ok(true)
     }

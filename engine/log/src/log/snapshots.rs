@@ -47,12 +47,14 @@ impl<R: Runtime> Log<R> {
         !self.producers.is_empty() && self.snapshots.since_bytes >= EVERY_BYTES.max(table_bytes * 8)
     }
 
-    /// Writes a snapshot of the producer state at the log end offset.
+    /// Writes a snapshot of the producer state at the log end offset, if that state is complete. An
+    /// empty state is written too: after a deletion, recovery could not tell it from a lost one.
     pub(super) fn take_snapshot(&mut self) {
         self.snapshots.since_bytes = 0;
         let offset = self.end();
         let known = |file: &(Offset, DiskFileOf<R>)| file.0 == offset;
-        if self.producers.never_wrote()
+        if self.producers.missing_from.is_some()
+            || (offset == Offset::ZERO && self.producers.never_wrote())
             || self.snapshots.durable.contains(&offset)
             || self.snapshots.pending.iter().any(known)
         {
@@ -99,6 +101,7 @@ impl<R: Runtime> Log<R> {
         let is_whole = producer_state::decode(&content).is_some();
         if let (Ok(file), true) = (written, is_whole) {
             self.snapshots.pending.push((offset, file));
+            self.dir_dirty = true;
         }
         is_whole
     }
@@ -112,14 +115,15 @@ impl<R: Runtime> Log<R> {
             let mut offsets = log.snapshots.durable.iter().chain(pending);
             offsets.any(|offset| *offset >= start && *offset <= most)
         };
-        if self.producers.is_empty() {
+        if self.producers.missing_from.is_some() {
             return true;
         }
         // An existing snapshot is enough as soon as the high watermark has reached it.
         if !has_snapshot(self, Offset::MAX) {
             self.take_snapshot();
         }
-        has_snapshot(self, limit)
+        // On a full disk, an empty state must not keep retention from freeing space.
+        has_snapshot(self, limit) || (self.producers.is_empty() && !has_snapshot(self, Offset::MAX))
     }
 
     /// Marks the snapshots at `offsets` as durable, and removes older ones that are no longer

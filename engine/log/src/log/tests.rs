@@ -13,6 +13,7 @@ mod misdirected;
 mod model;
 mod packed;
 mod prefetch;
+mod producer_transfer;
 mod random_ops;
 mod random_truncation;
 mod recovery;

@@ -154,8 +154,9 @@ impl<R: Runtime> Log<R> {
             segment.cache_mut().aborts.take_if(|it| is_hit(&it.index));
         }
         if is_hit(&self.producers.transactions.index)
-            && let Ok(rebuilt) = self.transactions_at(self.last().start, self.end())
+            && let Ok(mut rebuilt) = self.transactions_at(self.last().start, self.end())
         {
+            rebuilt.merge_open(&self.producers.transactions);
             self.producers.transactions = rebuilt;
         }
     }

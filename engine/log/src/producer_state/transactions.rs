@@ -118,6 +118,18 @@ impl Transactions {
         self.open_from.insert(first);
     }
 
+    /// Adds the open transactions of `other`, a state at the same offset. They may have begun in
+    /// batches that this state has not seen.
+    pub(crate) fn merge_open(&mut self, other: &Self) {
+        for (producer, mut first) in other.open() {
+            if let Some(own) = self.open.remove(&producer) {
+                self.open_from.remove(&own);
+                first = first.min(own);
+            }
+            self.begin(producer, first);
+        }
+    }
+
     /// Holds the last stable offset at `first` until `marker` is committed.
     pub(crate) fn push_ended(&mut self, marker: Offset, first: Offset) {
         self.ended.push_back((marker, first));

@@ -266,3 +266,77 @@ fn a_repair_from_an_uncompacted_replica_brings_no_aborted_record() {
     world.clean(2);
     assert_eq!(world.text(2), "3:b=2");
 }
+
+#[test]
+fn an_unclean_election_of_a_replica_that_is_still_copying_restarts_the_others() {
+    let mut world = World::new(1, 3, 1 << 20);
+    world.write(None, "a=1 b=1");
+    world.catch_up(1);
+    write_segment(&mut world, &["a=lost"]);
+    world.clean(0);
+    (0..2).for_each(|_| assert!(world.fetch(2, 1)));
+    world.elect(2, true);
+    world.restart(2, TestRuntime::kill);
+    for at in [0, 1] {
+        world.catch_up(at);
+        assert_eq!(world.text(at), "1:b=1", "replica {at}");
+    }
+    world.restart(1, TestRuntime::kill);
+    assert_eq!(
+        world.at(1).with_log(Log::compaction).restart_epoch,
+        LeaderEpoch(2)
+    );
+}
+
+#[test]
+fn a_replica_that_lost_its_compaction_state_and_needs_a_repair_is_fetched_again() {
+    let mut world = World::new(1, 2, 1 << 20);
+    write_segment(&mut world, &["a=1", "a", "b=1"]);
+    world.clean_fully(&[0, 1]);
+    world.restart(1, |rt| {
+        rt.disk()
+            .remove("orders-0/partition.meta")
+            .expect("it exists");
+        rt.kill()
+    });
+    world.catch_up(1);
+    assert!(!world.repair(1, SegmentNo(0), 0));
+    assert!(world.at(1).must_leave_isr());
+    world.catch_up(1);
+    assert_eq!(world.at(1).sealed_range(SegmentNo(0)), None);
+    assert_eq!(world.text(1), "2:b=1");
+    assert!(!world.at(1).must_leave_isr());
+}
+
+/// Replica 1 has restarted its log at offset 2, inside a batch and an open transaction.
+fn follower_without_producers() -> World {
+    let mut world = World::new(1, 2, 1 << 20);
+    world.write(Some(100), "a=open");
+    world.write(Some(5), "b=1 c=1");
+    let deleted = world.at(0).delete_records(Some(Offset(2)), Duration::ZERO);
+    world.replicas[0].rt.block_on(deleted).expect("committed");
+    assert!(world.fetch(1, 1) && world.at(1).lacks_producers());
+    world
+}
+
+#[test]
+fn a_restarted_follower_keeps_the_open_transactions_of_deleted_batches() {
+    let mut world = follower_without_producers();
+    world.catch_up(1);
+    world.restart(1, TestRuntime::kill);
+    let open = world
+        .at(1)
+        .with_log(|log| log.open_transaction(ProducerId(100)));
+    assert_eq!(open, Some(Offset(0)));
+    assert!(!world.at(1).lacks_producers());
+}
+
+#[test]
+fn a_replica_without_producer_state_does_not_lead_while_the_isr_has_another_member() {
+    let world = follower_without_producers();
+    let replicas = [BrokerId(1), BrokerId(2)];
+    world
+        .at(1)
+        .apply_partition_state(&led_by(BrokerId(2), 9, &replicas));
+    assert!(!world.at(1).is_leader() && world.at(1).must_leave_isr());
+}

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
-    ProducerEpoch, ProducerId, ProducerIdAndEpoch, SaveSession, SealedReport, SegmentNo,
-    SessionInfo, SessionRequest, SessionResponse, SessionUser, SessionWill, TopicId,
+    ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, SaveSession, SealedReport,
+    SegmentNo, SessionInfo, SessionRequest, SessionResponse, SessionUser, SessionWill, TopicId,
     TransactionSequence,
 };
 
@@ -463,6 +463,14 @@ tagged!(FetchResult {
     3 OutOfRange { start, end },
     4 NotLeader,
     5 Unavailable,
+    6 Producers(page),
+    7 Restart { start, restart_epoch },
+});
+
+fields!(ProducerPage {
+    from: ProducerId,
+    next: Option<ProducerId>,
+    snapshot: Bytes,
 });
 
 fields!(Endpoint {
@@ -517,12 +525,15 @@ fields!(ReplicaPosition {
     log_start: Offset,
     compaction: CompactionState,
     replicas_clean: CleanOffsets,
+    missing_producers: Option<ProducerId>,
+    requests_restart: bool,
 });
 
 fields!(CompactionState {
     clean: Offset,
     purged: Offset,
     basis: Option<EpochEnd>,
+    restart_epoch: LeaderEpoch,
 });
 
 fields!(CleanOffsets {

@@ -7,18 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Committed;
-use crate::exemption::{Exemption, Exemptions};
 use crate::history::keyed::Fetched;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::Plan;
 
 /// Checks every Fetch response for `place`.
-pub fn check(
-    plan: &Plan,
-    exemptions: &Exemptions,
-    committed: &Committed<'_>,
-    place: TopicPartition,
-) -> Result<(), Failure> {
+pub fn check(plan: &Plan, committed: &Committed<'_>, place: TopicPartition) -> Result<(), Failure> {
     let history = committed.history;
     // By key: the offset of a tombstone that was found removed, and the response that lacked it.
     let mut purged = BTreeMap::<&str, (i64, &Fetched)>::new();
@@ -32,12 +26,7 @@ pub fn check(
         };
         for (offset, index) in &fetch.records {
             let record = &history.records[*index];
-            if record.offset != Some(*offset)
-                && !exemptions.excuses(
-                    Exemption::ProducerForgotten,
-                    plan.may_forget_producers(place),
-                )
-            {
+            if record.offset != Some(*offset) {
                 let property = "no duplicates: a record is stored only at its acknowledged offset";
                 return fail(property, *index, format!(", read at {offset}"));
             }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use super::Committed;
 use crate::check::CheckInput;
-use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 
 /// Checks the final content of every replica of `place`.
@@ -32,16 +31,6 @@ pub fn check(
         let Some(key) = keys.find(|key| found.get(*key) != expected.get(*key)) else {
             continue;
         };
-        // A record that was never acknowledged, or stored twice, has no known place in the order.
-        let is_unordered = |(offset, index): &(i64, usize)| {
-            let record = &history.records[*index];
-            record.key == *key && record.offset != Some(*offset)
-        };
-        let is_forgotten =
-            evidence.plan.may_forget_producers(place) && content.records.iter().any(is_unordered);
-        if (evidence.exemptions).excuses(Exemption::ProducerForgotten, is_forgotten) {
-            continue;
-        }
         let [found, expected] = [&found, &expected].map(|table| {
             let index = table.get(key);
             index.map_or("no value".to_owned(), |index| history.describe(*index))

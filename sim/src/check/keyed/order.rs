@@ -3,18 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::exemption::{Exemption, Exemptions};
 use crate::history::keyed::KeyedHistory;
 use crate::history::{Failure, TopicPartition};
-use crate::plan::Plan;
 
 /// Checks the acknowledgements of `place`, including those of aborted records.
-pub fn check(
-    plan: &Plan,
-    exemptions: &Exemptions,
-    history: &KeyedHistory,
-    place: TopicPartition,
-) -> Result<(), Failure> {
+pub fn check(history: &KeyedHistory, place: TopicPartition) -> Result<(), Failure> {
     let (mut by_offset, mut last_of_writer) = (BTreeMap::new(), BTreeMap::new());
     for (index, record) in history.records.iter().enumerate() {
         let Some(offset) = record.offset.filter(|_| record.place == place) else {
@@ -31,12 +24,7 @@ pub fn check(
             );
         }
         let last = last_of_writer.insert(record.writer, (offset, index));
-        if let Some((_, other)) = last.filter(|(last, _)| *last > offset)
-            && !exemptions.excuses(
-                Exemption::ProducerForgotten,
-                plan.may_forget_producers(place),
-            )
-        {
+        if let Some((_, other)) = last.filter(|(last, _)| *last > offset) {
             return fail(
                 "producer ordering: idempotent writes are stored in send order",
                 other,

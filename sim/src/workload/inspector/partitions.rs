@@ -275,16 +275,13 @@ impl Inspector {
         {
             return Ok(());
         }
-        let may_forget = workload.may_lack_producers(place);
         for (id, (epoch, sequence)) in acked.into_iter().flatten() {
             let listed = part
                 .active_producers
                 .iter()
                 .find(|one| one.producer_id.0 == id);
             let last = listed.map(|one| (one.producer_epoch, one.last_sequence));
-            let is_known = last >= Some((epoch.into(), sequence))
-                || (workload.exemptions).excuses(Exemption::ProducerForgotten, may_forget)
-                || self.may_have_lost(place);
+            let is_known = last >= Some((epoch.into(), sequence)) || self.may_have_lost(place);
             self.expect(is_known, || {
                 format!(
                     "{API} on broker {broker} for {place} lacks the acknowledged sequence number \

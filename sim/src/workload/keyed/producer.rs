@@ -238,13 +238,7 @@ impl KeyedProducer {
         if crate::workload::deposed::excuses_produce(workload, broker, place, sent) {
             return false;
         }
-        let (exemptions, may_forget) = (
-            &workload.exemptions,
-            workload.plan.may_forget_producers(place),
-        );
-        if !exemptions.excuses(Exemption::LogRolledBack, workload.may_lose(place))
-            && !exemptions.excuses(Exemption::ProducerForgotten, may_forget)
-        {
+        if !(workload.exemptions).excuses(Exemption::LogRolledBack, workload.may_lose(place)) {
             let record = workload
                 .history
                 .borrow()

@@ -17,7 +17,7 @@ use crate::exemption::Exemption;
 use crate::history::clients::Expected;
 use crate::history::{Failure, History, SentRecord, TopicPartition};
 use crate::workload::records::{ProducerSequence, encode};
-use crate::workload::{Phase, Workload, deposed, is_retriable};
+use crate::workload::{Phase, deposed, is_retriable};
 
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 
@@ -58,17 +58,6 @@ impl AckedEpochs {
     }
 }
 
-impl Workload {
-    /// Whether the leader of `place` may lack the state of a producer whose records were deleted:
-    /// it replicated the log after that, or its producer snapshots were made unreadable along with
-    /// its checkpoint (docs/guarantees.md).
-    pub(in crate::workload) fn may_lack_producers(&self, place: TopicPartition) -> bool {
-        let has_lost_snapshots = !self.history.borrow().corrupt_checkpoints.is_empty();
-        self.plan.may_forget_producers(place)
-            || has_lost_snapshots && self.may_advance_log_start(place)
-    }
-}
-
 impl Producer {
     /// Between two rounds, sometimes starts a new epoch or sends a batch of an old one.
     pub(super) async fn vary_epoch(&mut self) {
@@ -98,7 +87,6 @@ impl Producer {
             for batch in lane.batches.drain(..) {
                 history.abandon(*place, batch.index..batch.index + batch.count);
             }
-            lane.acknowledged = None;
         }
         drop(history);
         if self.plan.epoch_bump_percent > 0 {
@@ -149,7 +137,7 @@ impl Producer {
     fn on_new_id(&mut self, id: i64, epoch: i16) {
         self.id = Some((id, epoch));
         for lane in self.queues.values_mut() {
-            (lane.next_sequence, lane.acknowledged) = (0, None);
+            lane.next_sequence = 0;
         }
         let is_new = self.workload.history.borrow_mut().producer_ids.insert(id);
         if !is_new {
@@ -206,10 +194,9 @@ impl Producer {
     fn pick_fenced_epoch(&mut self) -> Option<(TopicPartition, ProducerSequence)> {
         let nth = self.rng.next_u64() as usize % self.queues.len();
         let (place, lane) = self.queues.iter().nth(nth)?;
-        let may_forget = self.workload.may_lack_producers(*place)
-            || self
-                .workload
-                .may_lose_since(*place, lane.epochs.fenced_at_ms);
+        let may_forget = self
+            .workload
+            .may_lose_since(*place, lane.epochs.fenced_at_ms);
         Some((*place, lane.epochs.fenced.filter(|_| !may_forget)?))
     }
 

@@ -8,7 +8,6 @@ use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::mutant::Mutant;
-use crate::node::Node;
 use crate::timeline::ProduceResult;
 use crate::workload::{deposed, is_retriable};
 
@@ -90,10 +89,6 @@ impl Producer {
                 self.workload.record_ack(broker, place, end);
             }
             lane.batches.remove(at);
-            lane.acked_out_of_order = at > 0;
-            if at == 0 {
-                lane.acknowledged = (base_offset >= 0).then_some(base_offset + count as i64);
-            }
             let what =
                 format!("{place}: batch of {count} acked at offset {base_offset}, error {code}");
             self.workload.log(&self.name, what);
@@ -120,32 +115,13 @@ impl Producer {
                 self.workload.marks.add("workload.out-of-order-in-flight");
             }
             if at == 0 && self.plan.idempotent {
-                // A replica that replicated from the log start offset has no state for producers
-                // whose records were deleted. As the leader it may accept a later batch first,
-                // which makes this one out of order (KIP-360).
-                let log_start = self.workload.cluster.log_start(broker, place);
-                let is_there = |end: i64| log_start.is_some_and(|start| start < end);
-                let nodes = self.workload.cluster.nodes();
-                let starts = |node: &Node| self.workload.cluster.log_start(node.number(), place);
-                let is_shorter = nodes.iter().filter_map(starts).any(|start| start > 0);
-                let is_forgotten = (lane.batches.len() > 1 || lane.acked_out_of_order)
-                    && is_shorter
-                    && !self.workload.cluster.is_single_node()
-                    && self.workload.may_advance_log_start(place)
-                    && !lane.acknowledged.is_some_and(is_there);
                 // After a suspend, a broker considers itself the leader until its next heartbeat.
                 let (_, sent) = self.route.last_answered();
                 let is_old = self.workload.plan.suspends()
                     && deposed::excuses_produce(&self.workload, broker, place, sent);
                 let may_lose = self.workload.may_lose(place);
                 let excuses = |why, applies| self.workload.exemptions.excuses(why, applies);
-                if excuses(Exemption::LogRolledBack, may_lose)
-                    || excuses(Exemption::ProducerForgotten, is_forgotten)
-                    || is_old
-                {
-                    if !may_lose {
-                        self.workload.marks.add("workload.producer-forgotten");
-                    }
+                if excuses(Exemption::LogRolledBack, may_lose) || is_old {
                     self.restart_sequences();
                     return false;
                 }

@@ -40,6 +40,8 @@ fn truncate_and_append(
         Ok(Offset(cut)),
         "{what}"
     );
+    // A replica completes its producer state before it appends.
+    log.accept_producer_loss();
     append_branch(log, "new", 2, cut + 3);
     sync(rt, log);
     let checkpoint = log.checkpoint();

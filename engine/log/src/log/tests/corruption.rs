@@ -253,7 +253,7 @@ fn a_corrupt_version_in_the_newest_segment_is_not_a_newer_format() {
 fn a_partition_meta_of_a_newer_release_is_rejected() {
     let rt = TestRuntime::new(1);
     drop(create(&rt));
-    let mut out = crate::coding::begin(*b"HWPM", 4);
+    let mut out = crate::coding::begin(*b"HWPM", 5);
     out.extend_from_slice(b"whatever");
     let file = rt
         .disk()
@@ -264,7 +264,7 @@ fn a_partition_meta_of_a_newer_release_is_rejected() {
     let file = "orders-0/partition.meta".to_owned();
     assert_eq!(
         error,
-        Some(crate::LogError::UnsupportedFormat { file, version: 4 })
+        Some(crate::LogError::UnsupportedFormat { file, version: 5 })
     );
 }
 

@@ -261,6 +261,7 @@ impl Run {
         let (log, report) = opened.unwrap_or_else(|error| panic!("{}: {error}", self.what()));
         self.trace.push(format!("open ({report})"));
         self.log = log;
+        self.complete_producers();
         assert_eq!(report.missing, None, "{}", self.what());
         assert_eq!(clean, report.clean, "{}", self.what());
         let what = self.what();

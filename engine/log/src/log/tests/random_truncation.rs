@@ -59,6 +59,15 @@ impl Run {
         self.seed % 3 == 0
     }
 
+    /// Completes the producer state, as a replica does before it appends. Crashes and truncations of
+    /// uncommitted records must not lose it: the replica would leave the ISR.
+    pub fn complete_producers(&mut self) {
+        if !self.truncates_committed() {
+            assert_eq!(self.log.missing_producers(), None, "{}", self.what());
+        }
+        self.log.accept_producer_loss();
+    }
+
     pub fn truncate(&mut self) {
         let mut from = self.model.start.max(self.model.limit);
         if self.truncates_committed() {
@@ -71,6 +80,7 @@ impl Run {
         };
         let end = end.unwrap_or_else(|error| panic!("{}: {error}", self.what()));
         self.trace.push(format!("truncate {to}"));
+        self.complete_producers();
         self.model.truncate(to);
         assert_eq!(end.0, self.model.end, "{}", self.what());
         self.model.check(&self.log, &self.what());
@@ -89,6 +99,7 @@ impl Run {
             .reset_to(Offset(to), self.now_ms)
             .unwrap_or_else(|error| panic!("{}: {error}", self.what()));
         self.trace.push(format!("restart {to}"));
+        self.complete_producers();
         self.model.restart(to);
         self.forget_sequences();
     }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use highwater_types::{
     BrokerId, CleanOffsets, CompactionState, EndTransaction, EpochEnd, FetchResult, IsrChange,
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, SealedReport, SegmentNo,
-    TopicId, TransactionSequence,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, SealedReport,
+    SegmentNo, TopicId, TransactionSequence,
 };
 
 use super::super::*;
@@ -27,6 +27,7 @@ const COMPACTION: CompactionState = CompactionState {
         epoch: LeaderEpoch(3),
         end_offset: Offset(45),
     }),
+    restart_epoch: LeaderEpoch(2),
 };
 
 const REPLICAS_CLEAN: CleanOffsets = CleanOffsets {
@@ -48,6 +49,8 @@ fn position() -> ReplicaPosition {
         log_start: Offset(7),
         compaction: COMPACTION,
         replicas_clean: REPLICAS_CLEAN,
+        missing_producers: Some(ProducerId(9)),
+        requests_restart: true,
     }
 }
 
@@ -175,6 +178,15 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         out_of_range,
         FetchResult::NotLeader,
         FetchResult::Unavailable,
+        FetchResult::Producers(ProducerPage {
+            from: ProducerId(9),
+            next: Some(ProducerId(12)),
+            snapshot: Bytes::from_static(b"snapshot"),
+        }),
+        FetchResult::Restart {
+            start: Offset(7),
+            restart_epoch: LeaderEpoch(2),
+        },
     ];
     let rejected = |rejection| reply(Reply::Rejected(rejection));
     vec![
@@ -454,6 +466,7 @@ fn list<T>(draw: &mut Draw, one: impl Fn(&mut Draw) -> T) -> Vec<T> {
 
 fn any_compaction(draw: &mut Draw) -> CompactionState {
     CompactionState {
+        restart_epoch: epoch(draw),
         clean: offset(draw),
         purged: offset(draw),
         basis: draw.one_in(2).then(|| EpochEnd {
@@ -480,6 +493,8 @@ fn any_position(draw: &mut Draw) -> ReplicaPosition {
             lowest: offset(draw),
             highest: offset(draw),
         },
+        missing_producers: draw.one_in(2).then(|| ProducerId(offset(draw).wire())),
+        requests_restart: draw.one_in(2),
     }
 }
 

@@ -1,0 +1,101 @@
+//! Copies the producer state from the leader's log to a follower's log that cannot derive it from
+//! its own snapshots and batches (`docs/format/log.md`).
+
+use highwater_runtime::Runtime;
+use highwater_types::{Offset, ProducerId, ProducerPage};
+
+use super::Log;
+use crate::producer_state::{self, Transactions};
+
+impl<R: Runtime> Log<R> {
+    /// The first producer id whose state this log may lack; `None` if the state is complete.
+    #[must_use]
+    pub fn missing_producers(&self) -> Option<ProducerId> {
+        self.producers.missing_from
+    }
+
+    /// Whether a power loss before the next sync job would lose producer state.
+    #[must_use]
+    pub fn has_unsynced_producers(&self) -> bool {
+        self.segments[0].start > Offset::ZERO
+            && self.snapshots.durable.is_empty()
+            && !self.snapshots.pending.is_empty()
+    }
+
+    /// Declares the producer state complete, because no replica can supply the rest. A producer
+    /// without state may continue at any sequence number. Durable after the next sync job.
+    pub fn accept_producer_loss(&mut self) {
+        if self.producers.missing_from.take().is_some() && self.failed.is_none() {
+            self.take_snapshot();
+        }
+    }
+
+    /// Returns the state of up to `count_max` producers from the id `from` on, as of `offset`, which
+    /// must be in the log. Returns `None` if it cannot be rebuilt there: the follower must fetch
+    /// more records first. The state at the log end is always available.
+    pub fn read_producers(
+        &mut self,
+        offset: Offset,
+        from: ProducerId,
+        count_max: usize,
+    ) -> Option<ProducerPage> {
+        let mut rebuilt = None;
+        if offset < self.end() && !self.producers.is_empty() {
+            let first = self.segments[0].start;
+            if first == Offset::ZERO || self.ensure_snapshot_covers(first, offset) {
+                rebuilt = self.producers_at(offset, 0, |_| true).ok();
+            }
+            if rebuilt.as_ref().is_none_or(|it| it.missing_from.is_some()) {
+                // Under load a follower may never be at the log end, but it passes a snapshot.
+                self.ensure_snapshot_covers(Offset(offset.0 + 1), Offset::MAX);
+                return None;
+            }
+        }
+        let state = rebuilt.as_ref().unwrap_or(&self.producers);
+        let (page, next) = state.page(from, count_max, &self.producers);
+        let snapshot = producer_state::encode(&page, offset, 0);
+        Some(ProducerPage {
+            from,
+            next,
+            snapshot,
+        })
+    }
+
+    /// Merges a page of the leader's producer state. After the last page the state is complete, and
+    /// the next sync job makes it durable. Returns false if the page must be requested again: it is
+    /// stale or corrupt, or no snapshot could be written.
+    #[must_use]
+    pub fn install_producers(&mut self, page: &ProducerPage, now_ms: i64) -> bool {
+        let end = self.end();
+        let is_wanted = self.failed.is_none() && self.missing_producers() == Some(page.from);
+        let snapshot = producer_state::decode(&page.snapshot);
+        let Some(mut snapshot) = snapshot.filter(|it| is_wanted && it.offset == end) else {
+            return false;
+        };
+        if end < self.transactions_start() {
+            // The transactions have ended, and compaction may have removed their markers.
+            snapshot.producers.transactions = Transactions::default();
+        }
+        self.producers
+            .merge_page(snapshot.producers, (page.from, page.next), now_ms);
+        if page.next.is_some() {
+            return true;
+        }
+        let first = self.segments[0].start;
+        self.replace_snapshots(|offset| *offset < first || *offset >= end);
+        self.missing_producers().is_none()
+    }
+
+    /// Replaces the snapshots that satisfy `is_stale` with one at the log end. If that cannot be
+    /// written, the producer state counts as missing.
+    pub(super) fn replace_snapshots(&mut self, is_stale: impl Fn(&Offset) -> bool) {
+        self.drop_snapshots(is_stale);
+        // A sync job in progress may hold an earlier file with the same name.
+        self.truncations += 1;
+        self.take_snapshot();
+        let end = self.end();
+        if end > Offset::ZERO && self.snapshots.pending.iter().all(|it| it.0 != end) {
+            self.producers.missing_from = Some(ProducerId(0));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Restarts a follower's compacted log that cannot be combined with the leader's (ADR 23).
+//!
+//! ```text
+//!  repair impossible, or      the leader stops     out of the ISR     the follower discards
+//!  another `restart_epoch` --> counting it -------> and ELR ---------> its log and fetches it again
+//! ```
+//! The leader gives the order, because only it knows that no ISR expansion is in flight.
+
+use std::sync::Arc;
+
+use highwater_runtime::{Runtime, warn};
+use highwater_types::{BrokerId, CompactionState, LeaderEpoch, Offset, ReplicaPosition};
+
+use crate::Partition;
+use crate::follower::REFETCH_BACKOFF;
+use crate::partition::State;
+use crate::role::Role;
+
+impl<R: Runtime> Partition<R> {
+    /// Whether this replica waits to be removed from the ISR and ELR: it must discard its log, or
+    /// it was elected without the producer state.
+    pub fn must_leave_isr(&self) -> bool {
+        let state = self.lock();
+        let has_resigned = matches!(state.role, Role::Resigned { .. });
+        state.cleaning.requests_restart || (has_resigned && state.log.missing_producers().is_some())
+    }
+
+    /// Applies [`highwater_types::FetchResult::Restart`], unless it was applied before.
+    pub(crate) fn restart_log(
+        self: &Arc<Self>,
+        state: &mut State<R>,
+        start: Offset,
+        restart_epoch: LeaderEpoch,
+    ) {
+        let (mark, why) = if state.cleaning.requests_restart {
+            (
+                "replica.unrepairable-restarted",
+                "a corrupt segment cannot be repaired from the other replicas' compacted logs",
+            )
+        } else if state.log.compaction().restart_epoch != restart_epoch {
+            (
+                "replica.restarted-after-unclean",
+                "the log may have values that were lost in an unclean leader election",
+            )
+        } else {
+            return self.notify_after(REFETCH_BACKOFF);
+        };
+        if self.discard_log(state, start, why) {
+            self.runtime.mark(mark);
+            let own = state.log.pending_compaction();
+            state.log.adopt_compaction(CompactionState {
+                restart_epoch,
+                ..own
+            });
+        }
+    }
+
+    /// Discards the log in order to fetch it again from `start`. Returns whether that succeeded.
+    pub(crate) fn discard_log(
+        self: &Arc<Self>,
+        state: &mut State<R>,
+        start: Offset,
+        why: &str,
+    ) -> bool {
+        let (end, is_blank) = (state.log.end(), state.log.is_blank());
+        if !self.truncate_fully_and_start_at(state, start) {
+            return false;
+        }
+        state.end_before_loss = state.end_before_loss.max(Some(end));
+        (state.lost_from, state.lost_end_from) = (None, None);
+        state.cleaning.requests_restart = false;
+        if !is_blank {
+            warn!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = state.epoch.0,
+                "partition {}: {why}; discarded the log, which ended at offset {end}, and fetching \
+                 it again from offset {start}",
+                self.name()
+            );
+        }
+        true
+    }
+}
+
+impl<R: Runtime> State<R> {
+    /// Whether the follower `broker` at `position` must discard its log now. A member of the ISR or
+    /// ELR never does; its `restart_epoch` differs only if a `partition.meta` was lost.
+    pub(crate) fn must_restart(&self, broker: BrokerId, position: &ReplicaPosition) -> bool {
+        let Role::Leading(leader_state) = &self.role else {
+            return false;
+        };
+        let differs = position.compaction.restart_epoch != self.log.compaction().restart_epoch;
+        (differs || position.requests_restart)
+            && leader_state.maximal_isr().all(|member| member != broker)
+            && !leader_state.isr_state().eligible.contains(&broker)
+    }
+}
