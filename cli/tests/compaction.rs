@@ -19,7 +19,7 @@ fn dump_once(dir: &str, is_so: impl Fn(&str) -> bool) -> String {
 }
 
 #[test]
-fn a_log_that_ends_in_a_placeholder_is_consumed_and_verified_despite_a_merged_file() {
+fn a_log_with_a_placeholder_is_consumed_and_verified_despite_a_merged_file() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(dir.path(), &["-c", "log.cleaner.backoff.ms=50"]);
     let root = dir.path().join("data");
@@ -30,6 +30,8 @@ fn a_log_that_ends_in_a_placeholder_is_consumed_and_verified_despite_a_merged_fi
     dump_once(&logs, |dump| dump.contains("segment 1"));
     run_with_input(&["produce", "t", "-b", &b], "no key\n");
     dump_once(&logs, |dump| dump.contains("starts at offset 3"));
+    run_with_input(&["produce", "t", "-b", &b], "last\n");
+    dump_once(&logs, |dump| dump.contains("starts at offset 4"));
     let merged = fs::read(&second).expect("it exists");
     stdout_of(&[
         "topic",
@@ -45,7 +47,7 @@ fn a_log_that_ends_in_a_placeholder_is_consumed_and_verified_despite_a_merged_fi
     });
 
     let consumed = stdout_of(&["consume", "t", "--offset", "start", "--exit", "-b", &b]);
-    assert_eq!(consumed, "2\n");
+    assert_eq!(consumed, "2\nlast\n");
     broker.stop();
     // A power loss can restore the file.
     fs::write(&second, merged).expect("the directory exists");

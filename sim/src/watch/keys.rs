@@ -57,6 +57,8 @@ pub struct KeyIndex {
     open: BTreeMap<ProducerId, Vec<(Vec<u8>, RecordSummary)>>,
     /// The offset of some record that is aborted, or superseded by a committed one.
     pub first_obsolete: Option<u64>,
+    /// The base offset of the log's last committed batch, if that was read.
+    last_batch: Option<u64>,
 }
 
 impl KeyIndex {
@@ -66,9 +68,13 @@ impl KeyIndex {
             partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
         let (disk, dir) = (node.disk(), partition.name().to_string());
         let start = partition.offsets().start.0;
+        let committed = partition.offsets().high_watermark;
         let (mut keys, cursor) = (Self::default(), &mut Cursor::at(start));
         read_batches(&disk, &dir, &segments, seed, cursor, end, |_, batch| {
             keys.add(batch, start);
+            if batch.head.end_offset() == committed {
+                keys.last_batch = Some(batch.head.base_offset().0);
+            }
         });
         keys
     }
@@ -109,10 +115,12 @@ impl KeyIndex {
         self.first_obsolete.get_or_insert(record.offset);
     }
 
-    /// The lowest offset of a committed tombstone that is the newest record of its key.
+    /// The lowest offset of a committed tombstone that is the newest record of its key, except in
+    /// the log's last batch, where tombstones stay.
     pub fn first_tombstone(&self) -> Option<u64> {
         let tombstones = self.newest.values().filter(|one| one.is_tombstone);
-        tombstones.map(|record| record.offset).min()
+        let first = tombstones.map(|record| record.offset).min();
+        first.filter(|first| self.last_batch.is_none_or(|last| *first < last))
     }
 
     /// Describes a key whose value differs in `other`. Records below `start` are ignored.

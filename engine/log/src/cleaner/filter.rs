@@ -13,8 +13,10 @@ use crate::AbortedTransaction;
 pub(crate) struct Rules {
     /// Records from this offset on are kept, because the map does not cover them.
     pub(crate) end: Offset,
-    /// Tombstones and markers below this offset are removed once their delete horizon has passed.
+    /// The batches below this offset lose their tombstones and markers at their delete horizon.
     pub(crate) purge_below: Offset,
+    /// The record at this offset is kept, even without a key.
+    pub(crate) last_committed: Offset,
     pub(crate) now_ms: i64,
     /// The delete horizon of a batch that has none yet.
     pub(crate) delete_horizon: i64,
@@ -111,7 +113,7 @@ impl Filter<'_> {
             }
             // The frame of a marker has a null value too.
             if frame.value.is_none() {
-                if is_expired && frame.offset < rules.purge_below {
+                if is_expired && head.end_offset() <= rules.purge_below {
                     tally.purged = frame.offset.plus(1);
                     continue;
                 }
@@ -119,7 +121,7 @@ impl Filter<'_> {
                     (head.end_offset() <= rules.horizon_below).then_some(rules.delete_horizon);
                 delete_horizon = facts.delete_horizon.or(first);
                 // Without a horizon, a pass is due as soon as the batch can get one.
-                let due = delete_horizon.map_or((head.last_offset(), 0), |it| (frame.offset, it));
+                let due = (head.last_offset(), delete_horizon.unwrap_or(0));
                 tally.first_tombstone.get_or_insert(due);
             }
             survivors.push(frame);
@@ -142,7 +144,8 @@ impl Filter<'_> {
     /// written before the topic was compacted, is removed.
     fn is_newest(&self, frame: &FrameView<'_>) -> bool {
         let newest = |key| self.map.get(key).is_none_or(|it| it <= frame.offset);
-        frame.offset >= self.rules.end || frame.key.is_some_and(newest)
+        frame.offset >= self.rules.end.min(self.rules.last_committed)
+            || frame.key.is_some_and(newest)
     }
 
     fn is_in_window(&self, head: &BatchHead) -> bool {

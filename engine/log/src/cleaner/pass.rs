@@ -55,7 +55,7 @@ pub struct Tally {
     pub records_after: u64,
     /// The offset after the last tombstone or marker that was removed; 0 if none was.
     pub purged: Offset,
-    /// The offset and delete horizon of the first tombstone or marker that was kept.
+    /// The last offset and delete horizon of the first batch that kept a tombstone or marker.
     pub first_tombstone: Option<(Offset, i64)>,
 }
 

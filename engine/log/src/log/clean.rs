@@ -31,6 +31,15 @@ pub struct CleanLimits {
     pub now_ms: i64,
 }
 
+impl CleanLimits {
+    /// The record or marker at this offset is never removed: many consumers know that they have
+    /// reached the end only when they get it. In Kafka it is in the active segment, whereas an idle
+    /// log rolls here.
+    fn last_committed(&self) -> Offset {
+        Offset(self.committed.0.saturating_sub(1))
+    }
+}
+
 /// The range that is due for cleaning.
 struct Due {
     dirty_from: Offset,
@@ -60,6 +69,7 @@ impl<R: Runtime> Log<R> {
         let rules = Rules {
             end: due.end,
             purge_below: self.purge_below(limits),
+            last_committed: limits.last_committed(),
             now_ms: limits.now_ms,
             delete_horizon: limits.now_ms.saturating_add(retention_ms),
             horizon_below: match limits.is_replicated {
@@ -158,7 +168,8 @@ impl<R: Runtime> Log<R> {
     }
 
     fn purge_below(&self, limits: &CleanLimits) -> Offset {
-        limits.replicas.lowest.min(self.compaction().clean)
+        let clean = limits.replicas.lowest.min(self.compaction().clean);
+        clean.min(limits.last_committed())
     }
 
     /// The sealed segments that have records at or above the log start offset.

@@ -25,8 +25,8 @@ pub(super) struct Compaction {
     pub(super) published: Option<CompactionState>,
     /// The state that the sync job in progress writes, if any.
     pub(super) in_flight: Option<CompactionState>,
-    /// The offset and delete horizon of the first tombstone or marker below `state.clean`. A pass is
-    /// due when it may be removed.
+    /// The last offset and delete horizon of the first batch with a tombstone or marker below
+    /// `state.clean`. A pass is due when that may be removed.
     pub(super) first_tombstone: Option<(Offset, i64)>,
     /// Replaced whenever a pass in progress becomes invalid.
     pub(super) version: Arc<()>,
@@ -180,7 +180,8 @@ impl<R: Runtime> Log<R> {
     /// only empty batches.
     #[must_use]
     pub fn skip_removed(&self, mut from: Offset, limit: Offset) -> Offset {
-        while from < self.compaction.state.end() {
+        // A log that was imported from Kafka has placeholders before its first pass.
+        while from < self.compaction.state.end() || self.config.compaction.is_some() {
             // The read that follows reports any error.
             let Ok(found) = self.seek(&self.segments[self.segment_at(from)], from) else {
                 break;

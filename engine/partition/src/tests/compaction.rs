@@ -36,22 +36,40 @@ fn a_pass_keeps_the_newest_record_of_each_key_and_merges_sealed_segments() {
 #[test]
 fn a_tombstone_goes_after_its_delete_horizon_unless_cleaning_is_paused() {
     let mut world = World::new(1, 1, 1 << 20);
-    write_segment(&mut world, &["a=1 b=1", "a"]);
+    write_segment(&mut world, &["a=1", "a", "b=1"]);
     world.clean(0);
     world.advance(DELETE_RETENTION / 2);
     assert_eq!(world.clean(0), None);
     world.advance(DELETE_RETENTION / 2);
     let pause = world.at(0).pause_cleaning();
-    assert_eq!((world.clean(0), world.text(0)), (None, "1:b=1 2:a".into()));
+    assert_eq!((world.clean(0), world.text(0)), (None, "1:a 2:b=1".into()));
     drop(pause);
     world.clean(0);
-    assert_eq!(world.text(0), "1:b=1");
+    assert_eq!(world.text(0), "2:b=1");
+}
+
+#[test]
+fn the_last_marker_stays_on_every_replica_until_a_record_follows_it() {
+    for replicas in [&[0][..], &[0, 1]] {
+        let mut world = World::new(1, replicas.len(), 1 << 20);
+        world.write(Some(100), "a=1");
+        world.end_transaction(100, true);
+        world.roll();
+        for purged in [0, 2] {
+            world.clean_fully(replicas);
+            for at in replicas {
+                let state = world.at(*at).with_log(Log::compaction);
+                assert_eq!((state.clean.0, state.purged.0), (2, purged));
+            }
+            world.write(None, "b=1");
+        }
+    }
 }
 
 #[test]
 fn a_pause_that_begins_during_a_pass_keeps_the_tombstones() {
     let mut world = World::new(1, 1, 1 << 20);
-    write_segment(&mut world, &["a"]);
+    write_segment(&mut world, &["a", "b=1"]);
     world.clean(0);
     world.advance(DELETE_RETENTION);
     let (rt, partition) = (&world.replicas[0].rt, world.at(0));
@@ -64,7 +82,7 @@ fn a_pause_that_begins_during_a_pass_keeps_the_tombstones() {
     });
     assert_eq!(
         (result, world.text(0)),
-        (Err(CleanError::Changed), "0:a".into())
+        (Err(CleanError::Changed), "0:a 1:b=1".into())
     );
 }
 
@@ -159,7 +177,7 @@ fn a_read_of_one_byte_from_any_offset_reaches_the_next_record() {
     (0..9).for_each(|_| world.write(Some(5), "a=old"));
     write_segment(&mut world, &["a=new", "b"]);
     world.clean_fully(&[0]);
-    assert_eq!(world.text(0), "0:keep=1 12:a=new");
+    assert_eq!(world.text(0), "0:keep=1 12:a=new 13:b");
     let budget = ReadBudget {
         max_bytes: 1,
         at_least_one: true,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use highwater_metadata::ConfigsChange;
 use highwater_metadata::state::ConfigOp;
-use highwater_protocol_kafka::batch::WireBatch;
+use highwater_protocol_kafka::batch::{self, WireBatch};
 use highwater_protocol_kafka::message::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -182,7 +182,8 @@ fn a_tombstone_stays_while_a_broker_is_down_and_a_replaced_disk_copies_the_resul
             partition(&nodes[0], "t").in_sync.len() == 2
         })
         .await;
-        write(&world, &nodes, "a c=1").await;
+        write(&world, &nodes, "a").await;
+        write(&world, &nodes, "c=1").await;
         world.sleep(PASSES).await;
         assert_eq!(offsets(&world, &nodes[0]).await, [1, 2, 3]);
 
@@ -252,5 +253,56 @@ fn metrics_show_the_dirty_ratio_before_a_pass_and_the_bytes_after_it() {
         let bytes = [Metric::CompactionRead, Metric::CompactionWritten];
         let [read, written] = bytes.map(|it| after.get(it, &[]));
         assert!(0 < written && written < read, "{written} of {read}");
+    });
+}
+
+/// The number of records in each batch of one Fetch response.
+async fn batch_sizes(client: &mut Client, from: i64) -> Vec<usize> {
+    client.send_fetch("t", from, 100).await;
+    let records = client.fetched().await.records.expect("records");
+    let batches = batch::read(&records).expect("valid batches");
+    batches.iter().map(|it| it.records.len()).collect()
+}
+
+#[test]
+fn a_response_has_no_empty_batches_for_the_removed_ones_of_an_idempotent_producer() {
+    // The larger response is streamed, and one of its windows has only placeholders.
+    for value_len in [1, 300 << 10] {
+        let world = TestRuntime::new(43);
+        world.block_on(async {
+            let nodes = three_with_policy(&world, "compact").await;
+            let mut client = client_of_leader(&world, &nodes, "t").await;
+            for (key, sequence) in ["x", "a", "a", "a"].into_iter().zip(0..) {
+                let mut batch = keyed(&format!("{key}={}", "v".repeat(value_len)));
+                (batch.producer_id, batch.producer_epoch) = (7, 0);
+                batch.base_sequence = sequence;
+                assert_eq!(client.produce("t", &batch).await.error_code, 0);
+            }
+            world.sleep(PASSES / 3).await;
+            write(&world, &nodes, "z=1").await;
+            for (from, sizes) in [(0, &[1, 1][..]), (1, &[1]), (4, &[1])] {
+                assert_eq!(batch_sizes(&mut client, from).await, sizes, "from {from}");
+            }
+        });
+    }
+}
+
+#[test]
+fn the_last_tombstone_of_an_idle_topic_stays_until_a_record_follows_it() {
+    let world = TestRuntime::new(44);
+    world.block_on(async {
+        let nodes = three_with_policy(&world, "compact").await;
+        configure(&world, &nodes, &[("delete.retention.ms", "500")]).await;
+        for record in ["a=1", "b=1", "b"] {
+            write(&world, &nodes, record).await;
+        }
+        world.sleep(PASSES).await;
+        for node in &nodes {
+            assert_eq!(offsets(&world, node).await, [0, 2]);
+        }
+        write(&world, &nodes, "c=1").await;
+        world.sleep(PASSES).await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        assert_eq!(client.read("t", 0).await, [0, 3].map(|it| (it, "1".into())));
     });
 }

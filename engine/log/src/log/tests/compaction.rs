@@ -160,7 +160,8 @@ fn a_value_that_only_one_compacted_replica_has_is_a_difference() {
     let disks = [(1, "a"), (2, "b")].map(|(seed, deleted)| {
         let rt = TestRuntime::new(seed);
         let mut log = create_compacted(&rt, None);
-        write(&mut log, None, &format!("a=1 {deleted} c=1"));
+        write(&mut log, None, &format!("a=1 {deleted}"));
+        write(&mut log, None, "c=1");
         log.roll(NOW_MS).expect("space");
         clean(&rt, &mut log, NOW_MS);
         clean(&rt, &mut log, NOW_MS + 500);

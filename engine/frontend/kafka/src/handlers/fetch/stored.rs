@@ -3,6 +3,9 @@
 //! A response declares its length first, and the batch headers give that length (`wire_len`). So a
 //! large read encodes only its first batch, and notes the others in a [`Remainder`]. The remainder
 //! holds offsets, never a view of the file, so the log may be truncated while a client is slow.
+//!
+//! Placeholders are omitted, because some clients cannot decode an empty batch among others. Only a
+//! read that has nothing else returns one, which moves the consumer past the removed offsets.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use highwater_partition::Partition;
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES, PIECE_BYTES_MAX};
-use highwater_record::{Corrupt, CrcSeed, Flags, StoredBatch};
+use highwater_record::{BatchKind, Corrupt, CrcSeed, Flags, StoredBatch};
 use highwater_runtime::Runtime;
 use highwater_types::{LeaderEpoch, Offset, Position};
 
@@ -53,10 +56,10 @@ impl<R: Runtime> StoredRead<'_, R> {
             true => (0, 1),
             false => (AT_ONCE_BYTES_MAX, WINDOW_BYTES),
         };
-        let mut at_once = self.bytes;
+        let mut at_once = skip_placeholders(self.bytes, self.seed);
         let mut remainder = None;
-        if self.bytes.len() > at_once_max
-            && let Some((first_len, rest)) = self.plan(window_len)
+        if at_once.len() > at_once_max
+            && let Some((first_len, rest)) = self.plan(at_once, window_len)
         {
             at_once = &at_once[..first_len];
             remainder = (rest.len > 0).then_some(rest);
@@ -69,6 +72,9 @@ impl<R: Runtime> StoredRead<'_, R> {
             if left == 0 && !out.is_empty() {
                 break;
             }
+            if !out.is_empty() && batch.as_ref().is_ok_and(is_placeholder) {
+                continue;
+            }
             match batch.and_then(|it| encode_batch(&it, self.from, left, &mut out, counters)) {
                 Ok(true) => {}
                 Err(corrupt) if out.is_empty() => return Err(corrupt),
@@ -80,8 +86,8 @@ impl<R: Runtime> StoredRead<'_, R> {
 
     /// Returns the stored length of the first batch, and the others in windows of `window_len`
     /// bytes or one batch. `None` if a batch is served in pieces, whose length is unknown.
-    fn plan(&self, window_len: usize) -> Option<(usize, Remainder<R>)> {
-        let mut batches = batches(self.bytes, self.seed).map_while(Result::ok);
+    fn plan(&self, stored: &[u8], window_len: usize) -> Option<(usize, Remainder<R>)> {
+        let mut batches = batches(stored, self.seed).map_while(Result::ok);
         let first = batches
             .next()
             .filter(|it| it.bytes.len() <= PIECE_BYTES_MAX)?;
@@ -100,7 +106,9 @@ impl<R: Runtime> StoredRead<'_, R> {
             if stored_len > PIECE_BYTES_MAX {
                 return None;
             }
-            rest.len += facts.wire_len as usize;
+            if !is_placeholder(&batch) {
+                rest.len += facts.wire_len as usize;
+            }
             let (epoch, end) = (facts.leader_epoch, batch.head.end_offset());
             match rest.windows.back_mut() {
                 Some(last) if last.epoch == epoch && last.stored_len + stored_len <= window_len => {
@@ -156,7 +164,22 @@ impl<R: Runtime> Remainder<R> {
         buffers: &Buffers,
         counters: &CoreCounters,
     ) -> Option<Bytes> {
-        let window = self.windows.pop_front()?;
+        loop {
+            let window = self.windows.pop_front()?;
+            let out = self.encode_window(window, buffers, counters).await;
+            // A window may have only placeholders.
+            if !out.is_empty() {
+                return Some(out.freeze());
+            }
+        }
+    }
+
+    async fn encode_window(
+        &mut self,
+        window: Window,
+        buffers: &Buffers,
+        counters: &CoreCounters,
+    ) -> BytesMut {
         let loaded = match self.partition.prefetch(self.next, window.stored_len, None) {
             Some(fetching) => fetching.await.is_ok(),
             None => true,
@@ -168,7 +191,8 @@ impl<R: Runtime> Remainder<R> {
                 let is_served = head.base_offset() == self.next
                     && head.end_offset() <= window.end
                     && head.facts.leader_epoch == window.epoch
-                    && encode_batch(&batch, self.next, usize::MAX, &mut out, counters).is_ok()
+                    && (is_placeholder(&batch)
+                        || encode_batch(&batch, self.next, usize::MAX, &mut out, counters).is_ok())
                     && out.len() <= self.len;
                 if !is_served {
                     out.truncate(start);
@@ -181,8 +205,24 @@ impl<R: Runtime> Remainder<R> {
             self.windows.clear();
         }
         self.len -= out.len();
-        (!out.is_empty()).then(|| out.freeze())
+        out
     }
+}
+
+fn is_placeholder(batch: &StoredBatch<'_>) -> bool {
+    batch.head.facts.kind == BatchKind::Placeholder
+}
+
+/// Returns `stored` from its first batch with records on or, if there is none, from its last batch.
+fn skip_placeholders(stored: &[u8], seed: CrcSeed) -> &[u8] {
+    let (mut start, mut end) = (0, 0);
+    for batch in batches(stored, seed).map_while(Result::ok) {
+        (start, end) = (end, end + batch.bytes.len());
+        if !is_placeholder(&batch) {
+            break;
+        }
+    }
+    &stored[start..]
 }
 
 /// Parses the batches in `stored`, while each starts where the previous one ends. Ends after an
