@@ -184,3 +184,30 @@ fn a_group_can_be_deleted_after_the_only_topic_that_it_had_offsets_for() {
         }
     });
 }
+
+#[test]
+fn the_version_decides_whether_an_empty_topic_is_an_unknown_name_or_an_unknown_id() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        let topic = fetch_request::FetchTopic::default().with_partitions(vec![Default::default()]);
+        let fetch = FetchRequest::default().with_topics(vec![topic]);
+        let topic = produce_request::TopicProduceData::default()
+            .with_partition_data(vec![Default::default()]);
+        let produce = ProduceRequest::default()
+            .with_acks(1)
+            .with_topic_data(vec![topic]);
+        for (version, code) in [(4, 3), (12, 3), (13, 100)] {
+            client.send(ApiKey::Fetch, version, &fetch).await;
+            let fetched: FetchResponse = client.receive(ApiKey::Fetch, version).await;
+            assert_eq!(fetched.responses[0].partitions[0].error_code, code);
+            client.send(ApiKey::Produce, version, &produce).await;
+            let produced: ProduceResponse = client.receive(ApiKey::Produce, version).await;
+            assert_eq!(
+                produced.responses[0].partition_responses[0].error_code,
+                code
+            );
+        }
+    });
+}

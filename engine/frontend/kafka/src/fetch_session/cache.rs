@@ -106,7 +106,7 @@ impl SessionCache {
         // Longer names belong to no topic, and would make the size of a session unbounded.
         let fits = asked
             .iter()
-            .all(|(key, _)| key.name.len() <= TOPIC_NAME_BYTES_MAX);
+            .all(|(key, _)| key.wire_name().len() <= TOPIC_NAME_BYTES_MAX);
         let is_full = matches!(epoch, 0 | -1);
         if is_own && (is_full || !fits) {
             self.close(id);
@@ -134,7 +134,7 @@ impl SessionCache {
         let by_id = slot.session.by_id();
         let mixed = asked
             .iter()
-            .any(|(key, _)| by_id.is_some_and(|by| by != key.name.is_empty()));
+            .any(|(key, _)| by_id.is_some_and(|by| by != key.name.is_none()));
         if mixed {
             return Err(SessionError::MixedIds);
         }
@@ -262,7 +262,7 @@ mod tests {
     fn key(partition: i32) -> Key {
         Key {
             id: TopicId::NONE,
-            name: "t".into(),
+            name: Some("t".into()),
             partition,
         }
     }
@@ -393,7 +393,7 @@ mod tests {
     #[test]
     fn no_session_keeps_a_name_that_is_too_long_for_a_topic() {
         let (mut cache, mut long) = (SessionCache::new(10), requested(1..2));
-        long[0].0.name = "x".repeat(TOPIC_NAME_BYTES_MAX + 1).into();
+        long[0].0.name = Some("x".repeat(TOPIC_NAME_BYTES_MAX + 1).into());
         assert_eq!(
             begin(&mut cache, (0, 0), &long, 0),
             Ok(FetchContext::Sessionless)

@@ -10,10 +10,17 @@ use highwater_types::TopicId;
 pub(crate) struct Key {
     /// The topic id; [`TopicId::NONE`] if the client used the name.
     pub(crate) id: TopicId,
-    /// The topic name; empty if the client used the id.
-    pub(crate) name: Arc<str>,
+    /// The topic name; `None` if the client used the id.
+    pub(crate) name: Option<Arc<str>>,
     /// The partition index, as sent by the client.
     pub(crate) partition: i32,
+}
+
+impl Key {
+    /// The topic name as a response has it: empty if the client used the id.
+    pub(crate) fn wire_name(&self) -> &str {
+        self.name.as_deref().unwrap_or_default()
+    }
 }
 
 /// A client's fetch parameters for one partition.
@@ -124,7 +131,7 @@ impl Session {
         self.queue
             .values()
             .next()
-            .map(|(key, _, _)| key.name.is_empty())
+            .map(|(key, _, _)| key.name.is_none())
     }
 
     fn allocate_position(&mut self) -> u64 {

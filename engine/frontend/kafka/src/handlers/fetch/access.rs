@@ -46,15 +46,15 @@ impl<'a, R: Runtime> ReadAccess<'a, R> {
         if is_follower {
             return Err(ResponseError::TopicAuthorizationFailed);
         }
-        let name = match key.name.is_empty() {
-            true => {
+        let name = match &key.name {
+            None => {
                 &self
                     .catalog
                     .with_id(key.id)
                     .ok_or(ResponseError::UnknownTopicId)?
                     .name
             }
-            false => &key.name,
+            Some(name) => name,
         };
         match &self.last {
             Some((last, result)) if last == name => *result,

@@ -188,13 +188,13 @@ fn reject<R: Runtime>(
 /// because a request may contain one long name and very many partitions.
 fn keys(version: i16, topic: &TopicName, id: uuid::Uuid) -> impl Fn(i32) -> Key {
     let (id, name) = if version >= 13 {
-        (TopicId::from_uuid(id), Arc::from(""))
+        (TopicId::from_uuid(id), None)
     } else {
-        (TopicId::NONE, Arc::from(topic.as_str()))
+        (TopicId::NONE, Some(Arc::from(topic.as_str())))
     };
     move |partition| Key {
         id,
-        name: Arc::clone(&name),
+        name: name.clone(),
         partition,
     }
 }
@@ -283,12 +283,13 @@ fn resolve_all<R: Runtime>(
 
 impl<R: Runtime> FetchTarget<R> {
     fn resolve(catalog: &Catalog<R>, key: Key, asked: FetchParams, version: i16) -> Self {
-        let topic = if key.name.is_empty() {
-            let topic = catalog.with_id(key.id);
-            topic.ok_or(PartitionLookupError::UnknownTopicId)
-        } else {
-            let topic = catalog.named(&key.name);
-            topic.ok_or(PartitionLookupError::UnknownTopicOrPartition)
+        let topic = match &key.name {
+            Some(name) => catalog
+                .named(name)
+                .ok_or(PartitionLookupError::UnknownTopicOrPartition),
+            None => catalog
+                .with_id(key.id)
+                .ok_or(PartitionLookupError::UnknownTopicId),
         };
         let partition = topic.and_then(|topic| topic.partition(key.partition));
         let compression = topic.ok().map(|topic| topic.settings.compression);
@@ -339,7 +340,7 @@ impl<R: Runtime> FetchTarget<R> {
         // From Fetch v13 on, the request has only the topic id.
         let topic = match &self.partition {
             Ok(partition) => partition.name().topic.to_string(),
-            Err(_) => self.key.name.to_string(),
+            Err(_) => self.key.wire_name().to_owned(),
         };
         format!("{topic} partition {}", self.key.partition)
     }

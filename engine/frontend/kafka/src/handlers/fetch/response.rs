@@ -167,13 +167,13 @@ fn aborted_transaction(aborted: &highwater_log::AbortedTransaction) -> AbortedTr
 /// Adds a partition to the response, reusing the last topic entry if it is for the same topic.
 fn push(response: &mut FetchResponse, key: &Key, data: PartitionData) {
     let same = |topic: &FetchableTopicResponse| {
-        *topic.topic.0 == *key.name && topic.topic_id == key.id.uuid()
+        *topic.topic.0 == *key.wire_name() && topic.topic_id == key.id.uuid()
     };
     match response.responses.last_mut() {
         Some(topic) if same(topic) => topic.partitions.push(data),
         Some(_) | None => response.responses.push(
             FetchableTopicResponse::default()
-                .with_topic(TopicName(StrBytes::from_string(key.name.to_string())))
+                .with_topic(TopicName(StrBytes::from_string(key.wire_name().to_owned())))
                 .with_topic_id(key.id.uuid())
                 .with_partitions(vec![data]),
         ),
