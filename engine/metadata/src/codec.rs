@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 
-use crate::settings::Configs;
+use crate::settings::{Configs, Durability};
 use crate::state::{
     BrokerState, ConfigChange, MetadataRecord, PartitionState, Topic, check_topic_name,
 };
@@ -77,10 +77,15 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             out.put_u32(*partition);
             put_partition(state, out);
         }
-        MetadataRecord::TopicConfigured { id, changes } => {
+        MetadataRecord::TopicConfigured {
+            id,
+            changes,
+            default_durability,
+        } => {
             out.put_u8(TOPIC_CONFIGURED);
             out.put_slice(&id.0);
             put_changes(changes, out);
+            put_durability(*default_durability, out);
         }
         MetadataRecord::BrokerConfigured { broker, changes } => {
             out.put_u8(BROKER_CONFIGURED);
@@ -197,6 +202,7 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
         TOPIC_CONFIGURED => MetadataRecord::TopicConfigured {
             id: topic_id(input)?,
             changes: changes(input)?,
+            default_durability: durability(input)?,
         },
         BROKER_CONFIGURED => MetadataRecord::BrokerConfigured {
             broker: optional_broker(input)?,
@@ -315,6 +321,7 @@ fn put_topic(topic: &Topic, out: &mut Vec<u8>) {
     out.put_slice(&topic.id.0);
     put_text(&topic.name, out);
     out.put_u8(u8::from(topic.internal));
+    put_durability(topic.default_durability, out);
     out.put_u16(u16::try_from(topic.configs.len()).expect("there are few keys"));
     for (key, value) in &topic.configs {
         put_text(key, out);
@@ -327,7 +334,7 @@ fn topic(input: &mut &[u8]) -> Option<Topic> {
     let (id, name) = (topic_id(input)?, text(input)?);
     // The name is used in directory names.
     check_topic_name(&name).ok()?;
-    let internal = flag(input)?;
+    let (internal, default_durability) = (flag(input)?, durability(input)?);
     let mut configs = Configs::new();
     for _ in 0..input.try_get_u16().ok()? {
         configs.insert(text(input)?, text(input)?);
@@ -338,7 +345,19 @@ fn topic(input: &mut &[u8]) -> Option<Topic> {
         id,
         internal,
         configs,
+        default_durability,
         partitions,
+    })
+}
+
+fn put_durability(durability: Durability, out: &mut Vec<u8>) {
+    out.put_u8(u8::from(durability == Durability::Replicated));
+}
+
+fn durability(input: &mut &[u8]) -> Option<Durability> {
+    Some(match flag(input)? {
+        true => Durability::Replicated,
+        false => Durability::Fsync,
     })
 }
 

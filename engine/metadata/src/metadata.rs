@@ -188,7 +188,7 @@ impl<R: Runtime> Metadata<R> {
     pub fn topic_settings(&self, topic: &Topic) -> TopicSettings {
         self.state()
             .layers(self.broker(), self.statics())
-            .topic_settings(&topic.configs)
+            .topic_settings(topic)
     }
 
     /// Runs `command` on the latest state, including pending proposals, and waits until its records

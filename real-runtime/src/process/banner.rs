@@ -313,7 +313,7 @@ pub(super) fn of_several(
     let layers = Layers::of_statics(settings);
     let replicas = layers.broker_settings().default_replication_factor;
     let in_sync = layers
-        .topic_settings(&Default::default())
+        .topic_settings(&highwater_metadata::Topic::with_configs(Default::default()))
         .min_insync_replicas;
     let _ = writeln!(
         text,

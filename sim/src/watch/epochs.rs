@@ -150,6 +150,7 @@ mod tests {
                 name: "t0".into(),
                 id: TopicId([7; 16]),
                 internal: false,
+                default_durability: Default::default(),
                 configs: Default::default(),
                 partitions: vec![partition],
             };

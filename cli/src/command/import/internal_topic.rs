@@ -61,6 +61,7 @@ impl InternalTopic {
                 partitions: Vec::new(),
                 id: importer.claim_id(kafka.id),
                 internal: true,
+                default_durability: Default::default(),
                 configs,
             },
             partitions: (0..count).map(partition).collect(),
@@ -120,7 +121,7 @@ impl InternalTopic {
             let (log, end) = match &mut partition.log {
                 Some(open) => open,
                 unopened => {
-                    let settings = importer.defaults.layers().topic_settings(&topic.configs);
+                    let settings = importer.defaults.layers().topic_settings(topic);
                     let name = TopicPartition {
                         topic: topic.name.clone(),
                         partition: index as u32,

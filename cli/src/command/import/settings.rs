@@ -2,6 +2,7 @@
 //! would have kept.
 
 use highwater_kafka_log::metadata::ClusterMetadata;
+use highwater_metadata::Topic;
 use highwater_metadata::settings::{
     Configs, Layers, SettingError, Source, Support, TOPIC_KEYS, broker_key, topic_key,
 };
@@ -98,7 +99,9 @@ impl Defaults<'_> {
         (extent, now_ms): (&Extent, i64),
         report: &Report,
     ) {
-        let settings = self.layers().topic_settings(configs);
+        let settings = self
+            .layers()
+            .topic_settings(&Topic::with_configs(configs.clone()));
         if !settings.cleanup_policy.delete {
             return;
         }

@@ -214,6 +214,7 @@ impl<'a> Importer<'a> {
             name: name.into(),
             id: self.claim_id(replicas.id),
             internal: false,
+            default_durability: Default::default(),
             configs: own.map_or_else(Configs::new, |it| settings::translate(name, it, report)),
             partitions: Vec::new(),
         };
@@ -252,7 +253,7 @@ impl<'a> Importer<'a> {
             topic: topic.name.clone(),
             partition: index,
         };
-        let settings = self.defaults.layers().topic_settings(&topic.configs);
+        let settings = self.defaults.layers().topic_settings(topic);
         let segment_bytes = settings.segment_bytes;
         let mut writer = PartitionWriter::new(&mut self.loader, &name, topic.id, segment_bytes);
         let (replica, summary) = match self.reader.read(candidates, report.salvage, &mut writer)? {

@@ -42,7 +42,7 @@ impl<R: Runtime> Broker<R> {
                 let partitions = partitions(count);
                 info!(self.runtime, topic = %name, "topic {name} expanded to {partitions}");
             }
-            MetadataRecord::TopicConfigured { id, changes } if !changes.is_empty() => {
+            MetadataRecord::TopicConfigured { id, changes, .. } if !changes.is_empty() => {
                 let (name, what) = (self.name_of(*id), settings(changes));
                 info!(self.runtime, topic = %name, "settings of topic {name} changed: {what}");
             }

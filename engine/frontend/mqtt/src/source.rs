@@ -204,6 +204,7 @@ mod tests {
             name: "t".into(),
             id: ID,
             internal: false,
+            default_durability: Default::default(),
             configs: Default::default(),
             partitions: vec![PartitionState::new(vec![BrokerId(1)], &[])],
         });

@@ -43,6 +43,7 @@ fn authorizer(acls: &[&str], allows_unprotected: bool) -> Authorizer {
             name: name.into(),
             id: TopicId([id; 16]),
             internal: false,
+            default_durability: Default::default(),
             configs: Default::default(),
             partitions: Vec::new(),
         });

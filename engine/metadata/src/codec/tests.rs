@@ -48,6 +48,7 @@ fn every_record() -> Vec<MetadataRecord> {
         name: Arc::from("t"),
         id,
         internal: false,
+        default_durability: Durability::Replicated,
         configs: Configs::from([("retention.ms".to_owned(), "5".to_owned())]),
         partitions: vec![PartitionState::new(vec![BrokerId(1)], &[])],
     };
@@ -104,6 +105,7 @@ fn every_record() -> Vec<MetadataRecord> {
             state,
         },
         MetadataRecord::TopicConfigured {
+            default_durability: Durability::Replicated,
             id,
             changes: changes.clone(),
         },

@@ -20,6 +20,7 @@ fn create(state: &mut MetadataState, name: &str) {
         name: name.into(),
         id: id(name),
         internal: false,
+        default_durability: Default::default(),
         configs: Configs::new(),
         partitions: vec![PartitionState::new(vec![BrokerId(1)], &[]); 2],
     });

@@ -114,7 +114,7 @@ impl<R: Runtime> Metadata<R> {
                 let is_ignored = |topic: &Topic| {
                     let layers = || state.layers(self.broker(), self.statics());
                     is_bug("bug.lossy-replica-stays-in-isr")
-                        && layers().topic_settings(&topic.configs).min_insync_replicas == 1
+                        && layers().topic_settings(topic).min_insync_replicas == 1
                 };
                 let replicated =
                     |topic: &Topic, _| self.acks_before_fsync(state, topic) && !is_ignored(topic);
@@ -479,7 +479,7 @@ impl<R: Runtime> Metadata<R> {
     ) -> T {
         let topic = |topic: &Topic| {
             let layers = state.layers(self.broker(), self.statics());
-            let settings = layers.topic_settings(&topic.configs);
+            let settings = layers.topic_settings(topic);
             let min = usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX);
             let unclean = self.shared.runtime.planted_bug("bug.elects-outside-isr");
             (min, settings.unclean_leader_election || unclean)
@@ -494,6 +494,6 @@ impl<R: Runtime> Metadata<R> {
     /// Whether `topic` acknowledges records before they are fsynced (`durability=replicated`).
     pub(super) fn acks_before_fsync(&self, state: &MetadataState, topic: &Topic) -> bool {
         let layers = state.layers(self.broker(), self.statics());
-        layers.topic_settings(&topic.configs).durability == Durability::Replicated
+        layers.topic_settings(topic).durability == Durability::Replicated
     }
 }

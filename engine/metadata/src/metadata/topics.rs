@@ -150,11 +150,15 @@ impl<R: Runtime> Metadata<R> {
     ) -> Result<Applied, CommitError<AlterConfigError>> {
         let limits = self.statics().limits();
         let command = |draft: &mut Draft<'_>| {
+            let layers = draft.state().layers(self.broker(), self.statics());
+            let default = layers.broker_settings().durability_default;
             let record = match change {
-                ConfigsChange::Ops(ops) => draft.state().alter_topic_configs(name, ops, limits)?,
-                ConfigsChange::Replace(configs) => {
-                    draft.state().replace_topic_configs(name, configs, limits)?
-                }
+                ConfigsChange::Ops(ops) => draft
+                    .state()
+                    .alter_topic_configs(name, ops, limits, default)?,
+                ConfigsChange::Replace(configs) => draft
+                    .state()
+                    .replace_topic_configs(name, configs, limits, default)?,
             };
             let from_memory = |draft: &Draft<'_>| {
                 let topic = draft.state().topic(name);

@@ -101,7 +101,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "durability",
         DURABILITY,
         Some("fsync"),
-        "The `durability` of a topic that is created without one. Existing topics are not affected.",
+        "The `durability` of a topic that is created without one, or whose override is removed. The controller's value counts. Existing topics are not affected.",
     ),
     key(
         "fetch.max.bytes",

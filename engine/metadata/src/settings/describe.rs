@@ -2,12 +2,14 @@
 
 use std::borrow::Cow;
 
+use super::durability;
 use super::group_keys::GROUP_KEYS;
 use super::key::{Key, Update};
 use super::kind::ValueType;
 use super::layers::{Layers, Source, SourcedValue};
 use super::registry::{broker_keys, topic_keys};
 use super::statics::Configs;
+use crate::Topic;
 
 /// A setting with its effective value and the source of that value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,15 +33,20 @@ pub struct SettingDescription {
 }
 
 impl Layers<'_> {
-    /// Describes every setting of a topic with the given `overrides`, sorted by name.
+    /// Describes every setting of `topic`, sorted by name.
     #[must_use]
-    pub fn describe_topic(&self, overrides: &Configs) -> Vec<SettingDescription> {
+    pub fn describe_topic(&self, topic: &Topic) -> Vec<SettingDescription> {
         sorted(topic_keys())
             .map(|key| {
-                let effective = self.topic_value(key.name, overrides);
+                let mut effective = self.topic_value(key.name, &topic.configs);
                 let mut synonyms = Vec::new();
                 if effective.source == Source::DynamicTopic {
                     synonyms.push(effective.clone());
+                } else if key.name == durability::KEY {
+                    topic.durability().name().clone_into(&mut effective.value);
+                    // The broker's default may have changed since the topic took it.
+                    let default = self.broker_value(key.name);
+                    synonyms.extend(default.filter(|it| it.value == effective.value));
                 }
                 if let Some(first) = key.synonyms.first() {
                     synonyms.extend(self.synonym_chain(key, first.key));

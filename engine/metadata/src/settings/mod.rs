@@ -6,6 +6,7 @@ mod compat_keys;
 mod coordinators;
 mod describe;
 mod documentation;
+mod durability;
 mod error;
 mod group_keys;
 mod http_keys;
@@ -33,6 +34,7 @@ pub use address::{ADDRESSES_MAX, Address, NamedAddress, parse as parse_listeners
 pub use coordinators::{InternalTopicSettings, TransactionSettings};
 pub use describe::SettingDescription;
 pub use documentation::configuration_page;
+pub use durability::Durability;
 pub use error::{BadValue, SettingError};
 pub use group_keys::{ConsumerGroupSettings, GROUP_KEYS, GroupSettings};
 pub use http_keys::{ConsoleMode, HttpSettings};
@@ -53,6 +55,6 @@ pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;
 pub use topic_keys::TOPIC_KEYS;
 pub use view::{
-    BrokerSettings, CleanerSettings, CleanupPolicy, Compression, Durability, MqttSettings,
-    TimestampType, TopicSettings,
+    BrokerSettings, CleanerSettings, CleanupPolicy, Compression, MqttSettings, TimestampType,
+    TopicSettings,
 };

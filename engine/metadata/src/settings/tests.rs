@@ -199,7 +199,7 @@ fn aliases_and_command_line_overrides_apply() {
         .overridden_by([("log.retention.hours", "1"), ("log.dirs", "/b")])
         .expect("valid");
     let layers = Layers::of_statics(&both);
-    let settings = layers.topic_settings(&Configs::new());
+    let settings = layers.topic_settings(&crate::Topic::with_configs(Configs::new()));
     assert_eq!(settings.segment_bytes, 2_097_152);
     assert_eq!(
         settings.retention_ms,
@@ -248,7 +248,7 @@ fn precedence_is_topic_then_broker_then_cluster_then_file() {
 fn a_description_lists_every_level_that_is_set() {
     let statics = statics(&[("log.segment.bytes", "2097152")]);
     let topic = Configs::from([("segment.bytes".to_owned(), "3145728".to_owned())]);
-    let described = Layers::of_statics(&statics).describe_topic(&topic);
+    let described = Layers::of_statics(&statics).describe_topic(&crate::Topic::with_configs(topic));
     let segment = described
         .iter()
         .find(|one| one.name == "segment.bytes")
@@ -276,7 +276,8 @@ fn a_description_lists_every_level_that_is_set() {
 #[test]
 fn synonyms_start_at_the_described_key_as_in_kafka() {
     let statics = statics(&[("log.retention.hours", "1"), ("log.roll.ms", "5")]);
-    let described = Layers::of_statics(&statics).describe_topic(&Configs::new());
+    let described =
+        Layers::of_statics(&statics).describe_topic(&crate::Topic::with_configs(Configs::new()));
     let of = |name| {
         let one = described.iter().find(|one| one.name == name).expect(name);
         let synonyms: Vec<&str> = one.synonyms.iter().map(|synonym| synonym.key).collect();
@@ -337,7 +338,7 @@ fn a_flush_limit_on_the_broker_makes_fsync_the_default_durability() {
 fn a_topic_that_compacts_and_does_not_delete_keeps_everything() {
     let none = statics(&[]);
     let topic = Configs::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
-    let settings = Layers::of_statics(&none).topic_settings(&topic);
+    let settings = Layers::of_statics(&none).topic_settings(&crate::Topic::with_configs(topic));
     assert_eq!(
         (settings.retention_ms, settings.retention_bytes),
         (None, None)
@@ -350,7 +351,7 @@ fn tiny_limits_allow_tiny_segments() {
     let settings = tiny.expect("allowed");
     assert_eq!(
         Layers::of_statics(&settings)
-            .topic_settings(&Configs::new())
+            .topic_settings(&crate::Topic::with_configs(Configs::new()))
             .segment_bytes,
         100
     );

@@ -2,28 +2,20 @@
 
 use super::address::{self, Address};
 use super::coordinators::{InternalTopicSettings, TransactionSettings};
+use super::durability::Durability;
 use super::group_keys::ConsumerGroupSettings;
 use super::layers::Layers;
 use super::metrics_keys::MetricsSettings;
 use super::nodes::{self, ClusterNode};
 use super::quota_keys::{QuotaSettings, ThrottledReplicas};
 use super::security_keys::SecuritySettings;
-use super::statics::Configs;
 use super::topic_keys::LONG_MAX;
+use crate::Topic;
 use crate::mapping::{RULES_SETTING, Rules};
 
 /// The flush interval if `log.flush.interval.ms` is unset. The key has no default, as in Kafka,
 /// because `flush.ms` would inherit it.
 const FLUSH_INTERVAL_MS: u64 = 1_000;
-
-/// The guarantee that an acknowledgement gives on a topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Durability {
-    /// The records are on disk.
-    Fsync,
-    /// The records are in the page cache of the in-sync replicas.
-    Replicated,
-}
 
 /// The codec in which consumers receive a topic's batches, or in which brokers store or send them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -251,9 +243,10 @@ pub struct MqttSettings {
 }
 
 impl Layers<'_> {
-    /// Returns the effective settings of a topic with the given `overrides`.
+    /// Returns the effective settings of `topic`.
     #[must_use]
-    pub fn topic_settings(&self, overrides: &Configs) -> TopicSettings {
+    pub fn topic_settings(&self, topic: &Topic) -> TopicSettings {
+        let overrides = &topic.configs;
         let text = |name| self.topic_value(name, overrides).value;
         let number = |name| -> i64 {
             text(name)
@@ -290,7 +283,7 @@ impl Layers<'_> {
             compaction_lag_ms_min: count("min.compaction.lag.ms"),
             delete_retention_ms: count("delete.retention.ms"),
             dirty_ppm_min: (dirty_ratio * 1e6).round() as u32,
-            durability: durability(&text("durability")),
+            durability: topic.durability(),
             file_delete_delay_ms: count("file.delete.delay.ms"),
             flush_ms: overrides
                 .contains_key("flush.ms")
@@ -356,7 +349,7 @@ impl Layers<'_> {
             default_replication_factor: narrow(self.number("default.replication.factor")),
             delete_topic: flag("delete.topic.enable"),
             durability_default: match text("log.flush.interval.messages").as_str() {
-                LONG_MAX => durability(&text("durability")),
+                LONG_MAX => Durability::parse(&text("durability")),
                 _ => Durability::Fsync,
             },
             fetch_bytes_max: count("fetch.max.bytes"),
@@ -434,13 +427,6 @@ fn block_compression(text: &str) -> Compression {
         "lz4" => Compression::Lz4,
         "zstd" => Compression::Zstd { level: 0 },
         _ => Compression::Uncompressed,
-    }
-}
-
-fn durability(value: &str) -> Durability {
-    match value {
-        "replicated" => Durability::Replicated,
-        _ => Durability::Fsync,
     }
 }
 

@@ -112,8 +112,14 @@ impl MetadataState {
                     self.sealed.remove_partition((id, partition));
                 }
             }
-            MetadataRecord::TopicConfigured { id, changes } => {
-                configure(&mut self.topic_mut(*id)?.configs, changes);
+            MetadataRecord::TopicConfigured {
+                id,
+                changes,
+                default_durability,
+            } => {
+                let topic = self.topic_mut(*id)?;
+                configure(&mut topic.configs, changes);
+                topic.default_durability = *default_durability;
             }
             MetadataRecord::GroupConfigured { group, changes } => {
                 self.configure_group(group, changes);

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use highwater_types::BrokerId;
 
 use super::MetadataState;
+use super::apply::configure;
+use super::create::default_durability_of;
 use super::error::{AlterConfigError, UnknownTopic};
-use super::flush_messages::translate_flush_messages;
-use super::record::{ConfigChange, MetadataRecord};
+use super::record::{ConfigChange, MetadataRecord, Topic};
 use crate::mapping::RULES_SETTING;
 use crate::settings::{
-    BadValue, Configs, Key, SettingError, SettingsLimits, StaticSettings, Update, broker_key,
-    topic_key,
+    BadValue, Configs, Durability, Key, SettingError, SettingsLimits, StaticSettings, Update,
+    broker_key, topic_key,
 };
 
 /// The maximum length of a stored value, as in Kafka: older versions of DescribeConfigs cannot
@@ -66,15 +67,11 @@ impl MetadataState {
         name: &str,
         ops: &[ConfigOp],
         limits: SettingsLimits,
+        default_durability: Durability,
     ) -> Result<MetadataRecord, AlterConfigError> {
         let topic = self.topic(name).ok_or(UnknownTopic)?;
         let changes = checked_changes(&topic.configs, ops, limits, topic.internal)?;
-        let changes = translate_flush_messages(&topic.configs, changes)?;
-        check_compaction_lags(&topic.configs, &changes)?;
-        Ok(MetadataRecord::TopicConfigured {
-            id: topic.id,
-            changes,
-        })
+        topic_configured(topic, changes, default_durability)
     }
 
     /// The record that gives the topic `name` exactly these settings: Kafka's old AlterConfigs.
@@ -86,6 +83,7 @@ impl MetadataState {
         name: &str,
         configs: &[(String, Option<String>)],
         limits: SettingsLimits,
+        default_durability: Durability,
     ) -> Result<MetadataRecord, AlterConfigError> {
         let topic = self.topic(name).ok_or(UnknownTopic)?;
         let ops: Vec<ConfigOp> = configs
@@ -94,12 +92,7 @@ impl MetadataState {
             .collect();
         let changes = checked_changes(&topic.configs, &ops, limits, topic.internal)?;
         let changes = with_the_rest_deleted(&topic.configs, changes, topic.internal);
-        let changes = translate_flush_messages(&topic.configs, changes)?;
-        check_compaction_lags(&topic.configs, &changes)?;
-        Ok(MetadataRecord::TopicConfigured {
-            id: topic.id,
-            changes,
-        })
+        topic_configured(topic, changes, default_durability)
     }
 
     /// The record that changes dynamic settings of one broker, or of all with `None`.
@@ -202,16 +195,34 @@ pub(super) fn checked_changes(
     )
 }
 
-/// Rejects `changes` to a topic's `present` overrides if `min.compaction.lag.ms` would exceed
-/// `max.compaction.lag.ms`. As in Kafka, broker defaults are not compared.
-pub(super) fn check_compaction_lags(
-    present: &Configs,
+/// The record that applies `changes` to `topic`. `default` is the broker's default durability.
+fn topic_configured(
+    topic: &Topic,
+    changes: Vec<ConfigChange>,
+    default: Durability,
+) -> Result<MetadataRecord, AlterConfigError> {
+    overrides_after(topic.configs.clone(), &changes)?;
+    // Removing an override selects the current default. No other change may alter the durability.
+    let is_overridden = Durability::of_overrides(&topic.configs).is_some();
+    Ok(MetadataRecord::TopicConfigured {
+        id: topic.id,
+        changes,
+        default_durability: match is_overridden {
+            true => default_durability_of(&topic.name, default),
+            false => topic.default_durability,
+        },
+    })
+}
+
+/// Applies `changes` to a topic's `overrides`, and rejects a result in which two of them conflict.
+/// As in Kafka, broker defaults are not compared.
+pub(super) fn overrides_after(
+    mut overrides: Configs,
     changes: &[ConfigChange],
-) -> Result<(), AlterConfigError> {
-    let number = |key: &str| match changes.iter().find(|change| change.key == key) {
-        Some(change) => change.value.as_ref()?.parse::<i64>().ok(),
-        None => present.get(key)?.parse().ok(),
-    };
+) -> Result<Configs, AlterConfigError> {
+    configure(&mut overrides, changes);
+    Durability::check_overrides(&overrides)?;
+    let number = |key: &str| overrides.get(key)?.parse::<i64>().ok();
     let (low_key, high_key) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
     match number(low_key).zip(number(high_key)) {
         Some((low, high)) if low > high => Err(AlterConfigError::Setting(SettingError::Conflict {
@@ -220,7 +231,7 @@ pub(super) fn check_compaction_lags(
             high_key,
             high,
         })),
-        _ => Ok(()),
+        _ => Ok(overrides),
     }
 }
 

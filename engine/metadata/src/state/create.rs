@@ -5,9 +5,8 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, TopicId};
 
 use super::MetadataState;
-use super::configs::{ConfigOp, checked_changes};
+use super::configs::{ConfigOp, checked_changes, overrides_after};
 use super::error::{AssignmentError, CreateTopicError, DeleteTopicError, UnknownTopic};
-use super::flush_messages::{requires_fsync, translate_flush_messages};
 use super::names::{check_topic_name, folded};
 use super::record::{MetadataRecord, PartitionState, Topic};
 use crate::settings::{Configs, Durability, SettingsLimits};
@@ -159,18 +158,7 @@ impl MetadataState {
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
             .collect();
         let changes = checked_changes(&Configs::new(), &ops, rules.settings, internal)?;
-        super::configs::check_compaction_lags(&Configs::new(), &changes)?;
-        let mut configs: Configs = translate_flush_messages(&Configs::new(), changes)?
-            .into_iter()
-            .filter_map(|change| Some((change.key, change.value?)))
-            .collect();
-        if rules.durability_default == Durability::Replicated && !requires_fsync(&configs) {
-            // Stored in the topic, so that all brokers use the same value: the leader
-            // acknowledges by it, and the controller needs it to know what a broker may lack
-            // after an unclean stop.
-            let durability = configs.entry("durability".to_owned());
-            durability.or_insert_with(|| "replicated".to_owned());
-        }
+        let mut configs = overrides_after(Configs::new(), &changes)?;
         if internal {
             let policy = configs.entry("cleanup.policy".to_owned());
             policy.or_insert_with(|| "compact".to_owned());
@@ -180,6 +168,7 @@ impl MetadataState {
             id,
             internal,
             configs,
+            default_durability: default_durability_of(&new.name, rules.durability_default),
             partitions: replicas.into_iter().map(partition).collect(),
         };
         Ok(MetadataRecord::TopicCreated {
@@ -268,6 +257,15 @@ impl MetadataState {
             return Err(CreateTopicError::ClusterFull { count, total, max });
         }
         Ok(())
+    }
+}
+
+/// The default durability of the topic `name`, given that of the broker. The state of transactions
+/// and of MQTT must be at least as durable as every topic that it refers to.
+pub(super) fn default_durability_of(name: &str, default: Durability) -> Durability {
+    match name {
+        TRANSACTIONS_TOPIC | RETAINED_TOPIC | SESSIONS_TOPIC => Durability::Fsync,
+        _ => default,
     }
 }
 

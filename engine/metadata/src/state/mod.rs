@@ -8,7 +8,6 @@ mod configs;
 mod create;
 mod elect;
 mod error;
-mod flush_messages;
 mod group_configs;
 mod leaderless;
 mod names;

@@ -9,7 +9,7 @@ use crate::CredentialChange;
 use crate::acl::Acl;
 use crate::mapping::Mapping;
 use crate::quotas::{QuotaEntity, QuotaValues};
-use crate::settings::Configs;
+use crate::settings::{Configs, Durability};
 
 /// One metadata change. The encoding is specified in `docs/format/metadata.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +53,8 @@ pub enum MetadataRecord {
         id: TopicId,
         /// What changed.
         changes: Vec<ConfigChange>,
+        /// [`Topic::default_durability`] from now on.
+        default_durability: Durability,
     },
     /// Dynamic broker settings changed.
     BrokerConfigured {
@@ -180,8 +182,32 @@ pub struct Topic {
     pub internal: bool,
     /// The topic's setting overrides.
     pub configs: Configs,
+    /// Applies while `configs` set no durability. It is the controller's default from when the topic
+    /// was created or its override was removed, so all brokers agree whatever their own defaults.
+    pub default_durability: Durability,
     /// The partitions, by number from 0.
     pub partitions: Vec<PartitionState>,
+}
+
+impl Topic {
+    /// A topic that has only `configs`, to evaluate settings before any topic has them.
+    #[must_use]
+    pub fn with_configs(configs: Configs) -> Self {
+        Self {
+            name: Arc::default(),
+            id: TopicId::NONE,
+            internal: false,
+            configs,
+            default_durability: Durability::Fsync,
+            partitions: Vec::new(),
+        }
+    }
+
+    /// What an acknowledgement guarantees on this topic.
+    #[must_use]
+    pub fn durability(&self) -> Durability {
+        Durability::of_overrides(&self.configs).unwrap_or(self.default_durability)
+    }
 }
 
 /// A broker's registration. Kafka: `BrokerRegistration`.

@@ -101,13 +101,11 @@ fn a_new_topic_keeps_the_durability_that_was_the_default() {
         let Ok(MetadataRecord::TopicCreated { topic }) = record else {
             panic!("a good topic: {record:?}")
         };
-        topic.configs.get("durability").cloned()
+        assert_eq!(topic.configs.len(), new.configs.len());
+        topic.durability()
     };
-    assert_eq!(created(&[]).as_deref(), Some("replicated"));
-    assert_eq!(
-        created(&[("durability", "fsync")]).as_deref(),
-        Some("fsync")
-    );
+    assert_eq!(created(&[]), Durability::Replicated);
+    assert_eq!(created(&[("durability", "fsync")]), Durability::Fsync);
 }
 
 #[test]
@@ -311,7 +309,7 @@ fn settings_change_one_by_one_and_as_a_whole() {
     let limits = SettingsLimits::default();
     let change = |state: &mut MetadataState, ops: &[ConfigOp]| {
         let record = state
-            .alter_topic_configs("t", ops, limits)
+            .alter_topic_configs("t", ops, limits, Durability::Fsync)
             .map_err(|error| error.to_string())?;
         state.apply(&record).expect("it fits");
         Ok::<_, String>(state.topic("t").expect("it is there").configs.clone())
@@ -377,7 +375,7 @@ fn settings_change_one_by_one_and_as_a_whole() {
     }
     let whole = [("retention.bytes".to_owned(), Some("7".to_owned()))];
     let record = state
-        .replace_topic_configs("t", &whole, limits)
+        .replace_topic_configs("t", &whole, limits, Durability::Fsync)
         .expect("right");
     state.apply(&record).expect("it fits");
     let configs = &state.topic("t").expect("it is there").configs;
@@ -393,19 +391,19 @@ fn no_change_of_settings_makes_committed_offsets_expire() {
         topic.configs.get("cleanup.policy").cloned()
     };
     let whole = [("min.insync.replicas".to_owned(), Some("1".to_owned()))];
-    let record = state.replace_topic_configs(OFFSETS_TOPIC, &whole, limits);
+    let record = state.replace_topic_configs(OFFSETS_TOPIC, &whole, limits, Durability::Fsync);
     state.apply(&record.expect("right")).expect("it fits");
     assert_eq!(policy(&state).as_deref(), Some("compact"));
     let back = ConfigOp {
         value: None,
         ..op("cleanup.policy", ConfigOpKind::Delete, "")
     };
-    let record = state.alter_topic_configs(OFFSETS_TOPIC, &[back], limits);
+    let record = state.alter_topic_configs(OFFSETS_TOPIC, &[back], limits, Durability::Fsync);
     state.apply(&record.expect("right")).expect("it fits");
     assert_eq!(policy(&state).as_deref(), Some("compact"));
     for kind in [ConfigOpKind::Set, ConfigOpKind::Append] {
         let ops = [op("cleanup.policy", kind, "delete")];
-        let error = state.alter_topic_configs(OFFSETS_TOPIC, &ops, limits);
+        let error = state.alter_topic_configs(OFFSETS_TOPIC, &ops, limits, Durability::Fsync);
         let text = error.expect_err("rejected").to_string();
         assert!(text.contains("may expire"), "{text}");
     }

@@ -301,7 +301,7 @@ fn mqtt_filters(request: &Request<'_>, topic: &Topic) -> Vec<String> {
 
 fn settings(request: &Request<'_>, topic: &Topic) -> Vec<Setting> {
     let layers = (request.state).layers(request.local.id(), request.local.statics());
-    let described = layers.describe_topic(&topic.configs).into_iter();
+    let described = layers.describe_topic(topic).into_iter();
     let settings = described.map(|it| Setting {
         name: it.name,
         value: it.value,

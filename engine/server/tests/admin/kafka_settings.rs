@@ -72,6 +72,8 @@ fn flush_messages_and_replicated_durability_exclude_each_other() {
         assert_eq!(create_with(&mut client, "t", &[REPLICATED]).await, 0);
         for (key, value, code, durability) in [
             ("flush.messages", "9223372036854775807", 0, "replicated"),
+            ("flush.messages", "1000", 40, "replicated"),
+            ("durability", "fsync", 0, "fsync"),
             ("flush.messages", "1000", 0, "fsync"),
             ("durability", "replicated", 40, "fsync"),
         ] {
@@ -145,5 +147,57 @@ fn the_first_retention_check_runs_after_the_initial_task_delay() {
         assert_eq!(partition.offsets().start.0, 0);
         world.sleep(Duration::from_secs(2)).await;
         assert_eq!(partition.offsets().start.0, 1);
+    });
+}
+
+#[test]
+fn the_default_durability_is_no_override_and_survives_other_changes() {
+    const STATIC: i8 = 4;
+    const DEFAULT: i8 = 5;
+    let replicated = |source| (Some("replicated".to_owned()), source);
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with(&world, &[REPLICATED]).await;
+        let mut client = Client::connect(&world, &address).await;
+        assert_eq!(create_with(&mut client, "t", &[]).await, 0);
+        client.make("auto").await;
+        for topic in ["t", "auto"] {
+            assert_eq!(
+                told(&mut client, TOPIC, topic, "durability").await,
+                replicated(STATIC)
+            );
+        }
+        client.make("__transaction_state").await;
+        let (internal, _) = told(&mut client, TOPIC, "__transaction_state", "durability").await;
+        assert_eq!(internal.as_deref(), Some("fsync"));
+    });
+    // The broker restarts with the default `fsync`.
+    let world = world.kill();
+    world.block_on(async {
+        let (_broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        let retention = replace::AlterableConfig::default()
+            .with_name(text("retention.ms"))
+            .with_value(Some(text("5000")));
+        let resource = replace::AlterConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(text("t"))
+            .with_configs(vec![retention]);
+        let request = AlterConfigsRequest::default().with_resources(vec![resource]);
+        client.send(ApiKey::AlterConfigs, 2, &request).await;
+        let response: AlterConfigsResponse = client.receive(ApiKey::AlterConfigs, 2).await;
+        assert_eq!(response.responses[0].error_code, 0);
+        assert_eq!(
+            told(&mut client, TOPIC, "t", "durability").await,
+            replicated(DEFAULT)
+        );
+
+        // Removing an override selects the current default, not the one at the creation.
+        for (op, value, source) in [(0, Some("fsync"), 1), (1, None, DEFAULT)] {
+            let change = change(TOPIC, "t", &[("durability", op, value)]);
+            assert_eq!(alter(&mut client, vec![change]).await, [0]);
+            let described = told(&mut client, TOPIC, "t", "durability").await;
+            assert_eq!(described, (Some("fsync".to_owned()), source));
+        }
     });
 }

@@ -131,7 +131,7 @@ fn describe_resource<R: Runtime>(
         Resource::Topic(name) => {
             let topic = state.topic(&name);
             let topic = topic.ok_or_else(|| (UnknownTopic.wire(), UnknownTopic.to_string()))?;
-            layers.describe_topic(&topic.configs)
+            layers.describe_topic(topic)
         }
         Resource::Group(id) => layers.describe_group(state.group_configs(&id)),
         Resource::Broker(None) => layers.describe_cluster(),

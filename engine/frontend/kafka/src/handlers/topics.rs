@@ -164,17 +164,14 @@ fn created<R: Runtime>(
     }
     let (state, metadata) = (broker.metadata().state(), broker.metadata());
     let layers = state.layers(metadata.broker(), metadata.statics());
-    let configs = layers
-        .describe_topic(&topic.configs)
-        .into_iter()
-        .map(|one| {
-            CreatableTopicConfigs::default()
-                .with_name(StrBytes::from_static_str(one.name))
-                .with_value(one.value.map(StrBytes::from_string))
-                .with_read_only(one.read_only)
-                .with_config_source(one.source as i8)
-                .with_is_sensitive(one.sensitive)
-        });
+    let configs = layers.describe_topic(&topic).into_iter().map(|one| {
+        CreatableTopicConfigs::default()
+            .with_name(StrBytes::from_static_str(one.name))
+            .with_value(one.value.map(StrBytes::from_string))
+            .with_read_only(one.read_only)
+            .with_config_source(one.source as i8)
+            .with_is_sensitive(one.sensitive)
+    });
     let replicas = topic
         .partitions
         .first()

@@ -34,6 +34,7 @@ fn state_of(partition: PartitionState) -> MetadataState {
         name: "t".into(),
         id: ID,
         internal: false,
+        default_durability: Default::default(),
         configs: Default::default(),
         partitions: vec![partition],
     };

@@ -19,6 +19,7 @@ fn state() -> MetadataState {
         name: Arc::from("t"),
         id: TOPIC,
         internal: false,
+        default_durability: Default::default(),
         configs: Default::default(),
         partitions: vec![partition.clone(), partition],
     };
