@@ -3,6 +3,7 @@
 mod compaction;
 mod connection_limits;
 mod corrupt_tail;
+mod deadlines;
 mod deposed;
 mod error_responses;
 mod fenced;

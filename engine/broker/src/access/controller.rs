@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::NewTopic;
 use highwater_protocol_peer::{self as peer, Call, PeerRejection, Reply};
+use highwater_runtime::task::select_biased;
 use highwater_runtime::{Runtime, warn};
 use highwater_types::ProducerId;
 
@@ -13,6 +14,9 @@ use crate::controller::commit_rejection;
 
 /// Timeout for creating topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often the creation of topics checks whether the controller is still the same.
+const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Timeout for allocating a block of producer ids.
 const ALLOCATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +34,20 @@ pub enum ProducerIdError {
 
 /// Creates `topics`, which have no manual assignment, and waits until the brokers serve them.
 /// Errors are only logged: the caller checks the metadata for the result.
+///
+/// Never waits for the election of a controller. The caller's request, such as Metadata, is mostly
+/// about something else, and blocks the later requests of its connection.
 pub async fn create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
+    let controller = broker.live_controller();
+    let lost = async {
+        while broker.is_alone() || controller.is_some() && broker.live_controller() == controller {
+            broker.runtime.sleep(CONTROLLER_CHECK_INTERVAL).await;
+        }
+    };
+    select_biased(lost, Box::pin(request_topics(broker, topics))).await;
+}
+
+async fn request_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
     let topics = topics.iter().map(|topic| peer::NewTopic {
         name: topic.name.clone(),
         partitions: topic.partitions.try_into().ok(),

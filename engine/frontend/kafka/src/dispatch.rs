@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::Broker;
@@ -10,6 +11,7 @@ use highwater_protocol_kafka::message::{
     MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
     encode_response,
 };
+use highwater_runtime::task::timeout;
 use highwater_runtime::{Runtime, error};
 
 use crate::authorization::denial;
@@ -19,7 +21,7 @@ use crate::error_code::ResponseError;
 use crate::metrics::FirstError;
 use crate::response_stream::ResponseStream;
 use crate::throttles::with_throttle_time;
-use crate::{KafkaFrontend, admin, handlers, sasl};
+use crate::{KafkaFrontend, admin, deadline, handlers, sasl};
 
 /// The action that the connection takes after a request has been handled.
 pub(crate) enum Reply {
@@ -72,10 +74,9 @@ pub(crate) async fn dispatch<R: Runtime>(
         return reply;
     }
     let produce_len = matches!(request, Request::Produce(_)).then_some(frame.len());
-    if frontend.forwards(&request)
-        && let Some(reply) = Box::pin(frontend.forward(caller, request.key(), frame)).await
-    {
-        return reply;
+    if let Some(limit) = deadline::controller_time_limit(&request) {
+        let handled = handle_on_controller(frontend, caller, (&header, request), frame, limit);
+        return Box::pin(handled).await;
     }
     let context = frontend.context(caller, &header);
     let muted_until = produce_len.and_then(|len| {
@@ -88,6 +89,30 @@ pub(crate) async fn dispatch<R: Runtime>(
         Some(until) => with_throttle_time(&frontend.broker, &header, reply, until),
         None => reply,
     }
+}
+
+/// Has the controller, which may be this node, handle `request` within `limit`. A change that was
+/// proposed by then is not cancelled.
+async fn handle_on_controller<R: Runtime>(
+    frontend: &Arc<KafkaFrontend<R>>,
+    caller: &Caller,
+    (header, request): (&RequestHeader, Request),
+    frame: Bytes,
+    limit: Duration,
+) -> Reply {
+    let handled = async {
+        while frontend.forwards(&request) {
+            if let Some(reply) = frontend.forward(caller, header.key, frame.clone()).await {
+                return reply;
+            }
+        }
+        handle_request(frontend, frontend.context(caller, header), request).await
+    };
+    let reply = timeout(frontend.broker.runtime(), limit, handled).await;
+    reply.unwrap_or_else(|| {
+        let (_, request) = decode_request(&frame).expect("it was decoded before");
+        deadline::timed_out(&frontend.broker, header, request)
+    })
 }
 
 /// Runs `$handler` and encodes its response.

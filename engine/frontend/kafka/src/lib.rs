@@ -11,6 +11,7 @@ mod client;
 mod compression;
 mod connection;
 mod context;
+mod deadline;
 mod dispatch;
 mod error_code;
 mod fetch_session;

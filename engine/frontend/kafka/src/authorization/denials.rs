@@ -69,7 +69,7 @@ pub(super) fn alter_log_dirs(
     m::AlterReplicaLogDirsResponse::default().with_results(topics.collect())
 }
 
-pub(super) fn elect_leaders(
+pub(crate) fn elect_leaders(
     request: &m::ElectLeadersRequest,
     version: i16,
     error: ResponseError,
@@ -89,7 +89,7 @@ pub(super) fn elect_leaders(
         .with_replica_election_results(topics.collect())
 }
 
-pub(super) fn reassign(
+pub(crate) fn reassign(
     request: &m::AlterPartitionReassignmentsRequest,
     error: ResponseError,
 ) -> m::AlterPartitionReassignmentsResponse {

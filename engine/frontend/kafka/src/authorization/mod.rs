@@ -5,7 +5,7 @@
 //! A forwarded request passes both again on the broker that executes it.
 
 mod allowed;
-mod denials;
+pub(crate) mod denials;
 mod rules;
 
 use highwater_broker::Security;

@@ -17,40 +17,18 @@ use crate::KafkaFrontend;
 use crate::authorization::denial;
 use crate::client::{Caller, ClientSoftware};
 use crate::context::Context;
+use crate::deadline::{TIMEOUT_MAX, controller_time_limit};
 use crate::dispatch::{Reply, dispatch, encoded};
 use crate::handlers::produce::{self, Progress};
 use crate::metrics::api_key;
 use crate::throttles::Throttles;
 
-/// Overall timeout for a forwarded request.
-const LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for a forwarded request. The request's own time limit ends the wait earlier.
+const LIMIT: Duration = TIMEOUT_MAX.saturating_mul(2);
 
 /// Timeout for read-only requests. An operator may send them to find out why the controller is not
 /// responding.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Whether only the controller can handle `request`.
-pub(crate) fn needs_controller(request: &Request) -> bool {
-    matches!(
-        request.key(),
-        ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::CreatePartitions
-            | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs
-            | ApiKey::AlterClientQuotas
-            | ApiKey::ElectLeaders
-            | ApiKey::AlterPartitionReassignments
-            | ApiKey::ListPartitionReassignments
-            | ApiKey::DescribeQuorum
-            | ApiKey::UnregisterBroker
-            | ApiKey::AddRaftVoter
-            | ApiKey::RemoveRaftVoter
-            | ApiKey::CreateAcls
-            | ApiKey::DeleteAcls
-            | ApiKey::AlterUserScramCredentials
-    )
-}
 
 impl<R: Runtime> KafkaFrontend<R> {
     /// Whether `request` must be forwarded to the controller.
@@ -62,17 +40,17 @@ impl<R: Runtime> KafkaFrontend<R> {
             ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments
         );
         let any_can = looks && self.broker.live_controller().is_none();
-        let needs = needs_controller(request) && !any_can;
+        let needs = controller_time_limit(request).is_some() && !any_can;
         !self.broker.is_alone() && needs && !self.broker.metadata().is_controller()
     }
 
     /// Forwards `frame`, a request with API key `key`, to the controller.
     ///
-    /// Returns `None` if there is no controller; this node then builds the error response itself.
+    /// Returns `None` if no controller has handled it, so that it can be sent again.
     /// The client's connection is closed if the outcome of the request is unknown.
     pub(crate) async fn forward(
         self: &Arc<Self>,
-        caller: &mut Caller,
+        caller: &Caller,
         key: ApiKey,
         frame: Bytes,
     ) -> Option<Reply> {
@@ -88,9 +66,9 @@ impl<R: Runtime> KafkaFrontend<R> {
                 Reply::Now(vec![response], 0)
             }
             Ok(_) => Reply::Close,
-            // Retry: by now there is a new controller, or none, in which case this node responds
-            // from its local state. Boxed, because `dispatch` may call this function.
-            Err(_) if looks => Box::pin(dispatch(self, caller, frame)).await,
+            // By now there is a new controller, or none, in which case this node responds from its
+            // local state.
+            Err(_) if looks => return None,
             Err(ControllerCallError::NoController) => return None,
             Err(error) => {
                 warn!(

@@ -37,7 +37,10 @@ use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
 use crate::handlers::produce;
 
 /// How much longer than the producer's own timeout a remote leader may take to respond.
-const GRACE: Duration = Duration::from_secs(5);
+const GRACE: Duration = Duration::from_secs(1);
+
+/// How long a forwarded request without a timeout may take.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
 /// Limit on the bytes of in-flight forwarded requests: heartbeats share their connections and queue
 /// behind them. A larger request is forwarded only while no other is in flight.
@@ -279,7 +282,10 @@ impl<R: Runtime> KafkaFrontend<R> {
     fn forward_part(&self, leader: BrokerId, context: &Context<'_>, part: &ProduceRequest) -> Part {
         let version = context.version();
         let peers = self.broker.peers().cloned().expect("a cluster has peers");
-        let limit = Duration::from_millis(u64::try_from(part.timeout_ms).unwrap_or(0)) + GRACE;
+        let limit = match u64::try_from(part.timeout_ms) {
+            Ok(0) | Err(_) => TIMEOUT_DEFAULT,
+            Ok(ms) => Duration::from_millis(ms) + GRACE,
+        };
         let frame = frame_of(ApiKey::Produce, version, part);
         let (places, lines) = (sequences_of(part), Arc::clone(&self.forwarding.lines));
         let is_answered = part.acks != 0;

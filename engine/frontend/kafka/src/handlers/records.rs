@@ -14,13 +14,13 @@ use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
 use crate::context::Context;
+use crate::deadline::time_limit;
 use crate::error_code::{ResponseError, WireCode};
 
 /// The offset in a request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// A request waits at least this long for the retention limit, and checks it at this interval.
-const RETENTION_LIMIT_WAIT_MIN: Duration = Duration::from_secs(2);
+/// How often a waiting request checks the retention limit.
 const RETENTION_LIMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
@@ -31,7 +31,7 @@ pub(crate) async fn delete<R: Runtime>(
 ) -> DeleteRecordsResponse {
     let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = broker.runtime().mono() + limit;
-    let limit_deadline = broker.runtime().mono() + limit.max(RETENTION_LIMIT_WAIT_MIN);
+    let limit_deadline = broker.runtime().mono() + time_limit(request.timeout_ms);
     // Delete locally in all partitions before waiting for any follower, so that followers catch up
     // on all partitions concurrently.
     let mut begun = Vec::new();

@@ -27,6 +27,7 @@ use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::context::Context;
+use crate::deadline::await_propagation;
 use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::topics::{ApiError, text};
 
@@ -83,7 +84,7 @@ pub(crate) async fn elect<R: Runtime>(
             return ElectLeadersResponse::default().with_error_code(error.code());
         }
     };
-    broker.await_propagation().await;
+    await_propagation(broker, request.timeout_ms).await;
     let mut topics: BTreeMap<StrBytes, Vec<PartitionResult>> = BTreeMap::new();
     for ((name, partition), response) in wanted.into_iter().zip(responses) {
         let results = topics.entry(name).or_default();
@@ -148,7 +149,7 @@ pub(crate) async fn reassign<R: Runtime>(
                 .with_error_message(Some(StrBytes::from_string(error.to_string())));
         }
     };
-    broker.await_propagation().await;
+    await_propagation(broker, request.timeout_ms).await;
     let mut resized = resized.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {

@@ -29,6 +29,7 @@ use highwater_types::TopicId;
 
 use crate::authorization::{Access, explained};
 use crate::context::Context;
+use crate::deadline::await_propagation;
 use crate::error_code::{ResponseError, WireCode};
 use crate::unsupported::{Feature, is_unsupported_setting};
 
@@ -89,7 +90,7 @@ pub(crate) async fn create<R: Runtime>(
                     context.log_unsupported(broker.runtime(), Feature::Setting, why);
                 }
             }
-            broker.await_propagation().await;
+            await_propagation(broker, request.timeout_ms).await;
             responses
                 .into_iter()
                 .map(|response| response.map_err(|error| (error.wire(), error.to_string())))
@@ -243,7 +244,7 @@ pub(crate) async fn delete<R: Runtime>(
             .with_topic_id(shown.uuid());
         results.push(with_outcome(result, response));
     }
-    broker.await_propagation().await;
+    await_propagation(broker, request.timeout_ms).await;
     DeleteTopicsResponse::default().with_responses(results)
 }
 
@@ -383,7 +384,7 @@ pub(crate) async fn create_partitions<R: Runtime>(
         };
         results.push(partitions_result(&topic.name, response));
     }
-    broker.await_propagation().await;
+    await_propagation(broker, request.timeout_ms).await;
     CreatePartitionsResponse::default().with_results(results)
 }
 

@@ -27,7 +27,7 @@ use highwater_runtime::Runtime;
 use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence};
 
 pub(crate) use markers::append_marker;
-pub(crate) use verification::{Unverified, verify};
+pub(crate) use verification::{Unverified, VerifyError, verify};
 
 use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};

@@ -41,8 +41,11 @@ impl<R: Runtime> Fetch<'_, R> {
     pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult<R>> {
         let runtime = self.broker.runtime();
         let knows_more = || self.plan.iter().any(FetchTarget::client_has_newer_epoch);
-        self.broker.catch_up(knows_more).await;
         let deadline = runtime.mono() + wait;
+        // Without a lease no metadata is expected, and `error_result` redirects the client.
+        self.broker
+            .catch_up(|| knows_more() && !self.broker.lease_expired())
+            .await;
         loop {
             let mut found = self.read().await;
             let bytes: usize = found.iter().map(|found| found.len).sum();

@@ -13,6 +13,7 @@ use highwater_runtime::task::{oneshot, timeout};
 use highwater_types::TopicId;
 
 use super::rejected;
+use crate::deadline::TIMEOUT_MIN;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::{BatchRejection, OUTCOME_UNKNOWN, ResponseError, WireCode};
 
@@ -49,9 +50,11 @@ pub(super) async fn await_acks<R: Runtime>(
     deadline: Duration,
 ) -> Reply {
     let runtime = broker.runtime();
+    let confirm_deadline = deadline.max(runtime.mono() + TIMEOUT_MIN);
     for unconfirmed in undecided.unconfirmed_errors {
         // Producers treat this error as fatal, so return it only after confirming leadership.
-        if !broker.confirm_leadership(unconfirmed.key).await {
+        let left = confirm_deadline.saturating_sub(runtime.mono());
+        if timeout(runtime, left, broker.confirm_leadership(unconfirmed.key)).await != Some(true) {
             runtime.mark("produce.leadership-unconfirmed");
             let answer = &mut response.responses[unconfirmed.topic].partition_responses
                 [unconfirmed.partition];

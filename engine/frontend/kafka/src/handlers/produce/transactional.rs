@@ -7,11 +7,13 @@ use highwater_protocol_kafka::batch;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_record::{BatchFacts, Producer};
 use highwater_runtime::Runtime;
+use highwater_runtime::task::timeout;
 use highwater_types::ProducerIdAndEpoch;
 
 use super::batch::Shared;
+use crate::deadline::time_limit;
 use crate::error_code::{BatchRejection, ResponseError};
-use crate::transactions;
+use crate::transactions::{self, VerifyError};
 
 /// The first version whose clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 11;
@@ -56,7 +58,15 @@ impl<R: Runtime> Shared<'_, R> {
         let (id, producer) = (request.transactional_id.as_ref().zip(self.producer))
             .expect("only a transactional request has pending partitions");
         let add = self.version >= ADDS_SINCE;
-        self.unverified = transactions::verify(self.frontend, (id, producer), add, pending).await;
+        let unavailable = pending.keys().map(|key| (*key, VerifyError::Unavailable));
+        let unavailable = unavailable.collect();
+        let verified = transactions::verify(self.frontend, (id, producer), add, pending);
+        let verified = timeout(
+            self.broker.runtime(),
+            time_limit(request.timeout_ms),
+            verified,
+        );
+        self.unverified = verified.await.unwrap_or(unavailable);
     }
 
     /// Checks a batch with the transactional attribute. The partition checks again under its lock.
