@@ -233,6 +233,7 @@ fn mutual_tls_admits_only_trusted_certificates_that_map_to_a_user() {
         &format!(
             "-c listener.security.protocol.map={} -c ssl.client.auth=required \
              -c listener.name.optional.ssl.client.auth=requested \
+             -c connection.authentication.timeout.ms=5000 \
              -c ssl.principal.mapping.rules=RULE:CN=(ann)/$1/",
             list("SSL")
         ),

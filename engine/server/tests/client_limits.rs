@@ -138,3 +138,20 @@ fn a_client_that_trickles_bytes_is_disconnected() {
         panic!("it is still connected");
     });
 }
+
+#[test]
+fn a_consumer_may_leave_a_response_unread_until_its_connection_counts_as_idle() {
+    let world = TestRuntime::new(5);
+    world.block_on(async {
+        let (_broker, _, address) = start_with(&world, &[("message.max.bytes", "33554432")]).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let batch = batch_of(&[&"x".repeat(4 << 20)]);
+        assert_eq!(client.produce("t", &batch).await.error_code, 0);
+        for (pause_s, is_served) in [(300, true), (601, false)] {
+            client.send_fetch("t", 0, 0).await;
+            world.sleep(Duration::from_secs(pause_s)).await;
+            assert_eq!(client.frame().await.is_some(), is_served, "{pause_s} s");
+        }
+    });
+}

@@ -73,6 +73,8 @@ fn config(node: u8, nodes: u8) -> BrokerConfig {
         ("authorizer.enable", "true"),
         ("super.users", "User:admin"),
         ("sasl.initial.users", &USERS),
+        ("connection.authentication.timeout.ms", "5000"),
+        ("sasl.server.max.receive.size", "8192"),
         ("listeners", "SASL_PLAINTEXT://0.0.0.0:9092"),
         (
             "mqtt.listeners",

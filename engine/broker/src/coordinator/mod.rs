@@ -36,6 +36,11 @@ pub trait Service: Send + Sync + 'static {
     /// The settings with which the topic is created.
     fn topic_settings(settings: &BrokerSettings) -> &InternalTopicSettings;
 
+    /// How long a request waits for its change to become durable.
+    fn write_timeout_ms(_: &BrokerSettings) -> u64 {
+        5_000
+    }
+
     /// The configuration of the machine.
     fn config<R: Runtime>(broker: &Broker<R>) -> <Self::Machine as Machine>::Config;
 

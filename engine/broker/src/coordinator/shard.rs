@@ -23,9 +23,6 @@ use highwater_types::LeaderEpoch;
 use super::{CoordinatorError, EventOf, Service};
 use crate::Broker;
 
-/// How long a request waits for its change to become durable. Kafka: `offsets.commit.timeout.ms`.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The backoff after a call failed. It doubles up to the maximum.
 const CALL_BACKOFF_MIN: Duration = Duration::from_millis(10);
 const CALL_BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -43,6 +40,7 @@ pub struct Shard<R: Runtime, S: Service> {
     partition: Arc<Partition<R>>,
     epoch: LeaderEpoch,
     append_log: LogLimiter,
+    write_timeout: Duration,
     state: Mutex<State<S>>,
 }
 
@@ -91,6 +89,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
             partition: Arc::clone(partition),
             epoch,
             append_log: LogLimiter::default(),
+            write_timeout: Duration::from_millis(S::write_timeout_ms(&broker.settings())),
             state: Mutex::new(State {
                 phase: Phase::Loading,
                 generation: 0,
@@ -148,9 +147,9 @@ impl<R: Runtime, S: Service> Shard<R, S> {
             .map_err(|oneshot::Canceled| S::error(CoordinatorError::NotCoordinator))
     }
 
-    /// Like [`Shard::submit`], for a write that completes once it is durable. Times out after five
-    /// seconds: with too few in-sync replicas the write may never complete, and a waiting client
-    /// cannot send heartbeats.
+    /// Like [`Shard::submit`], for a write that completes once it is durable. Times out after
+    /// [`Service::write_timeout_ms`]: with too few in-sync replicas the write may never complete,
+    /// and a waiting client cannot send heartbeats.
     ///
     /// # Errors
     /// As [`Shard::submit`]. The write may still take effect.
@@ -158,7 +157,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
         self: &Arc<Self>,
         request: impl FnOnce(Token) -> EventOf<S>,
     ) -> Result<ResponseOf<S>, S::Error> {
-        let response = timeout(&self.runtime, WRITE_TIMEOUT, self.submit(request)).await;
+        let response = timeout(&self.runtime, self.write_timeout, self.submit(request)).await;
         response.unwrap_or(Err(S::error(CoordinatorError::Unavailable)))
     }
 

@@ -28,7 +28,7 @@ const TIME_MIN: Duration = Duration::from_secs(60);
 
 /// The minimum average rate of a client, in bytes per second. Slower links can only deliver small
 /// requests, within [`TIME_MIN`].
-const SPEED_MIN: usize = 32 << 10;
+const SPEED_MIN: usize = 1 << 10;
 
 /// A client whose request blocks others must send [`BLOCKING_BYTES_MIN`] in each window of this
 /// length.
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn the_deadline_depends_on_the_length_however_often_bytes_arrive() {
         let all = RequestMemory::default();
-        for (len, limit) in [(1_000, 60), (1 << 20, 60 + 32), (LARGE, 60 + 3_200)] {
+        for (len, limit) in [(1_000, 60), (1 << 20, 60 + 1_024), (LARGE, 60 + 102_400)] {
             let mut arrival = PartialRequest::begin(START);
             for second in 0..limit {
                 let now = START + Duration::from_secs(second);

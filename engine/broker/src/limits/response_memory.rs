@@ -1,7 +1,7 @@
 //! Bounds the memory of responses that clients have not read yet.
 //!
-//! No request is rejected. The more bytes are unsent, the less the next fetch may read. A
-//! connection that has not read a response after a minute is closed.
+//! No request is rejected. The more bytes are unsent, the less the next fetch may read. While
+//! memory is scarce, a connection that has not read a response after a minute is closed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -26,6 +26,11 @@ impl ResponseMemory {
     pub fn room(&self) -> usize {
         let left = BYTES_MAX.saturating_sub(self.bytes.load(Ordering::Relaxed));
         (left / 4).max(BYTES_MIN)
+    }
+
+    /// Whether less than half of the budget is left.
+    pub fn is_scarce(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > BYTES_MAX / 2
     }
 
     /// Counts a response of `bytes` bytes as unsent until the returned guard is dropped.
@@ -65,7 +70,9 @@ mod tests {
         assert_eq!(unsent.room(), BYTES_MIN);
         let bytes = unsent.bytes.load(Ordering::Relaxed);
         assert!(bytes <= BYTES_MAX + 100 * BYTES_MIN, "{bytes} bytes");
+        assert!(unsent.is_scarce());
         drop(held);
+        assert!(!unsent.is_scarce());
         assert_eq!(unsent.room(), 64 << 20);
         assert!(unsent.hold(100).is_none(), "small responses are uncounted");
     }

@@ -46,7 +46,8 @@ const READ_BYTES_MIN: usize = 16 << 10;
 /// of the previous frame is reserved.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Timeout for sending a response.
+/// Timeout for sending a response while memory is scarce. Otherwise `connections.max.idle.ms`
+/// applies: the link may be slow, and many consumers read nothing while they process records.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The connection yields to other tasks on the core after this many consecutive requests and
@@ -371,9 +372,19 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
                 None => Ok(()),
             }
         };
-        match timeout(runtime, SEND_TIMEOUT, sent).await {
-            Some(Ok(())) => Ok(()),
-            Some(Err(_)) | None => Err(Closed),
+        let expired = async {
+            let began = runtime.mono();
+            loop {
+                runtime.sleep(SEND_TIMEOUT).await;
+                let idle = Duration::from_millis(broker.settings().connections_max_idle_ms);
+                if runtime.mono() - began >= idle || broker.response_memory().is_scarce() {
+                    break;
+                }
+            }
+        };
+        match select_biased(sent, expired).await {
+            Either::First(Ok(())) => Ok(()),
+            Either::First(Err(_)) | Either::Second(()) => Err(Closed),
         }
     }
 }

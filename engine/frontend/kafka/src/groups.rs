@@ -33,6 +33,10 @@ impl Service for Groups {
         &settings.offsets_topic
     }
 
+    fn write_timeout_ms(settings: &BrokerSettings) -> u64 {
+        settings.offsets_commit_timeout_ms
+    }
+
     fn config<R: Runtime>(broker: &Broker<R>) -> Config {
         let (settings, runtime) = (broker.settings(), broker.runtime());
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
@@ -41,6 +45,8 @@ impl Service for Groups {
             session_timeout_ms_min: settings.group_session_timeout_ms_min,
             session_timeout_ms_max: settings.group_session_timeout_ms_max,
             group_size_max: count(u64::from(settings.group_size_max)),
+            all_members_bytes_max: count(settings.group_coordinator_bytes_max),
+            write_timeout_ms: settings.offsets_commit_timeout_ms,
             metadata_bytes_max: count(settings.offset_metadata_bytes_max),
             offsets_retention_ms: settings.offsets_retention_ms,
             consumer: consumer_config(&settings.consumer_groups),

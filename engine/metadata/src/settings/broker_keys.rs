@@ -115,6 +115,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("false"),
         "Whether a broker that does not lead a partition forwards Produce requests to the leader instead of returning NOT_LEADER_OR_FOLLOWER. Use it when clients reach all brokers through one address. Specific to Highwater.",
     ),
+    key("group.coordinator.max.bytes", long(1024), Some("67108864"), "The memory for the members and assignments of all groups in one partition of `__consumer_offsets`. Beyond it, joins and changed subscriptions get GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
     key(
         "group.initial.rebalance.delay.ms",
         int(0),
@@ -313,6 +314,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("4096"),
         "The maximum size of the metadata string in an offset commit.",
     ),
+    key("offsets.commit.timeout.ms", int(1), Some("5000"), "How long an offset commit or a change of a group may take to be replicated before the client has to retry.").at_start(),
     key(
         "offsets.retention.minutes",
         int(1),

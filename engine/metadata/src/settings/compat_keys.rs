@@ -193,7 +193,6 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("num.recovery.threads.per.data.dir", int(1), Some("2"), THREADS),
     no_effect("num.replica.alter.log.dirs.threads", int(-1), None, THREADS).at_start(),
     no_effect("num.replica.fetchers", int(1), Some("1"), THREADS),
-    no_effect("offsets.commit.timeout.ms", int(1), Some("5000"), INTERNALS).at_start(),
     no_effect("offsets.load.buffer.size", int(1), Some("5242880"), INTERNALS).at_start(),
     no_effect("offsets.retention.check.interval.ms", long(1), Some("600000"), INTERNALS).at_start(),
     no_effect("offsets.topic.compression.codec", int(-1), Some("0"), INTERNALS).at_start(),

@@ -15,7 +15,7 @@ pub static LISTENER_KEYS: &[Key] = &[
     key(
         "connection.authentication.timeout.ms",
         Kind::Int { min: 100, max: 600_000 },
-        Some("5000"),
+        Some("30000"),
         "How long a new connection may take for its TLS handshake, and again for its login.",
     )
     .at_start(),

@@ -27,7 +27,7 @@ pub(super) static SECURITY_KEYS: &[Key] = &[
     key("sasl.oauthbearer.jwks.endpoint.refresh.ms", long(1), Some("3600000"), "How often the broker reads the JWKS again.").at_start(),
     key("sasl.oauthbearer.jwks.endpoint.url", Kind::Text, None, "The `https:` or `file:` URL of the JSON Web Key Set with which tokens are verified. OAUTHBEARER needs it.").at_start(),
     key("sasl.oauthbearer.sub.claim.name", Kind::Text, Some("sub"), "The claim of a token that holds the user name.").at_start(),
-    key("sasl.server.max.receive.size", int(1024), Some("8192"), "The maximum size of a request or packet before the client has logged in. Raise it for very large tokens or MQTT wills. Kafka's default is 524288.").at_start(),
+    key("sasl.server.max.receive.size", int(1024), Some("65536"), "The maximum size of a request or packet before the client has logged in. Raise it for very large tokens or MQTT wills. Kafka's default is 524288.").at_start(),
     key("super.users", Kind::Principals, None, "The principals to which ACLs do not apply.").at_start(),
 ];
 

@@ -152,6 +152,8 @@ pub struct BrokerSettings {
     pub durability_default: Durability,
     /// `fetch.max.bytes`.
     pub fetch_bytes_max: u64,
+    /// `group.coordinator.max.bytes`.
+    pub group_coordinator_bytes_max: u64,
     /// The settings of `/metrics`.
     pub metrics: MetricsSettings,
     /// `group.initial.rebalance.delay.ms`.
@@ -192,6 +194,8 @@ pub struct BrokerSettings {
     pub partitions_default: u32,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_bytes_max: u64,
+    /// `offsets.commit.timeout.ms`.
+    pub offsets_commit_timeout_ms: u64,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: u64,
     /// The settings of `__consumer_offsets`.
@@ -353,6 +357,7 @@ impl Layers<'_> {
                 _ => Durability::Fsync,
             },
             fetch_bytes_max: count("fetch.max.bytes"),
+            group_coordinator_bytes_max: count("group.coordinator.max.bytes"),
             group_initial_rebalance_delay_ms: count("group.initial.rebalance.delay.ms"),
             group_session_timeout_ms_max: count("group.max.session.timeout.ms"),
             group_session_timeout_ms_min: count("group.min.session.timeout.ms"),
@@ -390,6 +395,7 @@ impl Layers<'_> {
             node_id: narrow(self.number("node.id")),
             partitions_default: narrow(self.number("num.partitions")),
             offset_metadata_bytes_max: count("offset.metadata.max.bytes"),
+            offsets_commit_timeout_ms: count("offsets.commit.timeout.ms"),
             offsets_retention_ms: count("offsets.retention.minutes").saturating_mul(60_000),
             offsets_topic: InternalTopicSettings {
                 partitions: narrow(self.number("offsets.topic.num.partitions")),

@@ -274,8 +274,8 @@ fn a_response_has_no_empty_batches_for_the_removed_ones_of_an_idempotent_produce
             let mut client = client_of_leader(&world, &nodes, "t").await;
             for (key, sequence) in ["x", "a", "a", "a"].into_iter().zip(0..) {
                 let mut batch = keyed(&format!("{key}={}", "v".repeat(value_len)));
-                (batch.producer_id, batch.producer_epoch) = (7, 0);
-                batch.base_sequence = sequence;
+                (batch.header.producer_id, batch.header.producer_epoch) = (7, 0);
+                batch.header.base_sequence = sequence;
                 assert_eq!(client.produce("t", &batch).await.error_code, 0);
             }
             world.sleep(PASSES / 3).await;

@@ -57,7 +57,7 @@ fn before_a_login_a_connection_is_limited_in_size_and_time() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let secured = Secured::start(&world, &[]).await;
-        for (announced, seconds) in [(8_193_u32, 0), (8_192, 5)] {
+        for (announced, seconds) in [(65_537_u32, 0), (65_536, 30)] {
             let (mut client, start) = (secured.connect().await, world.mono());
             client
                 .write(Bytes::copy_from_slice(&announced.to_be_bytes()))

@@ -16,7 +16,7 @@ const NFA_BYTES_MAX: usize = 256 << 10;
 const SUBSETS_BYTES_MAX: usize = 256 << 10;
 const DFA_BYTES_MAX: usize = 2 << 20;
 
-/// A regular expression in the syntax of RE2, without Unicode classes, that matches whole names.
+/// A regular expression in the syntax of RE2 that matches whole names.
 #[derive(Debug)]
 pub(super) struct Pattern(Box<dense::DFA<Vec<u32>>>);
 
@@ -38,7 +38,7 @@ impl Pattern {
             .syntax(syntax::Config::new().unicode(false).utf8(false))
             .thompson(nfa.utf8(false))
             .configure(dfa)
-            .build(&escape_quotations(text));
+            .build(&translate(text));
         Some(Self(Box::new(dfa.ok()?)))
     }
 
@@ -56,8 +56,21 @@ impl Pattern {
     }
 }
 
-/// Rewrites `\Q...\E`, which Java's `Pattern.quote` produces and the parser does not know.
-fn escape_quotations(text: &str) -> String {
+/// The Unicode classes of letters and numbers, each with its ASCII part. Topic names are ASCII.
+const UNICODE_CLASSES: [(&str, &str); 8] = [
+    ("L", "alpha"),
+    ("{L}", "alpha"),
+    ("{Latin}", "alpha"),
+    ("{Ll}", "lower"),
+    ("{Lu}", "upper"),
+    ("N", "digit"),
+    ("{N}", "digit"),
+    ("{Nd}", "digit"),
+];
+
+/// Rewrites what RE2 accepts and the parser does not: `\Q...\E`, which Java's `Pattern.quote`
+/// produces, Unicode classes, and a literal `-` after a class, as in `[\w-.]`.
+fn translate(text: &str) -> String {
     let (mut escaped, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('\\') {
         escaped.push_str(before);
@@ -67,11 +80,20 @@ fn escape_quotations(text: &str) -> String {
             for byte in literal.bytes() {
                 escaped.push_str(&format!(r"\x{byte:02x}"));
             }
+        } else if let Some(after_p) = after.strip_prefix(['p', 'P'])
+            && let Some((name, class)) = UNICODE_CLASSES.iter().find(|it| after_p.starts_with(it.0))
+        {
+            let negation = if after.starts_with('P') { "^" } else { "" };
+            escaped.push_str(&format!("[[:{negation}{class}:]]"));
+            rest = &after_p[name.len()..];
         } else {
             let mut chars = after.chars();
             escaped.push('\\');
             escaped.extend(chars.next());
             rest = chars.as_str();
+        }
+        if rest.starts_with('-') && after.starts_with(|it| "dDpPsSwW".contains(it)) {
+            escaped.push('\\');
         }
     }
     escaped + rest
@@ -91,6 +113,8 @@ mod tests {
             (r"\Qa.b\E.", "a.bc", "axbc"),
             (r"x\Q.*", "x.*", "xy"),
             (r"a\\?Q", "aQ", "a"),
+            (r"[\w-.]+\d-x", "a-b.1-x", "a/1-x"),
+            (r"\p{Lu}[\pL-_]+\PN", "Ab-_c", "Ab-_1"),
         ];
         for (text, matched, other) in cases {
             let pattern = Pattern::compile(text).expect(text);

@@ -169,7 +169,7 @@ impl<R: Runtime> Remainder<R> {
             let out = self.encode_window(window, buffers, counters).await;
             // A window may have only placeholders.
             if !out.is_empty() {
-                return Some(out.freeze());
+                return Some(out);
             }
         }
     }
@@ -179,7 +179,7 @@ impl<R: Runtime> Remainder<R> {
         window: Window,
         buffers: &Buffers,
         counters: &CoreCounters,
-    ) -> BytesMut {
+    ) -> Bytes {
         let loaded = match self.partition.prefetch(self.next, window.stored_len, None) {
             Some(fetching) => fetching.await.is_ok(),
             None => true,
@@ -205,7 +205,7 @@ impl<R: Runtime> Remainder<R> {
             self.windows.clear();
         }
         self.len -= out.len();
-        out
+        out.freeze()
     }
 }
 
