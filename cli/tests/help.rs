@@ -14,6 +14,7 @@ const COMMANDS: &[&[&str]] = &[
     &["topic", "delete"],
     &["topic", "alter"],
     &["topic", "delete-records"],
+    &["topic", "skip-retained"],
     &["produce"],
     &["consume"],
     &["pub"],

@@ -4,6 +4,7 @@ use highwater_metadata::acl::Operation;
 use highwater_protocol_peer::{
     AccessQuery, AdminCall, MappingStatus, PeerRejection, Reply, SessionDescription,
 };
+use highwater_types::Offset;
 use kafka_protocol::error::ResponseError;
 
 use super::{Client, ClientError, Right};
@@ -50,6 +51,29 @@ impl Client {
         let what = format!("delete session {client_id:?}");
         self.call_admin(None, &call, &what, |reply| match reply {
             Reply::SessionDeleted(is_deleted) => Some(is_deleted),
+            _ => None,
+        })
+    }
+
+    /// Moves the copy of retained messages to `before` if it fails at an earlier offset, which is
+    /// returned.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; the records may be skipped all the same.
+    pub fn skip_retained(
+        &mut self,
+        topic: &str,
+        partition: u32,
+        before: Offset,
+    ) -> Result<Option<Offset>, ClientError> {
+        let what = format!("skip retained messages of {topic}-{partition}");
+        let call = AdminCall::SkipRetained {
+            topic: topic.to_owned(),
+            partition,
+            before,
+        };
+        self.call_admin(None, &call, &what, |reply| match reply {
+            Reply::Offsets(skipped) => Some(skipped.first().copied()),
             _ => None,
         })
     }

@@ -99,10 +99,11 @@ pub(super) fn qos(text: &str) -> Result<QoS, &'static str> {
 
 /// Source: MQTT 5, 1.5.4.
 pub(super) fn string(text: &str) -> Result<String, &'static str> {
-    if text.chars().any(char::is_control) {
-        return Err("MQTT strings must not contain control characters");
+    if text.len() > usize::from(u16::MAX) {
+        return Err("longer than 65535 bytes");
     }
-    let text = topic::as_string(text.as_bytes()).ok_or("longer than 65535 bytes")?;
+    let text = topic::as_string(text.as_bytes())
+        .ok_or("MQTT strings must not contain control characters or noncharacters")?;
     Ok(text.to_owned())
 }
 

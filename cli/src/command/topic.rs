@@ -3,6 +3,7 @@
 mod alter;
 mod change;
 mod delete_records;
+mod skip_retained;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -78,6 +79,9 @@ pub enum TopicCommand {
     /// Delete the records of a partition before an offset.
     #[command(after_help = delete_records::EXAMPLES)]
     DeleteRecords(delete_records::DeleteRecordsArgs),
+    /// Skip MQTT retained messages that cannot be copied.
+    #[command(after_help = skip_retained::EXAMPLES)]
+    SkipRetained(skip_retained::SkipRetainedArgs),
 }
 
 /// Arguments of `topic list`.
@@ -137,6 +141,7 @@ pub fn run(command: TopicCommand) -> Result<(), Failure> {
         TopicCommand::Delete(args) => change::delete(&args),
         TopicCommand::Alter(args) => alter::run(&args),
         TopicCommand::DeleteRecords(args) => delete_records::run(&args),
+        TopicCommand::SkipRetained(args) => skip_retained::run(&args),
     }
 }
 

@@ -10,11 +10,12 @@ use highwater_types::{
     SessionResponse,
 };
 
+use super::clock::CoordinatorClock;
 use super::journal::{Effects, Journal};
 use super::record::Key;
 use super::table::{Session, SessionTable, deadline_ms};
 use super::wills::{Waiter, Wills};
-use super::{Call, Event, INTERNAL_KEY_PREFIX, SessionLoader};
+use super::{Call, Config, Event, INTERNAL_KEY_PREFIX, SessionLoader};
 use crate::machine::{Effect, Machine, Now, Signal, Token};
 
 /// One event changes at most this many sessions, which bounds its append and its time.
@@ -26,10 +27,11 @@ pub struct SessionCoordinator {
     sessions: SessionTable,
     wills: Wills,
     journal: Journal,
+    clock: CoordinatorClock,
 }
 
 impl Machine for SessionCoordinator {
-    type Config = ();
+    type Config = Config;
     type Event = Event;
     type Response = SessionResponse;
     type Call = Call;
@@ -65,50 +67,44 @@ impl Machine for SessionCoordinator {
             Event::WillsPublished(target) => self.wills.published(target, journal),
             Event::Signal(Signal::Durable(id)) => journal.durable(id, effects),
             Event::Signal(Signal::AppendFailed(id, _)) => journal.failed(now.mono_ms, id, effects),
-            Event::Signal(Signal::Tick | Signal::Reachable) => {
-                self.wills.tick(now.mono_ms, journal);
-                let due = self
-                    .sessions
-                    .timers
-                    .iter()
-                    .take_while(|(at_ms, _)| *at_ms <= now.mono_ms);
-                for (_, client_id) in due.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
-                    self.advance(now, &client_id);
-                }
-            }
+            Event::Signal(Signal::Tick | Signal::Reachable) => self.tick(now),
             Event::Signal(Signal::Unload) => return,
         }
         self.wills.prepare(effects);
-        let value = |key: &Key| key.value(&self.sessions.by_id, &self.wills);
+        let value = |key: &Key| key.value(&self.sessions.by_id, &self.wills, &self.clock);
         self.journal.flush(now.mono_ms, value, effects);
         self.sessions.check();
     }
 
     fn next_deadline(&self) -> Option<u64> {
         let timer = self.sessions.timers.first().map(|(at_ms, _)| *at_ms);
+        let timer = timer.map(|at_ms| {
+            self.clock
+                .mono_ms(at_ms.min(self.clock.next_checkpoint_ms()))
+        });
         [timer, self.wills.next_deadline(), self.journal.retry_at_ms]
             .into_iter()
             .flatten()
             .min()
     }
 
-    fn configure(&mut self, (): ()) {}
+    fn configure(&mut self, _: Config) {}
 }
 
 impl SessionCoordinator {
     /// Creates the coordinator after a replay. Send it a [`Signal::Tick`] to resume its wills.
-    pub(super) fn new(sessions: BTreeMap<Arc<str>, Session>, wills: Wills, now: Now) -> Self {
+    pub(super) fn new(
+        sessions: BTreeMap<Arc<str>, Session>,
+        wills: Wills,
+        clock: CoordinatorClock,
+    ) -> Self {
         let mut this = Self {
             wills,
+            clock,
             ..Self::default()
         };
         this.wills.resume_rounds(&mut this.journal);
-        for (client_id, mut session) in sessions {
-            // A wall clock that is behind must not extend the intervals.
-            let elapsed_ms = session
-                .disconnected_ms
-                .map(|at| now.wall_ms.saturating_sub(at).max(0));
-            session.timer = elapsed_ms.map(|it| (now.mono_ms.cast_signed() - it, 0));
+        for (client_id, session) in sessions {
             this.sessions
                 .insert(&client_id, session, this.wills.delay_s(&client_id));
         }
@@ -152,14 +148,31 @@ impl SessionCoordinator {
     }
 
     /// The keys, without [`INTERNAL_KEY_PREFIX`], of the internal sessions that have had no
-    /// connection since the wall-clock time `since_ms`.
-    pub fn internal_keys_idle_since(&self, since_ms: i64) -> impl Iterator<Item = &str> {
+    /// connection for `idle_ms` at the monotonic time `mono_ms`.
+    pub fn idle_internal_keys(&self, mono_ms: u64, idle_ms: u64) -> impl Iterator<Item = &str> {
+        let time_ms = self.clock.time_ms(mono_ms);
         let sessions = self.sessions.by_id.iter();
         let internal =
             sessions.map_while(|(id, it)| Some((id.strip_prefix(INTERNAL_KEY_PREFIX)?, it)));
-        let idle =
-            internal.filter(move |(_, it)| it.disconnected_ms.is_some_and(|at| at <= since_ms));
+        let idle = internal.filter(move |(_, it)| {
+            it.timer
+                .is_some_and(|(since_ms, _)| since_ms + idle_ms <= time_ms)
+        });
         idle.map(|(key, _)| key)
+    }
+
+    fn tick(&mut self, now: Now) {
+        self.wills.tick(now.mono_ms, &mut self.journal);
+        let time_ms = self.clock.time_ms(now.mono_ms);
+        let timers = self.sessions.timers.iter();
+        let due = timers.take_while(|(at_ms, _)| *at_ms <= time_ms);
+        for (_, client_id) in due.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
+            self.advance(now, &client_id);
+        }
+        if !self.sessions.timers.is_empty() && time_ms >= self.clock.next_checkpoint_ms() {
+            self.clock.checkpoint_ms = time_ms;
+            self.journal.mark_dirty(Key::Clock);
+        }
     }
 
     fn describe(&self, client_id: &str, session: &Session) -> SessionInfo {
@@ -371,7 +384,7 @@ impl SessionCoordinator {
             .remove(client_id)
             .expect("the session is connected");
         session.disconnected_ms = Some(now.wall_ms.max(0));
-        session.timer = Some((now.mono_ms.cast_signed(), 0));
+        session.timer = Some((self.clock.time_ms(now.mono_ms), 0));
         self.store(client_id, session);
         self.advance(now, client_id);
     }
@@ -383,11 +396,12 @@ impl SessionCoordinator {
             .by_id
             .get(client_id)
             .and_then(|it| Some((it.timer?, it.expiry_s)));
-        let Some(((since_ms, _), expiry_s)) = timer.filter(|((_, at_ms), _)| *at_ms <= now.mono_ms)
+        let time_ms = self.clock.time_ms(now.mono_ms);
+        let Some(((since_ms, _), expiry_s)) = timer.filter(|((_, at_ms), _)| *at_ms <= time_ms)
         else {
             return;
         };
-        if deadline_ms(since_ms, expiry_s) <= now.mono_ms {
+        if deadline_ms(since_ms, expiry_s) <= time_ms {
             return self.end(client_id);
         }
         self.wills.set_due(client_id);

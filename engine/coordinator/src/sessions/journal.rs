@@ -89,8 +89,10 @@ impl Journal {
     pub(super) fn failed(&mut self, now_ms: u64, id: AppendId, effects: &mut Effects) {
         let (last, after) = self.appends.pop_back().expect("an append is in progress");
         assert_eq!(last, id, "a failure is reported before any other event");
+        // A failed checkpoint only delays timers, so it must not make the coordinator reject reads.
+        self.last_keys.remove(&Key::Clock);
         self.dirty.append(&mut self.last_keys);
-        self.retry_at_ms = Some(now_ms + RETRY_BACKOFF_MS);
+        self.retry_at_ms = (!self.dirty.is_empty()).then_some(now_ms + RETRY_BACKOFF_MS);
         for effect in after {
             match effect {
                 Effect::Respond(token, _) => {

@@ -9,6 +9,7 @@
 //! The live state of a session is on the broker of its connection; the coordinator keeps the last
 //! snapshot. Source: MQTT 5, 3.1.2.4, 3.1.2.5 and 4.1.
 
+mod clock;
 mod coordinator;
 mod journal;
 mod record;
@@ -30,6 +31,13 @@ use crate::machine::{Signal, Token};
 /// The first character of the keys that are not client ids, in which MQTT forbids it. A shared
 /// subscription stores its state as a session with such a key.
 pub const INTERNAL_KEY_PREFIX: char = '\0';
+
+/// The configuration of the coordinator.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Config {
+    /// Planted bug: a new coordinator measures the time since a disconnect by its wall clock.
+    pub resumes_by_wall_clock: bool,
+}
 
 /// The input of the coordinator.
 #[derive(Debug)]

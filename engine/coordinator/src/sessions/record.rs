@@ -1,13 +1,15 @@
 //! The records of `__mqtt_sessions`, and their replay. Specified in `docs/format/sessions.md`.
 //!
 //! ```text
-//! key                   value, after version u16 = 1
+//! key                   value, after version u16 = 2
 //! 0 u16 | client id     node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
 //!                       | expiry_s u32 | resumed u8 | cancelled a will u8
-//!                       | disconnected_ms i64 or -1 | user | progress bytes
+//!                       | disconnected_ms i64 or -1 | coordinator time u64, if disconnected
+//!                       | user | progress bytes
 //! 1 u16 | client id     subscriptions bytes
 //! 2 u16 | client id     delay_s u32 | will bytes
 //! 3 u16 | partition     batch bytes | count u32 | client id*
+//! 4 u16                 coordinator time u64
 //!
 //! user                  0 u8: anonymous; 1 u8 | name bytes; 2 u8: the broker
 //! ```
@@ -18,13 +20,14 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId};
 
+use super::clock::CoordinatorClock;
 use super::table::Session;
 use super::wills::{Round, Wills};
-use super::{SessionCoordinator, Target};
+use super::{Config, SessionCoordinator, Target};
 use crate::coding::{Input, put_bytes, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
 
-const VERSION: u16 = 1;
+const VERSION: u16 = 2;
 
 /// The key of a record. The parts that change at different rates have separate keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +36,7 @@ pub(super) enum Key {
     Subscriptions(Arc<str>),
     Will(Arc<str>),
     Round(Target),
+    Clock,
 }
 
 impl Key {
@@ -42,6 +46,7 @@ impl Key {
             Self::Subscriptions(id) => (1, Some(id)),
             Self::Will(id) => (2, Some(id)),
             Self::Round(_) => (3, None),
+            Self::Clock => (4, None),
         };
         let mut out = BytesMut::with_capacity(4 + client_id.map_or(0, |id| id.len()));
         out.put_u16(kind);
@@ -60,6 +65,7 @@ impl Key {
             1 => Self::Subscriptions(input.str()?),
             2 => Self::Will(input.str()?),
             3 => Self::Round((TopicId(input.id()?), input.u32()?)),
+            4 => Self::Clock,
             kind => return Err(RecordError::Unsupported(kind)),
         };
         input.end().map(|()| key)
@@ -70,10 +76,12 @@ impl Key {
         &self,
         sessions: &BTreeMap<Arc<str>, Session>,
         wills: &Wills,
+        clock: &CoordinatorClock,
     ) -> Option<Bytes> {
         let mut out = BytesMut::with_capacity(128);
         out.put_u16(VERSION);
         match self {
+            Self::Clock => out.put_u64(clock.checkpoint_ms),
             Self::Session(id) => put_session(&mut out, sessions.get(id)?),
             Self::Subscriptions(id) => put_bytes(&mut out, &sessions.get(id)?.subscriptions),
             Self::Will(id) => {
@@ -102,6 +110,9 @@ fn put_session(out: &mut BytesMut, session: &Session) {
     out.put_u8(session.is_resumed.into());
     out.put_u8(session.has_cancelled_will.into());
     out.put_i64(session.disconnected_ms.unwrap_or(-1));
+    if let Some((since_ms, _)) = session.timer {
+        out.put_u64(since_ms);
+    }
     match &session.user {
         SessionUser::Anonymous => out.put_u8(0),
         SessionUser::Named(name) => {
@@ -125,7 +136,7 @@ fn user(input: &mut Input) -> Result<SessionUser, RecordError> {
 }
 
 fn session(input: &mut Input) -> Result<Session, RecordError> {
-    Ok(Session {
+    let mut session = Session {
         owner: ConnectionId {
             node: BrokerId(input.u32()?),
             incarnation: input.u64()?,
@@ -137,11 +148,16 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         is_resumed: input.u8()? != 0,
         has_cancelled_will: input.u8()? != 0,
         disconnected_ms: Some(input.i64()?).filter(|ms| *ms >= 0),
-        user: user(input)?,
-        progress: input.bytes()?,
+        user: SessionUser::Anonymous,
+        progress: Bytes::new(),
         subscriptions: Bytes::new(),
         timer: None,
-    })
+    };
+    if session.disconnected_ms.is_some() {
+        session.timer = Some((input.u64()?, 0));
+    }
+    (session.user, session.progress) = (user(input)?, input.bytes()?);
+    Ok(session)
 }
 
 /// Rebuilds a [`SessionCoordinator`] from its partition.
@@ -151,6 +167,7 @@ pub struct SessionLoader {
     /// Separate, because compaction can leave them before their session's record.
     subscriptions: BTreeMap<Arc<str>, Bytes>,
     wills: Wills,
+    checkpoint_ms: u64,
 }
 
 impl Loader<SessionCoordinator> for SessionLoader {
@@ -162,11 +179,13 @@ impl Loader<SessionCoordinator> for SessionLoader {
                 Key::Subscriptions(id) => drop(self.subscriptions.remove(&id)),
                 Key::Will(id) => drop(self.wills.stored.remove(&id)),
                 Key::Round(target) => drop(self.wills.rounds.remove(&target)),
+                Key::Clock => return Err(RecordError::Corrupt),
             }
             return Ok(());
         };
         let mut input = Input::after(VERSION, value)?;
         match key {
+            Key::Clock => self.checkpoint_ms = input.u64()?,
             Key::Session(id) => drop(self.sessions.insert(id, session(&mut input)?)),
             Key::Subscriptions(id) => drop(self.subscriptions.insert(id, input.bytes()?)),
             Key::Will(id) => {
@@ -188,12 +207,21 @@ impl Loader<SessionCoordinator> for SessionLoader {
         input.end()
     }
 
-    fn finish(mut self, (): (), now: Now) -> SessionCoordinator {
+    fn finish(mut self, config: Config, now: Now) -> SessionCoordinator {
         for (client_id, subscriptions) in self.subscriptions {
             if let Some(session) = self.sessions.get_mut(&client_id) {
                 session.subscriptions = subscriptions;
             }
         }
-        SessionCoordinator::new(self.sessions, self.wills, now)
+        let disconnects = self.sessions.values().filter_map(|it| {
+            let elapsed_ms = match config.resumes_by_wall_clock {
+                true => (now.wall_ms - it.disconnected_ms?).max(0).cast_unsigned(),
+                false => 0,
+            };
+            Some(it.timer?.0 + elapsed_ms)
+        });
+        let time_ms = disconnects.fold(self.checkpoint_ms, u64::max);
+        let clock = CoordinatorClock::resume(time_ms, now.mono_ms);
+        SessionCoordinator::new(self.sessions, self.wills, clock)
     }
 }

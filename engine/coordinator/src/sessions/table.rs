@@ -14,7 +14,7 @@ pub(super) struct SessionTable {
     pub(super) by_id: BTreeMap<Arc<str>, Session>,
     /// The connected sessions, by the broker and incarnation of their owner.
     pub(super) connected: BTreeMap<(BrokerId, u64), BTreeSet<Arc<str>>>,
-    /// The [`Session::timer`] deadlines, in monotonic ms.
+    /// The [`Session::timer`] deadlines.
     pub(super) timers: BTreeSet<(u64, Arc<str>)>,
     pub(super) stored_count: usize,
     pub(super) offline_count: usize,
@@ -33,13 +33,14 @@ pub(super) struct Session {
     pub(super) is_resumed: bool,
     /// Whether the owner has cancelled the delayed will of the previous connection.
     pub(super) has_cancelled_will: bool,
-    /// When the last connection ended, by the wall clock; `None` while it is open.
+    /// When the last connection ended, by the wall clock; `None` while it is open. No timer
+    /// depends on it.
     pub(super) disconnected_ms: Option<i64>,
     pub(super) subscriptions: Bytes,
     pub(super) progress: Bytes,
-    /// While disconnected: when the connection ended and the next deadline, in monotonic ms. The
-    /// former is negative if it was before this process started.
-    pub(super) timer: Option<(i64, u64)>,
+    /// While disconnected: when the connection ended and the next deadline, in ms of coordinator
+    /// time.
+    pub(super) timer: Option<(u64, u64)>,
 }
 
 impl SessionTable {
@@ -127,9 +128,9 @@ impl Session {
 }
 
 /// The end of an interval that began at `since_ms`. `u32::MAX` seconds never end (3.1.2.11.2).
-pub(super) fn deadline_ms(since_ms: i64, interval_s: u32) -> u64 {
+pub(super) fn deadline_ms(since_ms: u64, interval_s: u32) -> u64 {
     match interval_s {
         u32::MAX => u64::MAX,
-        _ => u64::try_from(since_ms + i64::from(interval_s) * 1_000).unwrap_or(0),
+        _ => since_ms + u64::from(interval_s) * 1_000,
     }
 }

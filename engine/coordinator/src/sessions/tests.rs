@@ -22,6 +22,7 @@ struct Harness {
     now_ms: u64,
     /// The monotonic clock starts again at a restart.
     started_ms: u64,
+    wall_step_ms: i64,
     log: Vec<Record>,
     fails_appends: bool,
     /// Whether `PublishWills` for [`FIRST`] gets no result.
@@ -44,7 +45,7 @@ impl Harness {
     fn now(&self) -> Now {
         Now {
             mono_ms: self.now_ms - self.started_ms,
-            wall_ms: self.now_ms.cast_signed(),
+            wall_ms: self.now_ms.cast_signed() + self.wall_step_ms,
         }
     }
 
@@ -182,7 +183,7 @@ impl Harness {
             .iter()
             .for_each(|it| loader.record(it, None).expect("it was written"));
         self.started_ms = self.now_ms;
-        self.machine = loader.finish((), self.now());
+        self.machine = loader.finish(Config::default(), self.now());
         self.handle(Signal::Tick.into());
     }
 }
@@ -237,6 +238,49 @@ fn a_session_survives_restarts_until_it_expires() {
             .take(2)
             .all(|it| it.value.is_none())
     );
+}
+
+#[test]
+fn restarts_with_clock_steps_never_shorten_an_interval_and_at_most_double_it() {
+    for (uptime_ms, step_ms) in [(490, 3_600_000), (3_990, -3_600_000), (25_990, 3_600_000)] {
+        let mut harness = Harness::default();
+        harness.connect(1, false, 60, Some(30));
+        harness.save(1, 1, 60, Some(ConnectionEnd::WithWill));
+        while harness.machine.stored_count() == 1 {
+            assert!(harness.now_ms < 120_000, "uptime {uptime_ms}");
+            assert!(harness.published.is_empty() || harness.now_ms >= 30_000);
+            harness.pass(10);
+            if harness.now().mono_ms == uptime_ms {
+                harness.wall_step_ms += step_ms;
+                harness.restart();
+            }
+        }
+        assert!(harness.now_ms >= 60_000, "ended at {}", harness.now_ms);
+        assert_eq!(harness.published, ["1 will1"]);
+    }
+}
+
+#[test]
+fn the_time_is_recorded_every_ten_seconds_but_only_while_a_timer_runs() {
+    for (expiry_s, expected) in [(u32::MAX, 0), (5, 0), (9_999, 10)] {
+        let mut harness = Harness::default();
+        harness.connect(1, false, expiry_s, None);
+        harness.save(1, 1, expiry_s, Some(ConnectionEnd::WithoutWill));
+        harness.pass(60_000);
+        harness.log.clear();
+        (0..100).for_each(|_| harness.pass(1_000));
+        assert_eq!(harness.log.len(), expected, "expiry {expiry_s}");
+    }
+}
+
+#[test]
+fn a_failed_checkpoint_does_not_fail_reads() {
+    let mut harness = Harness::default();
+    harness.connect(1, false, 99, None);
+    harness.save(1, 1, 99, Some(ConnectionEnd::WithoutWill));
+    harness.fails_appends = true;
+    harness.pass(20_000);
+    assert_eq!(harness.progress(), Some("1".into()));
 }
 
 #[test]
@@ -374,13 +418,13 @@ fn internal_sessions_are_listed_when_they_are_idle_and_count_for_no_client() {
             is_ended.then_some(ConnectionEnd::WithoutWill),
         );
     }
-    let idle = |since_ms| {
+    let idle = |idle_ms| {
         harness
             .machine
-            .internal_keys_idle_since(since_ms)
+            .idle_internal_keys(0, idle_ms)
             .collect::<Vec<_>>()
     };
-    assert_eq!((idle(0), idle(-1)), (vec!["a"], vec![]));
+    assert_eq!((idle(0), idle(1)), (vec!["a"], vec![]));
     assert_eq!(harness.machine.stored_count(), 1);
 }
 
@@ -407,6 +451,7 @@ fn every_strict_prefix_of_a_record_is_rejected() {
     let mut harness = Harness::default();
     harness.connect(1, true, 9, Some(0));
     harness.save(1, 1, 9, Some(ConnectionEnd::WithWill));
+    harness.pass(1_000);
     for Record { key, value } in harness.log.into_iter().filter(|it| it.value.is_some()) {
         let value = value.expect("it was filtered");
         let keys = (0..key.len()).map(|cut| (key.slice(..cut), value.clone()));

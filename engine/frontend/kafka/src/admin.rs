@@ -48,7 +48,7 @@ fn missing_right<R: Runtime>(
         | AdminCall::DescribeMapping
         | AdminCall::ListSessions { .. }
         | AdminCall::DescribeSession(_) => Operation::Describe,
-        AdminCall::DeleteSession(_) => Operation::Alter,
+        AdminCall::DeleteSession(_) | AdminCall::SkipRetained { .. } => Operation::Alter,
     };
     let allowed = frontend.access(caller).cluster(operation);
     allowed.is_err().then_some(operation)

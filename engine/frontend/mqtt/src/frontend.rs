@@ -284,6 +284,9 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
                 }
                 MqttCall::Retained(query) => self.retained.handle_query(&query).await,
                 MqttCall::CopiedOffsets(topics) => self.retained.handle_copied_offsets(&topics),
+                MqttCall::SkipRetained { partition, before } => {
+                    self.retained.handle_skip(partition, before).await
+                }
                 MqttCall::Session { client_id, request } => {
                     self.store.handle_request(&client_id, *request).await
                 }

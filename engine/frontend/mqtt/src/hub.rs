@@ -33,8 +33,8 @@ use highwater_runtime::task::Semaphore;
 /// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A client is disconnected if one write to it keeps a message set in memory for this many checks
-/// at which memory is exhausted.
+/// Clients are disconnected once a write has kept a message set in memory for this many checks at
+/// which memory is exhausted.
 const BLOCKED_CHECKS_MAX: u32 = 8;
 
 /// How many sessions may read the log, and how many may read retained messages, at once.
@@ -80,7 +80,7 @@ impl<R: Runtime> Hub<R> {
             acls: AclCache::default(),
             tailer: Tailer::default(),
             catch_up: CatchUp::default(),
-            memory: DeliveryMemory::default(),
+            memory: DeliveryMemory::new(frontend.settings.queued_bytes_max),
             counters: frontend.sys.cores.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
             retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
@@ -298,7 +298,7 @@ impl<R: Runtime> Hub<R> {
     }
 
     /// Drops all queued messages, so that the sessions take turns in reading them again. A
-    /// half-written packet cannot be dropped, so a client that does not read it is closed.
+    /// half-written packet cannot be dropped, so clients that are slow to read theirs are closed.
     fn release_memory(&self) {
         let sessions = self.sessions.borrow();
         for session in sessions.values() {
@@ -310,11 +310,21 @@ impl<R: Runtime> Hub<R> {
         if !self.memory.is_exhausted() {
             return;
         }
+        let (mut slow, mut is_due) = (Vec::new(), false);
         for session in sessions.values() {
-            match session.blocked_checks.get() {
-                Some(BLOCKED_CHECKS_MAX) => session.close(ReasonCode::QUOTA_EXCEEDED),
-                checks => session.blocked_checks.set(checks.map(|it| it + 1)),
+            if let Some(checks) = session.blocked_checks.get() {
+                session.blocked_checks.set(Some(checks + 1));
+                slow.extend((checks >= BLOCKED_CHECKS_MAX / 2).then_some(session));
+                is_due |= checks >= BLOCKED_CHECKS_MAX;
             }
+        }
+        if is_due {
+            // If all were closed, they would reconnect together and none would get its message.
+            let (older, newer) = slow.split_at(slow.len() / 2);
+            older.iter().for_each(|it| it.blocked_checks.set(Some(0)));
+            newer
+                .iter()
+                .for_each(|it| it.close(ReasonCode::QUOTA_EXCEEDED));
         }
     }
 }

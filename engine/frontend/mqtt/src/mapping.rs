@@ -1,11 +1,52 @@
 //! Maps an MQTT PUBLISH to a record, and a record to a PUBLISH. Specified in `docs/mqtt.md`.
 
 use bytes::BytesMut;
-use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, topic};
+use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, topic};
 use highwater_record::{Flags, FrameView, Headers, HeadersBuilder, MqttFields, crc};
 
 /// A user property `mqtt.X` is stored as `mqtt.escaped.X`, so that it cannot forge a field.
 const ESCAPED_PREFIX: &[u8] = b"mqtt.escaped.";
+
+/// mosquitto closes a bridge on which a topic name with more levels arrives.
+const LEVELS_MAX: usize = 201;
+
+/// libmosquitto needs quadratic time for the properties of a message, and librdkafka rejects more
+/// than 100,000 headers.
+const USER_PROPERTIES_MAX: usize = 4_096;
+
+/// Whether some subscribers would disconnect because of the depth of the topic `name`.
+#[inline]
+pub(crate) fn has_too_many_levels(name: &str) -> bool {
+    name.len() >= LEVELS_MAX && name.split('/').count() > LEVELS_MAX
+}
+
+/// `bytes` as the topic name of a stored message, if subscribers accept it.
+#[inline]
+pub(crate) fn as_topic_name(bytes: &[u8]) -> Option<&str> {
+    topic::as_name(bytes).filter(|name| !is_reserved(name) && !has_too_many_levels(name))
+}
+
+/// Checks that subscribers and Kafka consumers accept the `properties` of a PUBLISH or a will.
+#[inline]
+pub(crate) fn check_properties(
+    properties: Properties<'_>,
+) -> Result<(), (ReasonCode, &'static str)> {
+    let is_user = |it: &Property<'_>| matches!(it, Property::UserProperty(..));
+    if properties.as_bytes().len() > USER_PROPERTIES_MAX
+        && properties.into_iter().filter(is_user).count() > USER_PROPERTIES_MAX
+    {
+        return Err((
+            ReasonCode::QUOTA_EXCEEDED,
+            "the message has more than 4,096 user properties",
+        ));
+    }
+    Ok(())
+}
+
+/// `bytes` as the text of a property. MQTT allows U+FEFF, but paho-mqtt fails to decode the packet.
+fn as_property_text(bytes: &[u8]) -> Option<&str> {
+    topic::as_string(bytes).filter(|text| !text.contains('\u{feff}'))
+}
 
 /// Whether only the broker may publish to `name`. A mosquitto bridge reports its state under `$SYS`.
 pub(crate) fn is_reserved(name: &str) -> bool {
@@ -78,7 +119,7 @@ impl<'a> Message<'a> {
     /// Returns `None` if the value is null or the key is not a topic name that a client may use.
     pub(crate) fn from_record(frame: &FrameView<'a>) -> Option<Self> {
         Some(Self {
-            topic: topic::as_name(frame.key?).filter(|name| !is_reserved(name))?,
+            topic: as_topic_name(frame.key?)?,
             payload: frame.value?,
             fields: frame
                 .mqtt()
@@ -118,21 +159,29 @@ impl<'a> Message<'a> {
     /// that cannot be user properties.
     pub(crate) fn put_properties(&self, out: &mut BytesMut) -> u64 {
         let fields = &self.fields;
+        // A subscriber may reject a payload that is not what the indicator says (3.3.2.3.2).
+        let is_true = |format: &u8| *format == 0 || str::from_utf8(self.payload).is_ok();
+        let response_topic = fields
+            .response_topic
+            .filter(|it| topic::as_name(it).is_some());
         let properties = [
-            fields.payload_format.map(Property::PayloadFormatIndicator),
-            (fields.content_type.and_then(topic::as_string)).map(Property::ContentType),
-            (fields.response_topic.and_then(topic::as_name)).map(Property::ResponseTopic),
+            (fields.payload_format.filter(is_true)).map(Property::PayloadFormatIndicator),
+            (fields.content_type.and_then(as_property_text)).map(Property::ContentType),
+            (response_topic.and_then(as_property_text)).map(Property::ResponseTopic),
             fields.correlation_data.map(Property::CorrelationData),
         ];
         properties.iter().flatten().for_each(|it| it.encode(out));
-        let mut dropped = 0;
+        let (mut kept, mut dropped) = (0, 0);
         for (name, value) in self.user_headers() {
             let restored = (name.strip_prefix(ESCAPED_PREFIX))
                 .map(|rest| [MqttFields::HEADER_PREFIX, rest].concat());
-            let name = topic::as_string(restored.as_deref().unwrap_or(name));
-            match name.zip(value.and_then(topic::as_string)) {
-                Some((name, value)) => Property::UserProperty(name, value).encode(out),
-                None => dropped += 1,
+            let name = as_property_text(restored.as_deref().unwrap_or(name));
+            match name.zip(value.and_then(as_property_text)) {
+                Some((name, value)) if kept < USER_PROPERTIES_MAX => {
+                    Property::UserProperty(name, value).encode(out);
+                    kept += 1;
+                }
+                _ => dropped += 1,
             }
         }
         dropped

@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// Above this many bytes on one core, only subscribers without a backlog get messages.
-const BYTES_MAX: usize = 64 << 20;
-
 /// The bytes that the subscribers of one core hold.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct DeliveryMemory(Arc<AtomicUsize>);
+#[derive(Clone, Debug)]
+pub(crate) struct DeliveryMemory {
+    used: Arc<AtomicUsize>,
+    /// Above this many bytes, only subscribers without a backlog get messages.
+    bytes_max: usize,
+}
 
 /// Bytes that are counted until this is dropped.
 #[derive(Debug)]
@@ -25,12 +26,19 @@ struct CountedBuffer {
 }
 
 impl DeliveryMemory {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            used: Arc::default(),
+            bytes_max,
+        }
+    }
+
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > BYTES_MAX
+        self.used.load(Ordering::Relaxed) > self.bytes_max
     }
 
     pub(crate) fn reserve(&self, len: usize) -> Reservation {
-        self.0.fetch_add(len, Ordering::Relaxed);
+        self.used.fetch_add(len, Ordering::Relaxed);
         Reservation {
             memory: self.clone(),
             len,
@@ -54,6 +62,6 @@ impl AsRef<[u8]> for CountedBuffer {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.memory.0.fetch_sub(self.len, Ordering::Relaxed);
+        self.memory.used.fetch_sub(self.len, Ordering::Relaxed);
     }
 }

@@ -14,7 +14,7 @@ use highwater_record::{Flags, FrameView};
 use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
-use crate::mapping::Message;
+use crate::mapping::{Message, as_topic_name};
 
 /// How often a reader checks whether a topic that is no longer exposed is exposed again.
 const UNMAPPED_PAUSE: Duration = Duration::from_millis(250);
@@ -111,7 +111,10 @@ impl RecordMapper {
             _ if !is_keyed || Message::from_record(frame).is_some() => {
                 "the mapping rules map its key to another topic; see `highwater map test`"
             }
-            _ => "its key is not an MQTT topic name (UTF-8, not empty, no + or #, not $SYS)",
+            _ => {
+                "its key is not an MQTT topic name (UTF-8, not empty, at most 201 levels, no +, \
+                 # or control characters, not $SYS)"
+            }
         }
     }
 
@@ -121,10 +124,12 @@ impl RecordMapper {
         let rules = history.rules_at(self.partition, frame.offset);
         let rules = rules.filter(|_| !frame.flags.has(Flags::ORIGIN_MQTT))?;
         let (prefix, start) = (rules.exposed_as(history.name())?, self.names.len());
-        self.names.push_str(prefix);
-        let key = frame.key.and_then(topic::as_name);
-        if let Some(key) = key.filter(|key| prefix.len() + key.len() < usize::from(u16::MAX)) {
+        self.names.push_str(as_topic_name(prefix.as_bytes())?);
+        if let Some(key) = frame.key.and_then(topic::as_name) {
             self.names.extend(["/", key]);
+            if as_topic_name(&self.names.as_bytes()[start..]).is_none() {
+                self.names.truncate(start + prefix.len());
+            }
         }
         // An earlier rule may have this name.
         if rules.topic_of(&self.names[start..]) != history.name() {
@@ -268,7 +273,15 @@ mod tests {
         let mut mapper = mapper(&[(0, "k <- t")]);
         let mut len = |key: &[u8]| name(&mut mapper, 0, key, false).map(|it| it.len());
         assert_eq!(len(&[b'a'; 65_531]), Some(65_535));
-        for key in [&[b'a'; 65_532][..], b"", b"#", b"\xff", b"\0"] {
+        for key in [
+            &[b'a'; 65_532][..],
+            b"",
+            b"#",
+            b"\xff",
+            b"\0",
+            b"\n",
+            &[b'/'; 199],
+        ] {
             assert_eq!(len(key), Some("k/t".len()));
         }
     }

@@ -265,6 +265,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some(""),
         "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
     ),
+    key("mqtt.max.filter.levels", int(1_024), Some("524288"), "The levels in the topic filters of the MQTT clients of one core, at about 300 bytes each. One client may have an eighth of them, or 64 once they are used up.").at_start(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
     key(
         "mqtt.max.packet.bytes",
@@ -273,7 +274,9 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The maximum size of a packet from an MQTT client. `max.message.bytes` does not apply to MQTT.",
     )
     .at_start(),
+    key("mqtt.max.queued.bytes", int(1 << 20), Some("67108864"), "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
     key("mqtt.max.sessions", int(0), Some("1000000"), "The maximum number of stored MQTT sessions that this broker coordinates. Beyond it, a CONNECT that would create one is rejected.").at_start(),
+    key("mqtt.max.shared.groups", int(0), Some("4096"), "The maximum number of active shared subscription groups that this broker coordinates. Each reads all MQTT messages.").at_start(),
     key("mqtt.max.subscriptions", int(0), Some("10000"), "The maximum number of subscriptions of one MQTT session.").at_start(),
     key(
         "mqtt.max.topic.bytes",

@@ -232,6 +232,12 @@ pub struct CleanerSettings {
 pub struct MqttSettings {
     /// `mqtt.client.id.header`.
     pub client_id_header: bool,
+    /// `mqtt.max.filter.levels`.
+    pub filter_levels_max: usize,
+    /// `mqtt.max.queued.bytes`.
+    pub queued_bytes_max: usize,
+    /// `mqtt.max.shared.groups`.
+    pub shared_groups_max: usize,
     /// `mqtt.max.packet.bytes`.
     pub packet_bytes_max: usize,
     /// `mqtt.max.topic.bytes`.
@@ -365,6 +371,9 @@ impl Layers<'_> {
             internal_listener,
             mqtt: MqttSettings {
                 client_id_header: flag("mqtt.client.id.header"),
+                filter_levels_max: count("mqtt.max.filter.levels") as usize,
+                queued_bytes_max: count("mqtt.max.queued.bytes") as usize,
+                shared_groups_max: count("mqtt.max.shared.groups") as usize,
                 packet_bytes_max: count("mqtt.max.packet.bytes") as usize,
                 topic_bytes_max: count("mqtt.max.topic.bytes") as usize,
                 in_flight_max: count("mqtt.max.inflight.messages") as u16,

@@ -1,6 +1,6 @@
 //! Reads the data types of section 1.5 from the body of a packet.
 
-use crate::{DecodeError, PacketType, ReasonCode, Sender, Version};
+use crate::{DecodeError, PacketType, ReasonCode, Sender, Version, topic};
 
 /// The unread bytes of a packet. A `field` argument names the field in errors.
 #[derive(Clone, Copy)]
@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn string(&mut self, field: &'static str) -> Result<&'a str, DecodeError> {
         let bytes = self.binary(field)?;
         let is_allowed = |text: &&str| match self.sender {
-            Sender::Client => is_printable_ascii(text) || !text.chars().any(is_disallowed),
+            Sender::Client => topic::is_string(text),
             Sender::Server => !text.contains('\0'),
         };
         let text = str::from_utf8(bytes).ok().filter(is_allowed);
@@ -134,16 +134,4 @@ pub(crate) fn parse_varint(input: &[u8]) -> Result<Option<(u32, usize)>, DecodeE
         }
     }
     Err(DecodeError::VariableByteInteger)
-}
-
-/// The common case. The loop has no early exit, so that it is vectorized.
-fn is_printable_ascii(text: &str) -> bool {
-    text.bytes()
-        .fold(true, |all, byte| all & matches!(byte, 0x20..=0x7E))
-}
-
-/// Whether `character` is a control character or a Unicode noncharacter.
-fn is_disallowed(character: char) -> bool {
-    let code = u32::from(character);
-    character.is_control() || matches!(code, 0xFDD0..=0xFDEF) || code & 0xFFFE == 0xFFFE
 }

@@ -2,7 +2,8 @@
 
 const STRING_BYTES_MAX: usize = u16::MAX as usize;
 
-/// `bytes` as an MQTT string: at most 65,535 bytes of UTF-8 without U+0000. Source: section 1.5.4.
+/// `bytes` as an MQTT string: at most 65,535 bytes of UTF-8 without control characters and
+/// noncharacters, for which a receiver may close the connection. Source: section 1.5.4.
 #[inline]
 pub fn as_string(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| is_string(text))
@@ -69,8 +70,20 @@ pub(crate) fn has_wildcard(text: &str) -> bool {
 }
 
 #[inline]
-fn is_string(text: &str) -> bool {
-    text.len() <= STRING_BYTES_MAX && !text.as_bytes().contains(&0)
+pub(crate) fn is_string(text: &str) -> bool {
+    text.len() <= STRING_BYTES_MAX && (is_printable_ascii(text) || !text.chars().any(is_disallowed))
+}
+
+/// The common case. The loop has no early exit, so that it is vectorized.
+fn is_printable_ascii(text: &str) -> bool {
+    text.bytes()
+        .fold(true, |all, byte| all & matches!(byte, 0x20..=0x7E))
+}
+
+/// Whether `character` is a control character or a Unicode noncharacter.
+fn is_disallowed(character: char) -> bool {
+    let code = u32::from(character);
+    character.is_control() || matches!(code, 0xFDD0..=0xFDEF) || code & 0xFFFE == 0xFFFE
 }
 
 fn has_valid_levels(filter: &str) -> bool {

@@ -8,7 +8,7 @@
 //! Only an [`AdminCall`] can be decoded here, so a client cannot make the calls of a broker.
 
 use bytes::Bytes;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Offset};
 
 use crate::fields::{Field, Input, Output};
 use crate::{BadFrame, BadReason, PEER_LEN_BYTES, PEER_VERSION, PeerRejection, Reply};
@@ -35,6 +35,15 @@ pub enum AdminCall {
     DeleteSession(String),
     /// Asks how the receiver would decide on an operation.
     Authorize(AccessQuery),
+    /// Sends [`crate::MqttCall::SkipRetained`] to the leader of `__mqtt_retained`.
+    SkipRetained {
+        /// The name of a mapped topic.
+        topic: String,
+        /// The partition.
+        partition: u32,
+        /// The offset at which the copy continues.
+        before: Offset,
+    },
 }
 
 /// An operation of a user on a resource.

@@ -205,6 +205,7 @@ tagged!(MqttCall {
     8 Sessions(query),
     9 Tree(query),
     10 Admin(call),
+    11 SkipRetained { partition, before },
 });
 
 tagged!(SessionRequest {
@@ -612,6 +613,7 @@ tagged!(AdminCall {
     3 DescribeSession(client_id),
     4 DeleteSession(client_id),
     5 Authorize(query),
+    6 SkipRetained { topic, partition, before },
 });
 
 tagged!(ViewCall {

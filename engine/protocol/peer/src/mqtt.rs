@@ -24,6 +24,14 @@ pub enum MqttCall {
     Retained(RetainedQuery),
     /// Asks the leader of `__mqtt_retained` how far it has copied the partitions of these topics.
     CopiedOffsets(Vec<TopicId>),
+    /// Makes the leader of `__mqtt_retained` skip records that it fails to copy. The response is
+    /// [`crate::Reply::Offsets`], with the first skipped offset if there is one.
+    SkipRetained {
+        /// A partition of a mapped topic.
+        partition: (TopicId, u32),
+        /// The offset at which the copy continues.
+        before: Offset,
+    },
     /// A request to the coordinator of a session.
     Session {
         /// The client id.

@@ -107,7 +107,7 @@ fn what_a_client_may_not_write_is_rejected_and_nothing_is_stored() {
                     ..message("a")
                 },
                 "Invalid",
-                "U+0000",
+                "control characters",
             ),
             (
                 SingleMessage {

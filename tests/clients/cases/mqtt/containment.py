@@ -3,6 +3,7 @@
 import json
 
 from ..model import equal
+from .kafka import MESSAGES
 from .mapping import highwater
 from .wire import Message
 from .world import case
@@ -41,6 +42,32 @@ def a_retained_message_is_not_delivered_while_its_name_is_exposed(world):
     highwater(world, "map", "set", "--expose", "kafka", "orders")
     reader = world.subscriber("#")
     equal([one.topic for one in reader.take(1) + reader.drain()], ["other"], "retained messages")
+
+
+@claim
+def an_operator_can_skip_a_corrupt_record_that_blocks_the_retained_messages(world):
+    def skip(before, code=0):
+        return highwater(world, "topic", "skip-retained", MESSAGES, "-p", "0", "--before", before, "--yes", code=code)
+
+    first, last = Message("a", b"first", retain=True), Message("b", b"last", retain=True)
+    world.session("offline", "b").disconnect()
+    world.connect().publish(first)
+    equal(world.subscriber("#").next(), first, "the retained message")
+    # These follow the last checkpoint of the copy, so it reads them again after a restart.
+    for payload in (b"to be corrupted", *[bytes(100_000)] * 3):
+        world.connect().publish(Message("other", payload))
+    assert "nothing to skip" in skip("2")
+    world.stop()
+    [segment] = [one for one in world.directory.glob(f"**/{MESSAGES}-0/*") if b"to be corrupted" in one.read_bytes()]
+    segment.write_bytes(segment.read_bytes().replace(b"to be corrupted", b"now it is wrong"))
+    world.start()
+    world.connect().publish(last)
+    waiting = world.subscriber("#")
+    assert "ends at offset 6" in skip("7", code=1)
+    equal(skip("2"), f"skipped offsets [1, 2) of {MESSAGES}-0\n", "output")
+    equal(waiting.take(2), [first, last], "retained messages")
+    highwater(world, "topic", "delete-records", MESSAGES, "-p", "0", "--before", "2", "--yes")
+    equal(world.resume("offline").next().payload, b"last", "the backlog")
 
 
 @case("containment", nodes=(1,), slow=True)

@@ -7,8 +7,10 @@ from dataclasses import replace
 from kafka.partitioner import murmur2
 
 from ..model import CODECS, Record, equal, eventually, in_threads
+from . import wire
 from .client import numbered, same
 from .kafka import ANY_PARTITION, MESSAGES, RETAINED, SESSIONS
+from .paho import Paho
 from .wire import Message
 from .world import case
 
@@ -240,6 +242,33 @@ def partitions_without_a_local_replica_are_delivered(world):
 
 
 # Both directions
+
+
+@case("cross-protocol", nodes=(1,))
+def a_property_that_a_subscriber_may_reject_is_left_out_whoever_sent_it(world):
+    reader, text = Paho(world), "\ufefftext"
+    reader.subscribe("t")
+    sent = Message("t", b"\xff", properties={"payload_format": 1, "content_type": text, "response_topic": text,
+                                             "user": [("a", text), (text, "b"), ("kept", "1")]})
+    world.connect().publish(sent)
+    [record] = world.kafka().records()
+    assert {("a", text.encode()), ("mqtt.payload-format", b"1")} < set(record.headers), record
+    world.kafka().send(Record(record.value, record.key, record.headers))
+    world.connect(will=sent).drop()
+    reader.expect([Message("t", b"\xff", properties={"user": [("kept", "1")]})] * 3)
+
+
+@case("cross-protocol", nodes=(1,))
+def a_publish_or_will_that_other_clients_cannot_read_is_rejected(world):
+    reader, client = world.subscriber("#"), world.connect()
+    for message, reason in ((Message("/" * 201), 0x90), (Message("t", properties={"user": [("a", "")] * 4097}), 0x97)):
+        client.send(wire.publish(message, 1))
+        equal(client.response("PUBACK").reasons, [reason], "PUBACK")
+        equal(world.socket().connect("device", will=message), reason, "CONNACK")
+    largest = Message("/" * 200, b"x", properties={"user": [("a", "")] * 4096})
+    client.publish(largest)
+    reader.expect([largest])
+    equal([len(one.headers) for one in world.kafka().records()], [4098], "headers of each record")
 
 
 @claim

@@ -1,5 +1,7 @@
 """The configurable limits on sessions, subscriptions and messages in flight, and their reason codes."""
 
+import time
+
 from ..model import equal
 from . import wire
 from .client import numbered
@@ -63,3 +65,27 @@ def a_publish_beyond_the_receive_maximum_gets_0x93(world):
     client.send(wire.publish(sent[4], 5))
     equal((client.closed_with(), list(client.responses)), (0x93, []), "DISCONNECT and acknowledgements")
     reader.expect(sent[:4])
+
+
+@case("limits", nodes=(1,), settings=("mqtt.max.filter.levels=1024", "mqtt.max.shared.groups=2"))
+def filter_levels_and_shared_groups_beyond_their_limits_get_0x97(world):
+    equal(world.connect().subscribe("/" * 127, "a"), [1, 0x97], "SUBACK")
+    codes = [world.connect().subscribe(f"$share/{number}/t")[0] for number in range(3)]
+    equal(codes, [1] * 2 + [0x97], "SUBACK for each group")
+
+
+@case("limits", nodes=(1,), settings=("connection.authentication.timeout.ms=500",))
+def a_connection_without_a_connect_is_closed_after_the_timeout(world):
+    begun = time.monotonic()
+    world.socket().closed_with()
+    assert 0.5 <= time.monotonic() - begun < 9, "not closed after connection.authentication.timeout.ms"
+
+
+@case("limits", nodes=(1,), settings=(f"mqtt.max.queued.bytes={20 << 20}",))
+def the_oldest_slow_reader_of_a_large_message_outlasts_a_lack_of_memory(world):
+    firmware = Message("firmware", bytes(8 << 20), retain=True)
+    world.connect().publish(firmware)
+    watcher = world.subscriber("closed")
+    slow = [world.subscriber("firmware", will=Message("closed")) for _ in range(12)]
+    watcher.take(4)
+    assert slow[0].next() == firmware, "the oldest reader got another message"

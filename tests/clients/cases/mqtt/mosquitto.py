@@ -76,6 +76,36 @@ def sub_prints_a_binary_kafka_record(world):
         equal(sub.stdout.readline().decode(), f"from/kafka trace:7 {bytes(range(256)).hex()}|256\n", "output")
 
 
+@case("mosquitto", nodes=(1,))
+def no_kafka_record_disconnects_a_stored_shared_or_new_sub(world):
+    texts = [b"a\nb", (0x01020304).to_bytes(4, "big"), *(one.encode() for one in "\t\x7f\x85\ufdd0\uffff\U0001fffe")]
+    retain = [("mqtt.retain", b"1")]
+    skipped = [Record(b"skipped", key, retain) for key in (*texts, b"a/+", b"#", b"/" * 201, b"k" * 65_536)]
+    headers = [header for text in texts for header in
+               (("name", text), (text.decode(), b"value"), ("mqtt.content-type", text), ("mqtt.response-topic", text))]
+    stripped = [Record(b"x", b"h/%02d" % number, [header, ("kept", b"1"), *retain])
+                for number, header in enumerate(headers)]
+    want = [f"{one.key.decode()} x" for one in stripped] + ["next x"]
+    stored = [command(world, "sub", "-i", f"{version}-{number}", "-c", "-q", "1", "-t", topic, version=version)
+              for version in VERSIONS[1:] for number, topic in enumerate(("#", f"$share/{version}/#"))]
+    for sub in stored:
+        program([*sub, "-E"])
+    world.kafka().send(*skipped, *stripped, Record(b"x", b"next", [("kept", b"1"), *retain]))
+    for sub in (*stored, command(world, "sub", "-t", "#")):
+        lines = program([*sub, "-C", str(len(want)), "-W", "30", "-F", "%t %p%P%C%R"]).splitlines()
+        equal(lines, [one + "kept:1" * ("mqttv5" in sub) for one in want], f"output of {sub}")
+
+
+@case("mosquitto", nodes=(1,))
+def sub_gets_the_largest_keys_and_headers_and_what_follows_an_oversized_record(world):
+    with subscribed(world, "-t", "k/#", "-D", "connect", "maximum-packet-size", "200000", "-F", "%p") as sub:
+        world.kafka().send(Record(b"long", b"k/".ljust(65_535, b"k"), [("", b""), ("n", b"v" * 65_535)]),
+                           Record(b"many", b"k", [("n", b"")] * 90_000), Record(bytes(200_000), b"k"),
+                           Record(b"next", b"k"))
+        for line in (b"long\n", b"many\n", b"next\n"):
+            equal(sub.stdout.readline(), line, "output")
+
+
 @claim
 def pub_sets_and_clears_retained_messages(world):
     for topic, *payload in (("r/a", "-m", "1"), ("r/b", "-m", "2"), ("r/a", "-n")):
@@ -138,8 +168,10 @@ def bridge(world, version):
         edge.publish(*up)
         equal(central.take(20), up, "messages from the bridge")
         down = Message("b/down", b"x", 2, True)
+        deepest = Message("b" + "/" * 200, b"x")
+        world.kafka().send(*(Record(b"x", key) for key in (b"b/\n", b"b" + b"/" * 201, deepest.topic.encode())))
         central.publish(down)
-        equal(edge.take(21), [*up, down], "messages at the edge")
+        equal(edge.take(22), [*up, deepest, down], "messages at the edge")
         central.expect([])
     equal([one.value for one in world.kafka().records() if one.key == b"b/up"], [one.payload for one in up], "values")
 

@@ -40,16 +40,21 @@ pub struct SingleMessage {
 impl SingleMessage {
     /// Applies the rules of the wire format.
     fn validate(self) -> Result<OwnedPublish, &'static str> {
-        topic::as_name(self.topic.as_bytes())
-            .ok_or("the topic name must have 1 to 65,535 bytes, and no +, # or U+0000")?;
+        topic::as_name(self.topic.as_bytes()).ok_or(
+            "the topic name must have 1 to 65,535 bytes, and no +, # or control characters",
+        )?;
         let pairs = || self.user_properties.iter();
         let texts = pairs().flat_map(|(name, value)| [name, value]);
         if (texts.chain(&self.content_type)).any(|it| topic::as_string(it.as_bytes()).is_none()) {
-            return Err("the text of a property must have at most 65,535 bytes, and no U+0000");
+            return Err(
+                "the text of a property must have at most 65,535 bytes, and no control characters",
+            );
         }
         let content_type = self.content_type.as_deref().map(Property::ContentType);
         let user = pairs().map(|(name, value)| Property::UserProperty(name, value));
         let properties = encode_properties(content_type.into_iter().chain(user));
+        crate::mapping::check_properties(Properties::from_encoded(&properties))
+            .map_err(|(_, why)| why)?;
         Ok(OwnedPublish::new(&Publish {
             dup: false,
             qos: QoS::from_level(self.qos).ok_or("the QoS must be 0, 1 or 2")?,

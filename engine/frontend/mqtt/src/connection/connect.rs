@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::{Listener, Protocol};
+use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
@@ -22,13 +22,11 @@ use super::resume::Resumed;
 use super::{ClientOptions, FLUSH_TIMEOUT, TOPIC_ALIAS_MAXIMUM, inbound};
 use crate::Hub;
 use crate::authorization::session_user;
-use crate::mapping::encode_properties;
+use crate::mapping::{check_properties, encode_properties};
 use crate::registry::Registration;
 use crate::store::SessionHandle;
 
-/// How long a client may take to send its CONNECT to a listener without SASL.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-
+/// A client id is stored in every record that its client publishes.
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
 
 /// A will stays in its coordinator's memory. MQTT limits its payload, but not this.
@@ -60,7 +58,7 @@ pub(super) async fn accept<R: Runtime>(
     (client, accepted_at): (&highwater_broker::Accepted, Duration),
 ) -> Option<Box<Accepted>> {
     let runtime = hub.runtime();
-    let deadline = accepted_at + connect_timeout(hub, &client.listener);
+    let deadline = accepted_at + connect_timeout(hub);
     let left = || deadline.saturating_sub(runtime.mono());
     let len = timeout(runtime, left(), read_connect(hub, input, client)).await??;
     let (packet, peer) = (&input.buffered()[..len], client.peer);
@@ -117,12 +115,9 @@ pub(super) async fn accept<R: Runtime>(
     None
 }
 
-/// How long a client of `listener` may take for its WebSocket upgrade, its CONNECT and its login.
-pub(crate) fn connect_timeout<R: Runtime>(hub: &Hub<R>, listener: &Listener) -> Duration {
-    match listener.security.has_sasl() {
-        true => Duration::from_millis(hub.frontend.broker.settings().authentication_timeout_ms),
-        false => CONNECT_TIMEOUT,
-    }
+/// How long a client may take for its WebSocket upgrade, its CONNECT and its login.
+pub(crate) fn connect_timeout<R: Runtime>(hub: &Hub<R>) -> Duration {
+    Duration::from_millis(hub.frontend.broker.settings().authentication_timeout_ms)
 }
 
 /// Decodes a CONNECT that is known to be valid.
@@ -190,6 +185,10 @@ async fn admit<R: Runtime>(
     ): (LoggedIn, SocketAddr),
 ) -> Result<Accepted, ReasonCode> {
     let (frontend, runtime, mut options) = (&hub.frontend, hub.runtime(), options_of(connect));
+    // Planted bug: a stored session never expires.
+    if options.expiry_s > 0 && runtime.planted_bug("bug.session-never-expires") {
+        options.expiry_s = u32::MAX;
+    }
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
     let is_assigned = connect.client_id.is_empty();
@@ -285,7 +284,9 @@ fn check<R: Runtime>(
         return Err(reason);
     }
     let check_will = |will: Will<'_>| match will.properties.as_bytes().len() {
-        0..=WILL_PROPERTIES_BYTES_MAX => inbound::check_topic(will.topic, hub),
+        0..=WILL_PROPERTIES_BYTES_MAX => {
+            inbound::check_topic(will.topic, hub).and(check_properties(will.properties))
+        }
         _ => Err((ReasonCode::QUOTA_EXCEEDED, "its properties exceed 256 KiB")),
     };
     if let Some(Err((reason, why))) = connect.will.map(check_will) {
@@ -319,7 +320,9 @@ pub(super) fn options_of(connect: &Connect<'_>) -> ClientOptions {
             Property::TopicAliasMaximum(count) => {
                 options.topic_alias_maximum = count.min(TOPIC_ALIAS_MAXIMUM)
             }
-            Property::MaximumPacketSize(len) => options.packet_bytes_max = len as usize,
+            Property::MaximumPacketSize(len) => {
+                options.packet_bytes_max = options.packet_bytes_max.min(len as usize)
+            }
             Property::SessionExpiryInterval(seconds) => options.expiry_s = seconds,
             _ => {}
         }

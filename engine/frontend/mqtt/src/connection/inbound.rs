@@ -151,6 +151,12 @@ pub(crate) fn check_name(
             "the topic name exceeds mqtt.max.topic.bytes",
         ));
     }
+    if mapping::has_too_many_levels(name) {
+        return Err((
+            ReasonCode::TOPIC_NAME_INVALID,
+            "the topic name has more than 201 levels",
+        ));
+    }
     if mapping::is_reserved(name) {
         return Err((
             ReasonCode::NOT_AUTHORIZED,
@@ -229,7 +235,7 @@ impl Inbound {
             );
             return Err(connection.reject(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED, why));
         }
-        match check_topic(topic, hub) {
+        match check_topic(topic, hub).and(mapping::check_properties(publish.properties)) {
             Ok(()) => {}
             Err((reason, _)) if is_v5 && has_ack => {
                 responses.push(None, response(reason));

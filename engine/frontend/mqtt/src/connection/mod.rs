@@ -354,7 +354,12 @@ impl<R: Runtime> Connection<R> {
     /// 3.1.2.10.
     async fn keep_alive(&self) -> End {
         let runtime = self.hub.runtime();
-        let limit = Duration::from_millis(u64::from(self.options.keep_alive_s) * 1_500);
+        // Planted bug: the client gets no more than its keep alive.
+        let ms_per_s = match runtime.planted_bug("bug.keep-alive-early") {
+            true => 1_000,
+            false => 1_500,
+        };
+        let limit = Duration::from_millis(u64::from(self.options.keep_alive_s) * ms_per_s);
         if limit.is_zero() {
             return std::future::pending().await;
         }

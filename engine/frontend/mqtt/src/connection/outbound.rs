@@ -250,9 +250,12 @@ fn encode_next<R: Runtime>(
     }
     if let Some(expiry_ms) = entry.expiry_ms {
         // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
+        // Planted bug: so is any other.
+        let is_sent_anyway = publish.dup || hub.runtime().planted_bug("bug.expired-message-sent");
         let Some(seconds) =
-            remaining_seconds(expiry_ms, hub.runtime().wall_ms()).or(publish.dup.then_some(0))
+            remaining_seconds(expiry_ms, hub.runtime().wall_ms()).or(is_sent_anyway.then_some(0))
         else {
+            hub.runtime().mark("mqtt.message-expired");
             stats::add(&hub.frontend.stats.expired_messages, 1);
             return None;
         };

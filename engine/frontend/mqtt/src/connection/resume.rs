@@ -75,7 +75,7 @@ impl Resumed {
         {
             return Err((
                 ReasonCode::QUOTA_EXCEEDED,
-                "the filters of its session have too many levels while those of the connected clients are at their limit",
+                "the filters of its session have too many levels while those of the connected clients are at mqtt.max.filter.levels",
             ));
         }
         Ok(Self {

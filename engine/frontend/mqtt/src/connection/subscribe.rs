@@ -21,12 +21,7 @@ use crate::session::Subscription;
 use crate::share::{JoinError, Membership};
 use crate::trie::filter_cost;
 
-/// Limit on the [`filter_cost`] of a session's subscriptions. Its pending scans for retained
-/// messages may cost twice that, because subscribing again starts another scan.
-const SESSION_COST_MAX: usize = 1 << 16;
-
-/// Once the subscriptions of a core cost this much, a session may cost only [`SMALL_SESSION_COST`].
-const HUB_COST_MAX: usize = 1 << 19;
+/// What a session may cost once the subscriptions of its core cost `mqtt.max.filter.levels`.
 const SMALL_SESSION_COST: usize = 64;
 
 /// Limit on the text of all filters of a stored session, and on that of its pending scans.
@@ -34,7 +29,7 @@ const STORED_BYTES_MAX: usize = 1 << 20;
 
 /// Limits on the shared subscriptions of a session, each of which has a task, and on their filters,
 /// which are keys of `__mqtt_sessions`.
-const MEMBERSHIPS_MAX: usize = 128;
+const MEMBERSHIPS_MAX: usize = 1_024;
 const SHARED_FILTER_BYTES_MAX: usize = 4_096;
 
 /// Limit on the filters in one packet, which is handled without yielding.
@@ -66,10 +61,12 @@ impl Quota {
     }
 }
 
-/// The current limit on the [`filter_cost`] of one session's subscriptions.
+/// The current limit on the [`filter_cost`] of one session's subscriptions. Its pending scans for
+/// retained messages may cost twice that, because subscribing again starts another scan.
 pub(super) fn cost_max<R: Runtime>(hub: &Hub<R>) -> usize {
-    match hub.trie.borrow().cost() < HUB_COST_MAX {
-        true => SESSION_COST_MAX,
+    let hub_cost_max = hub.frontend.settings.filter_levels_max;
+    match hub.trie.borrow().cost() < hub_cost_max {
+        true => hub_cost_max / 8,
         false => SMALL_SESSION_COST,
     }
 }
@@ -84,7 +81,7 @@ impl<R: Runtime> Connection<R> {
             && (quota.text_len <= STORED_BYTES_MAX || self.stored.is_none());
         if !fits {
             quota.remove(filter);
-            let why = "a SUBSCRIBE exceeds mqtt.max.subscriptions, or the filters of the session are too large";
+            let why = "a SUBSCRIBE exceeds mqtt.max.subscriptions, mqtt.max.filter.levels, or 1 MiB of filters in a stored session";
             self.hub
                 .frontend
                 .client_log

@@ -21,6 +21,7 @@ use highwater_types::{LeaderEpoch, Offset, TopicId};
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::lock;
+use super::skip::{SkipRequests, report_blocked};
 use crate::source::{self, RecordMapper};
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::{MqttFrontend, stats};
@@ -45,12 +46,16 @@ const PAGE_BYTES: usize = 24 << 10;
 /// How long a query waits for the copy to reach its start offsets.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A copy that keeps failing is logged at this interval.
+const BLOCKED_LOG_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The leader of `__mqtt_retained` in one epoch.
 pub(super) struct RetainedCopier<R: Runtime> {
     broker: Arc<Broker<R>>,
     replica: Arc<Partition<R>>,
     epoch: LeaderEpoch,
     state: Mutex<State>,
+    pub(super) skips: SkipRequests,
 }
 
 #[derive(Default)]
@@ -82,6 +87,7 @@ impl<R: Runtime> RetainedCopier<R> {
             epoch: replica.epoch(),
             replica,
             state: Mutex::default(),
+            skips: SkipRequests::default(),
         };
         copier.is_current().then(|| Arc::new(copier))
     }
@@ -157,46 +163,87 @@ impl<R: Runtime> RetainedCopier<R> {
         if from > Offset::ZERO {
             runtime.mark("mqtt.retained-resumed");
         }
-        let mut unchecked_bytes = 0;
-        while self.is_current() && self.broker.catalog().with_id(source.0).is_some() {
+        let (mut unchecked_bytes, mut report_at) = (0, None);
+        let name = || Some(self.broker.catalog().with_id(source.0)?.name.clone());
+        while self.is_current()
+            && let Some(topic) = name()
+        {
             self.set_copied(source, from);
-            let (mut round, mut is_truncated) = (None, false);
-            let end = match source::read(&router, source, from, READ_BYTES, READ_WAIT).await {
-                Ok(records) => {
-                    unchecked_bytes += records.stored_len();
-                    round = select(&frontend, source, &records);
-                    records.end()
-                }
-                // Retention deletes only records that are copied.
-                Err(ReadFailure::OutOfRange { start, .. }) if from < start => start,
-                Err(ReadFailure::OutOfRange { end, .. }) => {
-                    is_truncated = true;
-                    end
-                }
-                Err(ReadFailure::Unavailable) => {
-                    runtime.sleep(RETRY_BACKOFF).await;
-                    continue;
-                }
-            };
-            if round.is_some() || is_truncated || unchecked_bytes >= CHECKPOINT_BYTES {
+            let end = self
+                .copy_once((&frontend, &router), (source, from), &mut unchecked_bytes)
+                .await;
+            from = end.unwrap_or(from);
+            if let Some(skip) = self.skips.take(source, from, end.is_none()) {
+                let (partition, offset) = (source.1, skip.before);
+                warn!(
+                    runtime,
+                    topic = &*topic,
+                    partition = partition,
+                    "an operator skipped the retained messages in offsets [{from}, {offset}) of \
+                     {topic}-{partition}"
+                );
+                // Without room for the checkpoint, the skip still lets DeleteRecords free space.
                 let copied = Source {
                     partition: source,
-                    offset: end,
+                    offset,
                 };
-                let batches =
-                    round
-                        .unwrap_or_default()
-                        .finish(copied, is_truncated, runtime.wall_ms());
-                if self.commit(batches).await.is_none() {
-                    runtime.sleep(10 * RETRY_BACKOFF).await;
-                    continue;
-                }
-                runtime.mark("mqtt.retained-copied");
-                unchecked_bytes = 0;
+                self.commit(RetainedBatches::default().finish(copied, false, runtime.wall_ms()))
+                    .await;
+                skip.respond(Some(from));
+                (from, unchecked_bytes) = (offset, 0);
+            } else if end.is_some() {
+                report_at = None;
+            } else if runtime.mono()
+                >= *report_at.get_or_insert(runtime.mono() + BLOCKED_LOG_INTERVAL)
+            {
+                report_at = None;
+                report_blocked(&router, (&topic, source), from).await;
             }
-            from = end;
             yield_now().await;
         }
+    }
+
+    /// Copies one read of `source`, and returns the next offset. Returns `None` after a backoff if
+    /// that fails. `unchecked_bytes` counts what was read since the last checkpoint.
+    async fn copy_once(
+        &self,
+        (frontend, router): (&MqttFrontend<R>, &Router<R>),
+        (source, from): (PartitionKey, Offset),
+        unchecked_bytes: &mut usize,
+    ) -> Option<Offset> {
+        let (runtime, mut round, mut is_truncated) = (self.runtime(), None, false);
+        let end = match source::read(router, source, from, READ_BYTES, READ_WAIT).await {
+            Ok(records) => {
+                *unchecked_bytes += records.stored_len();
+                round = select(frontend, source, &records);
+                records.end()
+            }
+            // Retention deletes only records that are copied.
+            Err(ReadFailure::OutOfRange { start, .. }) if from < start => start,
+            Err(ReadFailure::OutOfRange { end, .. }) => {
+                is_truncated = true;
+                end
+            }
+            Err(ReadFailure::Unavailable) => {
+                runtime.sleep(RETRY_BACKOFF).await;
+                return None;
+            }
+        };
+        if round.is_some() || is_truncated || *unchecked_bytes >= CHECKPOINT_BYTES {
+            let copied = Source {
+                partition: source,
+                offset: end,
+            };
+            let round = round.unwrap_or_default();
+            let batches = round.finish(copied, is_truncated, runtime.wall_ms());
+            if self.commit(batches).await.is_none() {
+                runtime.sleep(10 * RETRY_BACKOFF).await;
+                return None;
+            }
+            runtime.mark("mqtt.retained-copied");
+            *unchecked_bytes = 0;
+        }
+        Some(end)
     }
 
     fn set_copied(&self, source: PartitionKey, offset: Offset) {

@@ -9,6 +9,7 @@ mod browse;
 mod copier;
 mod format;
 mod index;
+mod skip;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -30,6 +31,7 @@ use crate::offsets::StartOffsets;
 use crate::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
 use crate::{Hub, MqttFrontend, stats, topics};
 use copier::RetainedCopier;
+pub(crate) use skip::request_skip;
 
 /// How long the leader of `__mqtt_retained` may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -120,6 +122,14 @@ impl<R: Runtime> RetainedStore<R> {
             Some(copier) => Reply::Copied(copier.copied_offsets(topics)),
             None => unavailable(),
         }
+    }
+
+    /// Handles `MqttCall::SkipRetained`.
+    pub(crate) async fn handle_skip(&self, source: PartitionKey, before: Offset) -> Reply {
+        let Some(copier) = lock(&self.copier).clone() else {
+            return unavailable();
+        };
+        copier.skips.request(copier.runtime(), source, before).await
     }
 
     /// Handles `MqttCall::Retained`.

@@ -121,7 +121,8 @@ impl Dispatcher {
                     .await;
             }
             ShareAction::Join { member, starts } => {
-                if !is_member {
+                // Planted bug: a new member continues a group that has ended.
+                if !is_member && !runtime.planted_bug("bug.ended-group-continues") {
                     self.remove_ended_members(frontend).await?;
                 }
                 let ends = starts.iter().copied().collect();

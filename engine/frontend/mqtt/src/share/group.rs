@@ -36,8 +36,10 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A group outlives the last session of its members by this many seconds, which covers a failover.
-const EXPIRY_MARGIN_S: u32 = 60;
+/// A group's expiry exceeds that of its members by this many seconds. Their sessions are in other
+/// partitions, whose coordinator time stops during an outage. The sweep of dormant groups deletes an
+/// ended group much earlier, and restarts the interval of any other.
+const EXPIRY_MARGIN_S: u32 = 86_400;
 
 /// The state of one shared subscription.
 #[derive(Debug, Default)]

@@ -30,12 +30,9 @@ use dispatcher::Dispatcher;
 use highwater_broker::access::unavailable;
 pub(crate) use membership::{JoinError, Membership};
 
-/// Each dispatcher reads the whole log, which limits their number on a broker.
-const DISPATCHERS_MAX: usize = 4_096;
-
 /// The dispatcher of a group without connected members runs again after this long, in ms, to end
 /// the group if their sessions have ended. Only so many start at each interval.
-const DORMANT_MS: i64 = 300_000;
+const DORMANT_MS: u64 = 300_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const SWEEP_GROUPS_MAX: usize = 256;
 
@@ -81,14 +78,18 @@ impl ShareDispatchers {
     }
 
     fn start_dormant<R: Runtime>(frontend: &MqttFrontend<R>) {
-        let since_ms = frontend.broker.runtime().wall_ms() - DORMANT_MS;
+        let mono_ms = frontend.broker.runtime().mono().as_millis() as u64;
         for shard in frontend.store.coordinators.shards().unwrap_or_default() {
             let dormant = shard.read(|it| {
-                let filters = it.internal_keys_idle_since(since_ms).take(SWEEP_GROUPS_MAX);
+                let filters = it
+                    .idle_internal_keys(mono_ms, DORMANT_MS)
+                    .take(SWEEP_GROUPS_MAX);
                 filters.map(str::to_owned).collect::<Vec<_>>()
             });
             for filter in dormant.unwrap_or_default() {
-                frontend.shares.get_or_start(&filter);
+                frontend
+                    .shares
+                    .get_or_start(&filter, frontend.settings.shared_groups_max);
             }
         }
     }
@@ -103,7 +104,10 @@ impl ShareDispatchers {
         if !is_coordinator(frontend, &call.filter) {
             return unavailable("this broker does not coordinate the shared subscription");
         }
-        let Some(dispatcher) = frontend.shares.get_or_start(&call.filter) else {
+        let Some(dispatcher) = frontend
+            .shares
+            .get_or_start(&call.filter, frontend.settings.shared_groups_max)
+        else {
             return Reply::Share(ShareReply::QuotaExceeded);
         };
         let reply = dispatcher.handle(frontend, call).await;
@@ -113,9 +117,9 @@ impl ShareDispatchers {
         )
     }
 
-    fn get_or_start(&self, filter: &str) -> Option<Arc<Dispatcher>> {
+    fn get_or_start(&self, filter: &str, count_max: usize) -> Option<Arc<Dispatcher>> {
         let mut running = lock(&self.running);
-        if !running.contains_key(filter) && running.len() < DISPATCHERS_MAX {
+        if !running.contains_key(filter) && running.len() < count_max {
             let dispatcher = Arc::new(Dispatcher::new(filter));
             running.insert(filter.to_owned(), Arc::clone(&dispatcher));
             lock(&self.starting).push(dispatcher);

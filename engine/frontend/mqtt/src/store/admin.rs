@@ -64,6 +64,11 @@ impl<R: Runtime> MqttFrontend<R> {
                 let session = self.describe_session(&router, &client_id).await;
                 session.map(|it| Reply::SessionDescriptions(it.into_iter().collect()))
             }
+            AdminCall::SkipRetained {
+                topic,
+                partition,
+                before,
+            } => Ok(crate::retained::request_skip(&router, (&topic, partition), before).await),
             AdminCall::DeleteSession(client_id) => {
                 let existed = self.delete_session(&router, &client_id).await;
                 existed.map(Reply::SessionDeleted)

@@ -19,7 +19,9 @@ use std::time::Duration;
 use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::machine::Signal;
-use highwater_coordinator::sessions::{Call, Event, INTERNAL_KEY_PREFIX, SessionCoordinator};
+use highwater_coordinator::sessions::{
+    Call, Config, Event, INTERNAL_KEY_PREFIX, SessionCoordinator,
+};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::Reply;
@@ -68,7 +70,11 @@ impl<S: Runtime> Service for Sessions<S> {
         &settings.mqtt_sessions_topic
     }
 
-    fn config<R: Runtime>(_: &Broker<R>) {}
+    fn config<R: Runtime>(broker: &Broker<R>) -> Config {
+        Config {
+            resumes_by_wall_clock: broker.runtime().planted_bug("bug.expiry-by-wall-clock"),
+        }
+    }
 
     fn error(error: CoordinatorError) -> CoordinatorError {
         error

@@ -85,7 +85,7 @@ async fn upgrade<R: Runtime>(
         true => handshake::REQUEST_BYTES_MAX.min(settings.login_bytes_max),
         false => handshake::REQUEST_BYTES_MAX,
     };
-    let limit = connection::connect_timeout(hub, listener);
+    let limit = connection::connect_timeout(hub);
     let request = timeout(runtime, limit, read_request(reader, len_max, origins)).await;
     let rejection = match request.unwrap_or(Some(Err(Rejection::TimedOut)))? {
         Ok((response, early)) => {

@@ -3,13 +3,16 @@
 use crate::topic::{as_name, as_string, is_shared, is_valid_filter, matches};
 
 #[test]
-fn a_string_is_bounded_utf8_without_null() {
-    for valid in [&b""[..], b"+\x01", "größe".as_bytes(), &[b'a'; 65_535]] {
+fn a_string_is_bounded_utf8_without_control_characters_and_noncharacters() {
+    for valid in [&b""[..], b"+ ~", "größe".as_bytes(), &[b'a'; 65_535]] {
         assert_eq!(as_string(valid).map(str::as_bytes), Some(valid));
     }
     for invalid in [&b"a\0"[..], b"\xFF", b"\xED\xA0\x80", &[b'a'; 65_536]] {
         assert_eq!(as_string(invalid), None);
         assert_eq!(as_name(invalid), None);
+    }
+    for invalid in "\n\t\u{1f}\u{7f}\u{9f}\u{fdd0}\u{fdef}\u{fffe}\u{10ffff}".chars() {
+        assert_eq!(as_string(format!("a{invalid}").as_bytes()), None);
     }
 }
 

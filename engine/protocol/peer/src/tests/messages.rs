@@ -284,7 +284,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
 }
 
 /// The calls with which front ends reach other brokers, and their responses.
-fn front_end_samples() -> [(&'static str, Frame); 27] {
+fn front_end_samples() -> [(&'static str, Frame); 29] {
     let (partition, bytes) = ((TOPIC, 3), || Bytes::from_static(b"frames"));
     let topic = NewTopic {
         name: "t".to_owned(),
@@ -404,6 +404,21 @@ fn front_end_samples() -> [(&'static str, Frame); 27] {
         ("admin_list", admin(AdminCall::ListSessions { after: id() })),
         ("admin_describe", admin(AdminCall::DescribeSession(id()))),
         ("admin_delete", admin(AdminCall::DeleteSession(id()))),
+        (
+            "admin_skip_retained",
+            admin(AdminCall::SkipRetained {
+                topic: id(),
+                partition: 2,
+                before: Offset(9),
+            }),
+        ),
+        (
+            "skip_retained",
+            mqtt(MqttCall::SkipRetained {
+                partition: (TOPIC, 2),
+                before: Offset(9),
+            }),
+        ),
         (
             "descriptions",
             reply(Reply::SessionDescriptions(vec![description])),

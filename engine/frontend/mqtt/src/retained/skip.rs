@@ -1,0 +1,122 @@
+//! Lets an operator move the copy of retained messages past records that cannot be copied.
+//!
+//! The copier never skips by itself, because a repair or free disk space may still save the records.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use highwater_broker::access::{Router, unavailable};
+use highwater_partition::PartitionKey;
+use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply};
+use highwater_runtime::task::{oneshot, timeout};
+use highwater_runtime::{Runtime, warn};
+use highwater_types::Offset;
+
+use super::{RESPONSE_TIMEOUT, lock, sources};
+use crate::topics;
+
+/// How long a request waits for the copier. It has no effect afterwards.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The requests that wait for the copier, at most one for each source partition.
+#[derive(Default)]
+pub(super) struct SkipRequests(Mutex<BTreeMap<PartitionKey, SkipRequest>>);
+
+pub(super) struct SkipRequest {
+    pub(super) before: Offset,
+    response: oneshot::Sender<Reply>,
+}
+
+impl SkipRequests {
+    /// Waits until the copy of `source` has reached `before`, by skipping if it fails earlier.
+    pub(super) async fn request(
+        &self,
+        runtime: &impl Runtime,
+        source: PartitionKey,
+        before: Offset,
+    ) -> Reply {
+        let (response, reply) = oneshot::channel();
+        lock(&self.0).insert(source, SkipRequest { before, response });
+        match timeout(runtime, SKIP_TIMEOUT, reply).await {
+            Some(Ok(reply)) => reply,
+            _ => unavailable("the copy is still in progress, or __mqtt_retained is unavailable"),
+        }
+    }
+
+    /// Returns the request that the copy of `source` must apply, now that it is at `from`. Responds
+    /// to one that it has passed.
+    pub(super) fn take(
+        &self,
+        source: PartitionKey,
+        from: Offset,
+        has_failed: bool,
+    ) -> Option<SkipRequest> {
+        let mut requests = lock(&self.0);
+        let is_reached = requests.get(&source)?.before <= from;
+        if !is_reached && !has_failed {
+            return None;
+        }
+        let request = requests
+            .remove(&source)
+            .filter(|it| !it.response.is_canceled())?;
+        if is_reached {
+            request.respond(None);
+            return None;
+        }
+        Some(request)
+    }
+}
+
+impl SkipRequest {
+    pub(super) fn respond(self, first_skipped: Option<Offset>) {
+        // The request may have timed out.
+        let _ = self
+            .response
+            .send(Reply::Offsets(Vec::from_iter(first_skipped)));
+    }
+}
+
+/// Handles `AdminCall::SkipRetained`.
+pub(crate) async fn request_skip<R: Runtime>(
+    router: &Router<R>,
+    (topic, index): (&str, u32),
+    before: Offset,
+) -> Reply {
+    let broker = router.broker();
+    let impossible = |why| Reply::Rejected(PeerRejection::Impossible(why));
+    let mut all = sources(broker).into_iter();
+    let source = all.find(|(key, history)| history.name() == topic && key.1 == index);
+    let Some(((partition, _), retained)) = source.zip(topics::retained_partition(broker)) else {
+        return impossible(format!(
+            "{topic}-{index} stores no MQTT messages; see `highwater map list`"
+        ));
+    };
+    match router.committed_end(partition).await {
+        Some(end) if before <= end => {}
+        Some(end) => return impossible(format!("{topic}-{index} ends at offset {end}")),
+        None => return unavailable(format_args!("{topic}-{index} is unavailable")),
+    }
+    let call = Call::Mqtt(MqttCall::SkipRetained { partition, before });
+    router.call_leader(retained, call, RESPONSE_TIMEOUT).await
+}
+
+/// Logs that the copy of `source` keeps failing at `from`, unless the whole partition is unavailable.
+pub(super) async fn report_blocked<R: Runtime>(
+    router: &Router<R>,
+    (topic, source): (&str, PartitionKey),
+    from: Offset,
+) {
+    if router.committed_end(source).await > Some(from) {
+        let partition = source.1;
+        warn!(
+            router.broker().runtime(),
+            topic = topic,
+            partition = partition,
+            "cannot copy the retained messages of {topic}-{partition} from offset {from}: the \
+             records are unreadable, or __mqtt_retained cannot be written. Retention and new MQTT \
+             subscriptions wait. If neither can be repaired, run `highwater topic skip-retained \
+             {topic} -p {partition} --before OFFSET`"
+        );
+    }
+}
