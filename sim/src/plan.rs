@@ -237,6 +237,7 @@ impl Plan {
         plan.add_mqtt();
         plan.add_keyed();
         plan.add_mqtt_sessions();
+        plan.add_mqtt_expiry();
         plan.add_client_behaviour();
         plan.add_consumer_group();
         plan.add_staged();

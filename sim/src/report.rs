@@ -207,6 +207,7 @@ pub const SOMETIMES: &[&str] = &[
     "mqtt.broker-lost",
     "mqtt.qos2-duplicate",
     "mqtt.resent",
+    "workload.mqtt-vanished",
     "mqtt.retained-awaited",
     "mqtt.session-resumed",
     "mqtt.takeover",
@@ -274,6 +275,7 @@ pub const SOMETIMES_SEEDS: u64 = 80;
 
 /// Rarer coverage events, which every batch of [`RARELY_SEEDS`] single-node seeds must hit.
 pub const RARELY: &[&str] = &[
+    "mqtt.message-expired",
     "cleaner.map-full",
     "fetch.skipped-removed",
     "log.awaits-space",

@@ -3,6 +3,7 @@
 
 mod cross_protocol;
 mod delivery;
+pub mod expiry;
 pub mod presence;
 mod resends;
 mod retained;

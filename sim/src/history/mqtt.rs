@@ -12,7 +12,7 @@ use highwater_protocol_mqtt::QoS;
 
 use super::{MQTT_TOPIC, ReadRecord, TopicPartition};
 
-pub use connection::{Connection, End, KEEP_ALIVE};
+pub use connection::{Connection, DRIFT_MAX, End, KEEP_ALIVE};
 pub use disturbances::Disturbances;
 pub use session::{Delivery, Request, Session, Subscription};
 
@@ -29,6 +29,10 @@ pub struct MqttHistory {
     pub sessions: Vec<Session>,
     /// When faults were active.
     pub disturbances: Disturbances,
+    /// When a partition of `__mqtt_sessions` got a new leader epoch, with or without a fault.
+    pub coordinator_changes: Disturbances,
+    /// The expiry interval of the messages that have one, in seconds.
+    pub message_expiry_s: u32,
     /// An upper bound of the error with which the brokers' wall clocks measure an interval.
     pub clock_error: Duration,
     /// Whether the run has a single broker.
@@ -78,8 +82,8 @@ pub struct MessageProperties {
     pub correlation_data: Option<Vec<u8>>,
     /// The payload format indicator.
     pub payload_format: Option<u8>,
-    /// Whether there is a message expiry interval. No message expires within a run.
-    pub expires: bool,
+    /// The message expiry interval in seconds.
+    pub expiry_s: Option<u32>,
 }
 
 /// The sender of a message.
@@ -143,6 +147,15 @@ impl MqttHistory {
     pub fn is_deleted(&self, message: &Message, at: Duration) -> bool {
         let start = self.logs.get(&message.place).map(|log| log.start_at(at));
         (message.committed).is_some_and(|(offset, _)| Some(offset) < start)
+    }
+
+    /// Whether `message` may have expired at the time `at`, by the wall clock of some broker.
+    pub fn may_have_expired(&self, message: &Message, at: Duration) -> bool {
+        let expiry = message
+            .properties
+            .expiry_s
+            .map(|it| Duration::from_secs(it.into()));
+        expiry.is_some_and(|expiry| message.sent + expiry <= at + self.clock_error)
     }
 
     /// The connection that sent `message`, unless a Kafka producer did.

@@ -37,8 +37,15 @@ pub struct MqttPlan {
     pub topic: TopicPlan,
     /// Number of hubs on each broker. A real broker has one per core.
     pub hubs: u16,
+    /// The expiry interval of the messages that have one, in seconds.
+    pub message_expiry_s: u32,
     /// The clients.
     pub clients: Vec<MqttClientPlan>,
+}
+
+impl MqttPlan {
+    /// A message expiry interval that is longer than any clock step.
+    pub const LONG_MESSAGE_EXPIRY_S: u32 = 1_000_000;
 }
 
 /// The configuration of an MQTT client, which has one connection at a time.
@@ -55,6 +62,9 @@ pub struct MqttClientPlan {
     pub lifetime_max: Option<Duration>,
     /// Maximum pause before a reconnect.
     pub reconnect_max: Duration,
+    /// How long after its start the client ends its connection and never returns, unless the faults
+    /// have ended by then.
+    pub vanishes_after: Option<Duration>,
     /// Whether each connection has a will.
     pub has_will: bool,
     /// The will delay interval of MQTT 5, in whole seconds.
@@ -130,6 +140,7 @@ impl Plan {
         self.mqtt = Some(MqttPlan {
             topic,
             hubs: pick(rng, 1, 3) as u16,
+            message_expiry_s: MqttPlan::LONG_MESSAGE_EXPIRY_S,
             clients,
         });
         if self.brokers > 1 && chance(rng, 250) {
@@ -170,6 +181,7 @@ impl MqttClientPlan {
             node: None,
             lifetime_max: chance(rng, 600).then(|| pick_ms(rng, 500, 10_000)),
             reconnect_max: pick_ms(rng, 200, 3_000),
+            vanishes_after: None,
             has_will: chance(rng, 500),
             will_delay: Duration::ZERO,
             session: None,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol_mqtt::QoS;
+use highwater_protocol_mqtt::{QoS, Version};
 use highwater_sim_disk::{CrashPoint, chance, stream};
 use rand_chacha::ChaCha8Rng;
 
@@ -72,6 +72,27 @@ impl Plan {
             self.add_session_fault(rng);
         }
         self.steps.sort_by_key(|step| step.at);
+    }
+
+    /// Lets messages expire and clients vanish, in a share of the plans that have MQTT clients.
+    pub(super) fn add_mqtt_expiry(&mut self) {
+        let rng = &mut stream(self.seed, "plan.mqtt-expiry");
+        let Some(mqtt) = &mut self.mqtt else { return };
+        if chance(rng, 400) {
+            mqtt.message_expiry_s = pick(rng, 1, 5) as u32;
+        }
+        let vanish_permille = [0, 300, 700][pick(rng, 0, 2) as usize];
+        // The first client publishes until the end.
+        for client in &mut mqtt.clients[1..] {
+            if !chance(rng, vanish_permille) {
+                continue;
+            }
+            client.vanishes_after = Some(pick_ms(rng, 1_000, 15_000));
+            if let Some(session) = client.session.as_mut().filter(|_| chance(rng, 700)) {
+                session.expiry = Some(Duration::from_secs(pick(rng, 1, 10)));
+                client.version = Some(Version::V5);
+            }
+        }
     }
 
     fn add_session_fault(&mut self, rng: &mut ChaCha8Rng) {

@@ -28,6 +28,7 @@ pub(super) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
         node: node.map(|text| parse_target(&text)).transpose()?,
         lifetime_max: client.time("lifetime")?,
         reconnect_max: (client.time("reconnect")?).unwrap_or(Duration::from_millis(200)),
+        vanishes_after: client.time("vanishes")?,
         has_will: client.flag("will")?.unwrap_or(false),
         will_delay: seconds(client, "will_delay_s")?.unwrap_or_default(),
         session: client.table("session")?.map(session).transpose()?,
@@ -37,6 +38,7 @@ pub(super) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
     let mqtt = plan.mqtt.get_or_insert_with(|| MqttPlan {
         topic: plan.topics[0].clone(),
         hubs: HUBS,
+        message_expiry_s: MqttPlan::LONG_MESSAGE_EXPIRY_S,
         clients: Vec::new(),
     });
     let client_id = client.text("client_id")?;
@@ -78,6 +80,9 @@ pub(super) fn configure(
     let Some(fields) = fields else { return Ok(()) };
     if let Some(hubs) = fields.number_in("hubs", 1..=8)? {
         mqtt.hubs = hubs as u16;
+    }
+    if let Some(expiry) = seconds(&fields, "message_expiry_s")? {
+        mqtt.message_expiry_s = expiry.as_secs() as u32;
     }
     fields.done()
 }

@@ -33,7 +33,11 @@ impl Document {
             .plain("late_faults", has_late);
         let mut tables = vec![top, cluster(plan)];
         if let Some(mqtt) = &plan.mqtt {
-            tables.push(Table::new("[mqtt]").plain("hubs", mqtt.hubs));
+            tables.push(
+                Table::new("[mqtt]")
+                    .plain("hubs", mqtt.hubs)
+                    .plain("message_expiry_s", mqtt.message_expiry_s),
+            );
         }
         tables.extend(plan.keyed.iter().map(keyed_settings));
         tables.extend(plan.secure.map(secure));
@@ -198,6 +202,7 @@ fn mqtt_client(plan: &MqttClientPlan) -> Table {
         .optional("node", plan.node, Table::text)
         .optional("lifetime", plan.lifetime_max, Table::time)
         .time("reconnect", plan.reconnect_max)
+        .optional("vanishes", plan.vanishes_after, Table::time)
         .plain("will", plan.has_will)
         .plain("will_delay_s", plan.will_delay.as_secs());
     if let Some(session) = plan.session {

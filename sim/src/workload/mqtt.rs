@@ -4,6 +4,7 @@ mod client;
 mod connection;
 mod message;
 mod publisher;
+mod session_list;
 mod socket;
 mod subscriber;
 mod traps;
@@ -19,6 +20,7 @@ use crate::exec;
 use crate::history::Failure;
 use crate::plan::{MqttClientPlan, PublishPlan, SubscribePlan};
 use crate::watch::mqtt_log;
+use crate::world::SESSIONS_TOPIC;
 
 use client::MqttClient;
 pub(crate) use message::{SHARED_FILTERS, SHARED_TOPICS, TOPICS, kafka_headers};
@@ -39,7 +41,10 @@ pub(super) fn start(workload: &Rc<Workload>) {
     };
     {
         let history = &mut workload.history.borrow_mut().mqtt;
-        history.clock_error = workload.plan.clock_difference_max();
+        // Kafka producers set deadlines by the virtual time.
+        let (behind_ms, ahead_ms) = workload.plan.clock_errors_ms();
+        history.clock_error = Duration::from_millis((behind_ms.max(0) + ahead_ms.max(0)) as u64);
+        history.message_expiry_s = plan.message_expiry_s;
         history.is_single_node = workload.cluster.is_single_node();
     }
     for (number, client) in plan.clients.iter().enumerate() {
@@ -47,12 +52,27 @@ pub(super) fn start(workload: &Rc<Workload>) {
     }
     let workload = Rc::clone(workload);
     exec::spawn(async move {
+        let mut epochs = None;
         while workload.phase.get() != Phase::Done {
             mqtt_log::observe(&workload);
             observe_faults(&workload);
+            observe_coordinators(&workload, &mut epochs);
             exec::sleep(OBSERVE_INTERVAL).await;
         }
     });
+}
+
+/// Records a change of the leader `epochs` of `__mqtt_sessions`, whose sum is kept between calls.
+fn observe_coordinators(workload: &Workload, epochs: &mut Option<u32>) {
+    let metadata = workload.cluster.latest_metadata();
+    let Some(topic) = metadata.as_ref().and_then(|it| it.topic(SESSIONS_TOPIC)) else {
+        return;
+    };
+    let sum = topic.partitions.iter().map(|it| it.leader_epoch.0).sum();
+    if epochs.replace(sum).is_some_and(|before| before != sum) {
+        let changes = &mut workload.history.borrow_mut().mqtt.coordinator_changes;
+        changes.record(exec::now()..exec::now());
+    }
 }
 
 /// Brings the history's disturbances up to date.
@@ -65,7 +85,7 @@ fn observe_faults(workload: &Workload) {
     }
 }
 
-/// Waits for takeovers and wills to complete. A new client then reads the retained messages and
+/// Waits for takeovers, wills and session expiry. A new client then reads the retained messages and
 /// publishes to every topic, and all open connections must catch up.
 ///
 /// # Errors
@@ -80,6 +100,7 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
     };
     wait(&|| check::takeover::check_settled(&workload.history.borrow())).await?;
     wait(&|| check::wills::check_published(&workload.history.borrow())).await?;
+    session_list::await_expiry(workload).await?;
     let last_client_began = exec::now();
     MqttClient::spawn(workload, "mqtt-last".to_owned(), last_client());
     let property = "MQTT progress: a new client can subscribe and publish after the faults end";
@@ -109,6 +130,7 @@ fn last_client() -> MqttClientPlan {
         node: None,
         lifetime_max: None,
         reconnect_max: Duration::from_millis(200),
+        vanishes_after: None,
         has_will: false,
         will_delay: Duration::ZERO,
         session: None,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{QoS, topic};
 
 use super::is_exact;
+use super::resends::may_be_rolled_back;
 use crate::exec;
 use crate::history::mqtt::{CommittedLog, Connection, Delivery, Message, Session, Subscription};
 use crate::history::{Failure, History, TopicPartition};
@@ -171,6 +172,11 @@ impl<'a> Reader<'a> {
                 one.unsubscribe.is_some_and(|request| request.attempts > 1)
                     && self.may_cover(one, message, delivery.at)
             });
+            // So may the position after a message that had expired by another broker's clock only.
+            let (history, first) = (self.history, self.session.connections[0]);
+            let is_restored = is_restored
+                || history.mqtt.may_have_expired(message, delivery.at)
+                    && may_be_rolled_back(history, self.session, first, delivery.connection);
             return is_restored.then(Vec::new).ok_or((ORDER, String::new()));
         }
         let must = self.must_cover(message, delivery.connection, delivery.at);
@@ -228,7 +234,10 @@ impl<'a> Reader<'a> {
             .filter(|one| one.0 < offset)
         {
             let message = &self.history.mqtt.messages[*index];
-            if !self.must_cover(message, connection, at).is_empty() && *skipped >= log_start {
+            if !self.must_cover(message, connection, at).is_empty()
+                && *skipped >= log_start
+                && !self.history.mqtt.may_have_expired(message, at)
+            {
                 return Err(message);
             }
             self.next += 1;
@@ -241,7 +250,10 @@ impl<'a> Reader<'a> {
         let (place, deliveries) = (self.place, &self.session.deliveries);
         let messages = self.history.mqtt.messages.iter().enumerate();
         let mut missing = messages.filter(|(index, message)| {
-            let is_recent = message.is_acked && message.sent >= since && message.place == place;
+            let is_recent = message.is_acked
+                && message.sent >= since
+                && message.place == place
+                && !self.history.mqtt.may_have_expired(message, exec::now());
             is_recent && deliveries.iter().rev().all(|one| one.message != *index)
         });
         let found = missing.find(|(_, message)| {

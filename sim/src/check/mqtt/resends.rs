@@ -83,6 +83,8 @@ pub fn check_completed(history: &History, session: &Session) -> Result<(), Failu
         is_live
             && one.qos == QoS::AtLeastOnce
             && !one.is_acked
+            && !(history.mqtt.may_have_expired(message, exec::now())
+                && may_be_rolled_back(history, session, one.connection, session.last_connection()))
             && !history.mqtt.is_deleted(message, exec::now())
     });
     let unreleased = session

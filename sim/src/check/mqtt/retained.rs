@@ -145,8 +145,8 @@ impl<'a> RetainedTopic<'a> {
     }
 
     /// A message that `subscription`, which was live at `delivery`, had to receive as retained.
-    /// There is none if the topic may have been cleared, a newer message may have come as a live
-    /// one, or it may have been lost at QoS 0 with an earlier connection.
+    /// There is none if the topic may have been cleared or expired, a newer message may have come as
+    /// a live one, or it may have been lost at QoS 0 with an earlier connection.
     fn due(&self, subscription: &Subscription, delivery: &Delivery) -> Option<&'a Message> {
         let (live, is_resumed) = (
             delivery.at,
@@ -170,6 +170,7 @@ impl<'a> RetainedTopic<'a> {
             if message.payload.is_empty()
                 || is_local
                 || may_be_lost
+                || self.history.mqtt.may_have_expired(message, live)
                 || !precedes(message, subscription)
             {
                 return None;

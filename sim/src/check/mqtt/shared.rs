@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{QoS, topic};
 
 use super::is_exact;
+use super::presence::{AWAITED_EXPIRY_MAX, has_expired};
 use crate::exec;
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::mqtt::{Connection, Delivery, Message, Session, Subscription};
@@ -136,6 +137,8 @@ impl<'a> Group<'a> {
             || delivery.dup && subscription.unsubscribe.is_some();
         let property = if !is_in_group || unsubscribed.is_some_and(|acked| acked < message.sent) {
             "shared subscriptions: a member gets committed messages, from the group's start until it leaves"
+        } else if self.has_ended_between(message, subscription) {
+            "shared group expiry: a group and its backlog end with the session of its last member"
         } else if delivery.qos != message.qos.min(subscription.options.qos)
             || delivery.retain != (message.retain && subscription.options.retain_as_published)
             || !has_options
@@ -146,6 +149,30 @@ impl<'a> Group<'a> {
         };
         let what = format!("{message} was received as {delivery:?} for {subscription:?}");
         Err(Failure::safety(property, what).since(delivery.at))
+    }
+
+    /// Whether a member found the group without any session, after `message` was committed and no
+    /// later than `subscription`.
+    fn has_ended_between(&self, message: &Message, subscription: &Subscription) -> bool {
+        let history = &self.history.mqtt;
+        let has_ended = |member: &Member<'_>, at| {
+            let last = member.last_connection;
+            let mut rivals = history.rivals(member.session.last_connection());
+            history.closed_by(last).is_some_and(|closed| closed < at)
+                && has_expired(history, last, at)
+                && !rivals.any(|(_, one)| {
+                    one.session.is_none() && history.may_connect_after(one, last.opened)
+                })
+        };
+        let all = || self.members.iter().map(|member| member.subscription);
+        let seen = message.committed.map_or(Duration::MAX, |(_, seen)| seen);
+        let joins = all().map(|one| one.subscribe.sent);
+        let mut joins = joins.filter(|at| (seen..=subscription.subscribe.sent).contains(at));
+        !all().any(|one| one.may_start_early)
+            && joins.any(|at| {
+                let mut members = self.members.iter();
+                members.all(|one| at <= one.subscription.subscribe.sent || has_ended(one, at))
+            })
     }
 
     fn check_repetitions(
@@ -206,6 +233,7 @@ impl<'a> Group<'a> {
                 && (self.receipts.get(index)).is_none_or(|all| all.iter().all(|one| one.is_open))
                 && is_exact(history, message.place)
                 && !history.mqtt.is_deleted(message, exec::now())
+                && !history.mqtt.may_have_expired(message, exec::now())
         });
         missing.map(|(_, message)| message)
     }
@@ -258,13 +286,13 @@ impl<'a> Group<'a> {
         )
     }
 
-    /// Whether `session` may still exist, with messages in flight, although its client has left.
+    /// Whether `session` may outlast the run, with messages in flight, although its client has left.
     fn is_offline(&self, session: &Session) -> bool {
         let (history, last) = (&self.history.mqtt, session.last_connection());
         let is_replaced = history
             .rivals(last)
             .any(|(index, one)| index > last && one.session.is_some());
         let connection = &history.connections[last];
-        connection.end.is_some() && !connection.expiry.is_zero() && !is_replaced
+        connection.end.is_some() && connection.expiry_max() > AWAITED_EXPIRY_MAX && !is_replaced
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{is_exact, takeover};
 use crate::check::CheckInput;
 use crate::exemption::Exemption;
-use crate::history::mqtt::{Connection, End, KEEP_ALIVE, Message};
+use crate::history::mqtt::{Connection, DRIFT_MAX, End, KEEP_ALIVE, Message};
 use crate::history::{Failure, History, RECOVERY_TIME};
 
 /// Checks when the will of connection `index` was published, if at all.
@@ -105,7 +105,7 @@ fn is_early(history: &History, index: usize, published: Duration) -> bool {
     let resumed = resumed.filter(|_| connection.accepted.is_some());
     let by = published.min(resumed.unwrap_or(published));
     !delay.is_zero()
-        && published + history.mqtt.clock_error < connection.last_served() + delay
+        && published + DRIFT_MAX < connection.last_served() + delay
         && !later_rivals(history, index).any(|rival| rival.clean_start && rival.opened < by)
 }
 

@@ -17,6 +17,9 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How late a healthy coordinator may expire a session or publish a delayed will.
 const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
 
+/// How much the drift of a monotonic clock can shorten an interval within a run.
+pub const DRIFT_MAX: Duration = Duration::from_millis(100);
+
 /// One MQTT connection.
 #[derive(Clone, Debug)]
 pub struct Connection {
@@ -111,13 +114,19 @@ impl MqttHistory {
     }
 
     /// The time by which a timer of `interval` that starts at the end of `connection` has fired, as
-    /// for [`MqttHistory::closed_by`].
+    /// for [`MqttHistory::closed_by`]. A new coordinator at worst starts the interval again.
     pub fn fired_by(&self, connection: &Connection, interval: Duration) -> Option<Duration> {
-        let error = match interval.is_zero() {
-            true => Duration::ZERO,
-            false => self.clock_error + TIMER_DELAY_MAX,
-        };
-        Some((self.closed_by(connection)? + error).saturating_add(interval))
+        let closed = self.closed_by(connection)?;
+        if interval.is_zero() {
+            return Some(closed);
+        }
+        let length = interval.saturating_add(TIMER_DELAY_MAX);
+        Some(self.disturbances.undisturbed_for(
+            &self.coordinator_changes,
+            closed,
+            length,
+            RECOVERY_TIME,
+        ))
     }
 
     /// Whether the CONNECT of `connection` may take effect after `at`. One without a successful

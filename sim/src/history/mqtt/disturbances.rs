@@ -33,6 +33,28 @@ impl Disturbances {
         moments.any(|moment| self.is_free(moment.saturating_sub(length)..moment))
     }
 
+    /// The earliest time by which `length` has passed after `from` without a disturbance here or in
+    /// `other`. The cluster may take `recovery` after each disturbance.
+    pub fn undisturbed_for(
+        &self,
+        other: &Self,
+        from: Duration,
+        length: Duration,
+        recovery: Duration,
+    ) -> Duration {
+        let mut all: Vec<_> = self.0.iter().chain(&other.0).collect();
+        all.sort_by_key(|one| one.start);
+        let start = all.iter().fold(from, |start, one| {
+            match one.start <= start.saturating_add(length)
+                && from <= one.end.saturating_add(SETTLE_TIME)
+            {
+                true => start.max(one.end.saturating_add(recovery)),
+                false => start,
+            }
+        });
+        start.saturating_add(length)
+    }
+
     fn is_free(&self, time: Range<Duration>) -> bool {
         let mut all = self.0.iter();
         all.all(|one| one.end < time.start || time.end < one.start)

@@ -28,6 +28,7 @@ pub(super) struct MqttClient {
     plan: MqttClientPlan,
     rng: ChaCha8Rng,
     state: ClientState,
+    vanishes_at: Duration,
 }
 
 /// What a client keeps from one connection to the next. Source: MQTT 5, 4.1.
@@ -50,6 +51,8 @@ pub(super) struct Context<'a> {
     pub socket: Socket,
     /// The connection's index in the history.
     pub connection: usize,
+    /// When the client leaves for good; `Duration::MAX` for never.
+    pub vanishes_at: Duration,
 }
 
 impl MqttClient {
@@ -66,6 +69,9 @@ impl MqttClient {
             workload: Rc::clone(workload),
             rng,
             state: ClientState::default(),
+            vanishes_at: plan
+                .vanishes_after
+                .map_or(Duration::MAX, |after| exec::now() + after),
             name,
             plan,
         };
@@ -74,6 +80,12 @@ impl MqttClient {
 
     async fn run(mut self) {
         while self.reconnects() {
+            if exec::now() >= self.vanishes_at && self.workload.phase.get() == Phase::Faults {
+                self.workload.marks.add("workload.mqtt-vanished");
+                self.workload
+                    .log(&self.name, "never connects again".to_owned());
+                break;
+            }
             if let Err(error) = self.connect().await {
                 self.workload.log_error(&self.name, &error);
             }
@@ -149,6 +161,7 @@ impl MqttClient {
             rng,
             socket,
             connection,
+            vanishes_at: self.vanishes_at,
         };
         cx.log(format!(
             "connects to {address} as {}, {version:?}",

@@ -13,6 +13,7 @@ use super::client::{ClientState, Context};
 use super::message::one_of;
 use super::protocol_violation;
 use super::traps::TRAP_INTERVAL;
+use crate::check::mqtt::expiry;
 use crate::client::ClientError;
 use crate::exec;
 use crate::history::mqtt::{End, KEEP_ALIVE};
@@ -140,8 +141,14 @@ impl<'a> ClientConnection<'a> {
         }
         if end == End::Abandoned {
             let socket = self.cx.socket;
+            // Only the keep alive tells the broker about a client that has vanished.
+            let keep_alives = if exec::now() >= self.cx.vanishes_at {
+                100
+            } else {
+                2
+            };
             exec::spawn(async move {
-                exec::sleep(2 * KEEP_ALIVE).await;
+                exec::sleep(keep_alives * KEEP_ALIVE).await;
                 drop(socket);
             });
         }
@@ -151,6 +158,7 @@ impl<'a> ClientConnection<'a> {
         self.connect().await?;
         let lifetime = self.plan.lifetime_max.map(|max| self.cx.pause(max));
         let ends = lifetime.map_or(Duration::MAX, |lifetime| exec::now() + lifetime);
+        let ends = ends.min(self.cx.vanishes_at);
         // This leaves the broker with messages that it must send again.
         let is_member = self.plan.subscribe.is_some_and(|one| one.share.is_some());
         let withholds = (self.plan.session.is_some() || is_member) && chance(self.cx.rng, 600);
@@ -254,9 +262,20 @@ impl<'a> ClientConnection<'a> {
         mqtt_log::observe(self.cx.workload);
         while let Some(bytes) = self.cx.socket.next_packet()? {
             let packet = Packet::decode(&bytes, self.cx.socket.version, Sender::Server);
-            self.handle(packet.map_err(|error| protocol_violation(error.to_string()))?)?;
+            let packet = packet.map_err(|error| protocol_violation(error.to_string()))?;
+            self.check_keep_alive(&packet)?;
+            self.handle(packet)?;
         }
         Ok(())
+    }
+
+    fn check_keep_alive(&self, packet: &Packet<'_>) -> Result<(), Failure> {
+        match packet {
+            Packet::Disconnect(why) if why.reason == ReasonCode::KEEP_ALIVE_TIMEOUT => {
+                self.cx.with_connection(|one| expiry::check_keep_alive(one))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn handle(&mut self, packet: Packet<'_>) -> Result<(), Stop> {

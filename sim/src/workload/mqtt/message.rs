@@ -30,9 +30,6 @@ pub(crate) const SHARED_TOPICS: &str = "a/#";
 /// message's topic shows whether it came through the group.
 pub(super) const UNSHARED_FILTERS: [&str; 4] = ["b/#", "b/y", "/a", "$own/#"];
 
-/// The message expiry interval in seconds, which is longer than any clock step.
-const EXPIRY_S: u32 = 1_000_000;
-
 /// Picks one of `items`.
 pub(in crate::workload) fn one_of<T: Copy>(rng: &mut ChaCha8Rng, items: &[T]) -> T {
     items[(rng.next_u64() % items.len() as u64) as usize]
@@ -71,7 +68,7 @@ impl Message {
 
 impl MessageProperties {
     /// Draws properties for a message whose payload is ASCII.
-    pub(super) fn draw(rng: &mut ChaCha8Rng) -> Self {
+    pub(super) fn draw(rng: &mut ChaCha8Rng, expiry_s: u32) -> Self {
         if chance(rng, 500) {
             return Self::default();
         }
@@ -86,7 +83,7 @@ impl MessageProperties {
             response_topic: chance(rng, 300).then(|| one_of(rng, &TOPICS).to_owned()),
             correlation_data: chance(rng, 300).then(|| vec![0xff, 0, rng.next_u64() as u8]),
             payload_format: chance(rng, 300).then_some(1),
-            expires: chance(rng, 300),
+            expiry_s: chance(rng, 300).then_some(expiry_s),
         }
     }
 
@@ -99,7 +96,7 @@ impl MessageProperties {
             self.response_topic.as_deref().map(Property::ResponseTopic),
             (self.correlation_data.as_deref()).map(Property::CorrelationData),
             self.payload_format.map(Property::PayloadFormatIndicator),
-            (self.expires).then_some(Property::MessageExpiryInterval(EXPIRY_S)),
+            self.expiry_s.map(Property::MessageExpiryInterval),
         ];
         let all = user.chain(others.into_iter().flatten());
         all.for_each(|property| property.encode(out));
@@ -115,9 +112,7 @@ impl MessageProperties {
                 Property::ResponseTopic(topic) => all.response_topic = Some(topic.into()),
                 Property::CorrelationData(data) => all.correlation_data = Some(data.into()),
                 Property::PayloadFormatIndicator(format) => all.payload_format = Some(format),
-                Property::MessageExpiryInterval(left) => {
-                    all.expires = left.abs_diff(EXPIRY_S) < EXPIRY_S / 10;
-                }
+                Property::MessageExpiryInterval(left) => all.expiry_s = Some(left),
                 _ => {}
             }
         }
@@ -138,7 +133,7 @@ pub(crate) fn kafka_headers(message: &Message, client_id: &str, timestamp: i64) 
     });
     let number = |number: i64| Bytes::from(number.to_string());
     let text = |text: &Option<String>| text.clone().map(Bytes::from);
-    let deadline = timestamp + 1_000 * i64::from(EXPIRY_S);
+    let deadline = |expiry_s: u32| number(timestamp + 1_000 * i64::from(expiry_s));
     let correlation_data = properties.correlation_data.clone().map(Bytes::from);
     let format = properties.payload_format.map(i64::from);
     let reserved = [
@@ -149,7 +144,7 @@ pub(crate) fn kafka_headers(message: &Message, client_id: &str, timestamp: i64) 
         ("mqtt.response-topic", text(&properties.response_topic)),
         ("mqtt.correlation-data", correlation_data),
         ("mqtt.payload-format", format.map(number)),
-        ("mqtt.expiry", properties.expires.then(|| number(deadline))),
+        ("mqtt.expiry", properties.expiry_s.map(deadline)),
     ];
     let reserved = reserved.into_iter();
     let reserved = reserved.filter_map(|(name, value)| Some((name.to_owned(), Some(value?))));
@@ -166,7 +161,13 @@ pub(in crate::workload) fn address_record(
     rng: &mut ChaCha8Rng,
 ) {
     if chance(rng, 100) {
-        let keys: [Option<&[u8]>; 4] = [None, Some(b""), Some(b"a/+"), Some(b"a/\xff")];
+        let keys: [Option<&[u8]>; 5] = [
+            None,
+            Some(b"a/\n"),
+            Some(b""),
+            Some(b"a/+"),
+            Some(b"a/\xff"),
+        ];
         record.key = one_of(rng, &keys).map(Bytes::from_static);
         return;
     }
@@ -179,7 +180,7 @@ pub(in crate::workload) fn address_record(
     if chance(rng, 500) {
         message.qos = any_qos(rng);
         message.retain = chance(rng, 30);
-        message.properties = MessageProperties::draw(rng);
+        message.properties = MessageProperties::draw(rng, history.message_expiry_s);
         // The record encoder cannot write duplicate names.
         message.properties.user.truncate(1);
         // The client id is forged, and must not affect no-local subscriptions. The header that the

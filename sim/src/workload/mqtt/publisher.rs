@@ -298,8 +298,9 @@ pub(super) fn draw_message(
     padding_max: u64,
     cx: &mut Context<'_>,
 ) -> Message {
+    let expiry_s = cx.workload.history.borrow().mqtt.message_expiry_s;
     let properties = match cx.socket.version {
-        Version::V5 => MessageProperties::draw(cx.rng),
+        Version::V5 => MessageProperties::draw(cx.rng, expiry_s),
         _ => MessageProperties::default(),
     };
     let log = cx.workload.plan.topic(TopicPartition::mqtt(0));

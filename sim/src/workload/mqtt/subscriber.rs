@@ -14,6 +14,7 @@ use rand_chacha::rand_core::RngCore;
 use super::client::Context;
 use super::message::{FILTERS, SHARED_FILTERS, SHARED_TOPICS, UNSHARED_FILTERS, any_qos, one_of};
 use super::protocol_violation;
+use crate::check::mqtt::expiry;
 use crate::exec;
 use crate::history::Failure;
 use crate::history::mqtt::{Delivery, MessageProperties, Origin, Request, Subscription};
@@ -242,24 +243,13 @@ impl Subscriber {
         publish: Publish<'_>,
         cx: &mut Context<'_>,
     ) -> Result<(), Failure> {
-        let (mut topic, mut ids) = (publish.topic.to_owned(), Vec::new());
-        for property in publish.properties {
-            match property {
-                Property::SubscriptionIdentifier(id) => ids.push(id),
-                Property::TopicAlias(alias @ ..=TOPIC_ALIAS_MAX) if topic.is_empty() => {
-                    topic = self.aliases.get(&alias).cloned().unwrap_or_default();
-                }
-                Property::TopicAlias(alias @ ..=TOPIC_ALIAS_MAX) => {
-                    self.aliases.insert(alias, topic.clone());
-                }
-                Property::TopicAlias(_) => return Err(protocol_violation(format!("{publish:?}"))),
-                _ => {}
-            }
-        }
-        let mut history = cx.workload.history.borrow_mut();
+        let (topic, ids) = self.topic_and_ids(&publish)?;
+        let history = cx.workload.history.borrow();
         let index = history.mqtt.find(topic.as_bytes(), publish.payload);
         let message = index.map(|index| (index, &history.mqtt.messages[index]));
-        let properties = MessageProperties::decode(publish.properties);
+        let mut properties = MessageProperties::decode(publish.properties);
+        let left_s = properties.expiry_s;
+        properties.expiry_s = left_s.map(|_| history.mqtt.message_expiry_s);
         let is_v5 = cx.socket.version == Version::V5;
         let Some((index, message)) =
             message.filter(|(_, sent)| !is_v5 || sent.properties == properties)
@@ -280,8 +270,10 @@ impl Subscriber {
             Origin::Publish(_) => "workload.mqtt-publish-received",
             Origin::Will(_) => "workload.mqtt-will-received",
         });
-        history.records_read += 1;
+        let connection = &history.mqtt.connections[cx.connection];
+        expiry::check_message(cx.workload, connection, message, (dup, left_s))?;
         drop(history);
+        cx.workload.history.borrow_mut().records_read += 1;
         let is_acked = qos != QoS::AtMostOnce && !self.withholds_acks;
         let is_shared = cx.with_session(|session| {
             let is_member = session.shared_subscription().is_some();
@@ -315,6 +307,25 @@ impl Subscriber {
             QoS::AtMostOnce => Ok(()),
             _ => self.acknowledge(id, qos, cx),
         }
+    }
+
+    /// The topic name of `publish`, with its alias resolved, and its subscription identifiers.
+    fn topic_and_ids(&mut self, publish: &Publish<'_>) -> Result<(String, Vec<u32>), Failure> {
+        let (mut topic, mut ids) = (publish.topic.to_owned(), Vec::new());
+        for property in publish.properties {
+            match property {
+                Property::SubscriptionIdentifier(id) => ids.push(id),
+                Property::TopicAlias(alias @ ..=TOPIC_ALIAS_MAX) if topic.is_empty() => {
+                    topic = self.aliases.get(&alias).cloned().unwrap_or_default();
+                }
+                Property::TopicAlias(alias @ ..=TOPIC_ALIAS_MAX) => {
+                    self.aliases.insert(alias, topic.clone());
+                }
+                Property::TopicAlias(_) => return Err(protocol_violation(format!("{publish:?}"))),
+                _ => {}
+            }
+        }
+        Ok((topic, ids))
     }
 
     fn acknowledge(&mut self, id: u16, qos: QoS, cx: &mut Context<'_>) -> Result<(), Failure> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Version};
+use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
 use highwater_sim_disk::chance;
 
 use super::connect::expiry_interval;
@@ -44,7 +44,12 @@ impl ClientConnection<'_> {
         let endings = [
             Graceful, Graceful, Graceful, Immediate, WithWill, Abrupt, Abrupt, Silent, Abandoned,
         ];
-        let ending = one_of(self.cx.rng, &endings);
+        let is_cut_off = exec::now() >= self.cx.vanishes_at && chance(self.cx.rng, 500);
+        let ending = if is_cut_off {
+            Abandoned
+        } else {
+            one_of(self.cx.rng, &endings)
+        };
         self.cx.log(format!("is ending: {ending:?}"));
         // This leaves the client with messages that it must send again.
         if let Some(plan) = self.plan.publish.filter(|_| self.plan.session.is_some())
@@ -83,6 +88,10 @@ impl ClientConnection<'_> {
                     .marks
                     .add("workload.mqtt-keep-alive-expired");
                 return Ok(End::Client);
+            }
+            while let Some(bytes) = self.cx.socket.next_packet()? {
+                let packet = Packet::decode(&bytes, self.cx.socket.version, Sender::Server);
+                packet.map_or(Ok(()), |packet| self.check_keep_alive(&packet))?;
             }
         }
         if self
