@@ -43,10 +43,6 @@ pub async fn await_full_isr(workload: &Workload) -> Result<(), Failure> {
 /// A liveness failure with the first difference.
 pub async fn await_equal_replicas(workload: &Workload) -> Result<(), Failure> {
     let differs = exec::wait(EQUAL_REPLICAS_TIMEOUT, || difference(workload)).await;
-    for node in workload.cluster.nodes() {
-        let is_left = differs.is_none() && workload.cluster.has_corruption(node.number());
-        (workload.exemptions).excuses(Exemption::UnrepairableSegment, is_left);
-    }
     differs.map_or(Ok(()), |differs| {
         let property = "replica convergence: all replicas are identical once writes stop";
         let what = format!("{differs}, {EQUAL_REPLICAS_TIMEOUT:?} after the last fault");
@@ -157,6 +153,7 @@ fn describe_replicas(workload: &Workload, key: (TopicId, u32)) -> String {
 }
 
 fn difference(workload: &Workload) -> Option<String> {
+    let mut excused = Vec::new();
     let truth = workload.cluster.latest_metadata()?;
     for topic in truth.topics() {
         for (state, partition) in topic.partitions.iter().zip(0..) {
@@ -176,7 +173,10 @@ fn difference(workload: &Workload) -> Option<String> {
                 }
                 logs.push((node, log));
             }
-            let mut whole = logs.iter().filter(|(_, log)| log.is_repairable(&logs));
+            excused.extend(logs.iter().filter_map(|(_, log)| log.exemption(&logs)));
+            let mut whole = logs
+                .iter()
+                .filter(|(_, log)| log.exemption(&logs).is_none());
             let Some((one, expected)) = whole.next() else {
                 return Some(format!("{name} has no intact replica"));
             };
@@ -186,6 +186,9 @@ fn difference(workload: &Workload) -> Option<String> {
                 }
             }
         }
+    }
+    for exemption in excused {
+        workload.exemptions.excuses(exemption, true);
     }
     None
 }
@@ -208,15 +211,20 @@ struct Log {
     first: u64,
     /// Base offset of the first segment with injected corruption that is not yet repaired.
     corrupt_from: Option<u64>,
+    /// Whether that is the active segment.
+    is_active_corrupt: bool,
 }
 
 impl Log {
-    /// Whether this log is intact or repairable. False if a corrupt segment starts before the first
-    /// segment of every other replica: they have deleted those records and cannot repair it.
-    fn is_repairable(&self, all: &[(u8, Self)]) -> bool {
-        let has = |other: &Self, from| !std::ptr::eq(self, other) && other.first <= from;
-        let corrupt = self.corrupt_from.as_ref();
-        corrupt.is_none_or(|from| all.iter().any(|(_, other)| has(other, *from)))
+    /// Why this log may stay corrupt, if it may. Scrubs skip the active segment. A sealed segment
+    /// cannot be repaired if it starts before the first segment of every other replica.
+    fn exemption(&self, all: &[(u8, Self)]) -> Option<Exemption> {
+        let from = self.corrupt_from?;
+        if self.is_active_corrupt {
+            return Some(Exemption::ActiveSegmentUnread);
+        }
+        let has_it = |(_, other): &(u8, Self)| !std::ptr::eq(self, other) && other.first <= from;
+        (!all.iter().any(has_it)).then_some(Exemption::UnrepairableSegment)
     }
 
     /// Describes how the two logs differ, if they do. Log start offsets may differ, because an
@@ -278,6 +286,7 @@ fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
     Some(Log {
         first: segments.first().map_or(0, |segment| segment.start.0),
         corrupt_from: corrupt.and_then(starts).map(|segment| segment.start.0),
+        is_active_corrupt: corrupt == segments.last().map(|segment| segment.no),
         start: offsets.start.0,
         end: cursor.offset,
         high_watermark: offsets.high_watermark.0,

@@ -1,15 +1,16 @@
-//! Injects corruption at rest: a sealed segment is modified while its broker is down.
-//!
-//! [`CorruptionTracker`] tracks the segments that may still be corrupt. A segment is corrupted only
-//! if another replica has an intact copy, so repair is always possible and any data loss is a bug.
+//! Injects corruption at rest: files are modified while their broker is down.
 
-use std::collections::BTreeMap;
+mod file;
+mod range;
 
 use highwater_log::{LogCheckpoint, is_packed};
 use highwater_record::{Flags, FrameView, SegmentHeader};
 use highwater_runtime::Disk;
 use highwater_sim_disk::SimDisk;
 use highwater_types::{Offset, Position, SegmentNo};
+
+pub use file::{FileCorruption, is_needed_to_start};
+pub use range::CorruptRange;
 
 /// A kind of segment corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,17 +89,15 @@ pub fn segments(disk: &SimDisk, dir: &str) -> Vec<u64> {
 }
 
 /// Flips a bit in the first batch after `checkpoint` in `dir`, where recovery mistakes it for a
-/// torn write. Returns a description of the corruption.
-pub fn corrupt_tail(disk: &SimDisk, dir: &str, checkpoint: &LogCheckpoint) -> Option<String> {
+/// torn write.
+pub fn corrupt_tail(disk: &SimDisk, dir: &str, checkpoint: &LogCheckpoint) -> Option<CorruptRange> {
     let mut segments = segments(disk, dir).into_iter();
     segments.find_map(|no| {
         let path = format!("{dir}/{no}.msg");
         let mut batches = disk.peek(&path, batches)?.into_iter();
         let synced = (checkpoint.segment.0, checkpoint.position);
         let Extent { at, len, .. } = batches.find(|batch| (no, batch.at) >= synced)?;
-        let at = at + len as u64 / 2;
-        let what = format!("flipped a bit in {path} at byte {at}");
-        disk.corrupt(&path, at, 3).then_some(what)
+        CorruptRange::flip(disk, &path, at + len as u64 / 2, 3)
     })
 }
 
@@ -108,123 +107,48 @@ const SECTOR: u64 = 512;
 /// The position of the first block of a packed file. Source: `docs/format/packed.md`.
 const PACKED_BLOCKS_AT: usize = 150;
 
-/// The corrupted files, each with its original checksum and the checksum of its header. The repair
-/// of a compacted segment does not restore the original bytes, but it writes a new header.
-#[derive(Debug, Default)]
-pub struct CorruptionTracker(BTreeMap<(u8, String), (u32, u32)>);
-
 /// A checksum of the header of `segment`.
 pub fn header_crc(segment: &[u8]) -> u32 {
     crc32c::crc32c(segment.get(..SegmentHeader::LEN).unwrap_or_default())
 }
 
-impl CorruptionTracker {
-    /// Corrupts a segment in `dir` on the `disk` of broker `node` and returns a description.
-    /// `turn` selects one of the segments before `synced`. Recovery scans from `synced` on, and
-    /// would truncate the log at any corruption there.
-    pub fn corrupt_segment(
-        &mut self,
-        node: u8,
-        disk: &SimDisk,
-        dir: &str,
-        synced: SegmentNo,
-        (how, turn): (Corruption, usize),
-    ) -> Option<String> {
-        let segments = segments(disk, dir);
-        let old = segments.windows(2).filter(|pair| pair[1] < synced.0);
-        let old: Vec<&[u64]> = old.collect();
-        let [struck, next] = old.get(turn.checked_rem(old.len())?)?[..] else {
-            return None;
-        };
-        let path = format!("{dir}/{struck}.msg");
-        let before = disk.peek(&path, crc32c::crc32c)?;
-        let what = match how {
-            Corruption::Bit => {
-                let at = disk.peek(&path, <[u8]>::len)? as u64 / 2;
-                disk.corrupt(&path, at, 3);
-                format!("flipped a bit in {path} at byte {at}")
-            }
-            Corruption::Misplaced if disk.peek(&path, is_packed)? => {
-                // A packed file has no batch boundaries, so the write begins with its first block.
-                let other = format!("{dir}/{next}.msg");
-                let len = disk.peek(&path, <[u8]>::len)?;
-                let blocks = |bytes: &[u8]| {
-                    let blocks = bytes.get(PACKED_BLOCKS_AT..len.min(bytes.len()));
-                    blocks.filter(|it| !it.is_empty()).map(<[u8]>::to_vec)
-                };
-                let stray = disk.peek(&other, blocks)??;
-                disk.misdirect_write(&path, PACKED_BLOCKS_AT as u64, &stray);
-                format!("wrote a part of {other} into {path} at byte {PACKED_BLOCKS_AT}")
-            }
-            Corruption::Misplaced => {
-                let other = format!("{dir}/{next}.msg");
-                let stray = disk.peek(&other, last_batch)??;
-                let at =
-                    disk.peek(&path, |bytes| misdirected_write_target(bytes, stray.len()))??;
-                disk.misdirect_write(&path, at, &stray);
-                format!("wrote a batch of {other} into {path} at byte {at}")
-            }
-            Corruption::OtherPartition => {
-                let (at, other, stray) = batch_of_other_partition(disk, dir, &path)?;
-                disk.misdirect_write(&path, at, &stray);
-                format!("wrote a batch of {other} into {path} at byte {at}")
-            }
-            Corruption::Unreadable => {
-                let at = disk.peek(&path, <[u8]>::len)? as u64 / 2 / SECTOR * SECTOR;
-                disk.make_unreadable(&path, at, SECTOR);
-                format!("made {path} unreadable at byte {at}")
-            }
-            Corruption::Stale => {
-                let at = disk.peek(&path, <[u8]>::len)? as u64 / 2 / SECTOR * SECTOR;
-                disk.inject_stale_read(&path, at, SECTOR);
-                // The second read returns the correct bytes, so there is nothing to repair.
-                return Some(format!("the next read of {path} at byte {at} is stale"));
-            }
-        };
-        // If the file was already corrupt, keep the checksum from before the first corruption.
-        let header = disk.peek(&path, header_crc)?;
-        self.0.entry((node, path)).or_insert((before, header)).1 = header;
-        Some(what)
-    }
-
-    /// Stops tracking files that were repaired or deleted.
-    fn prune(&mut self, disk_of: impl Fn(u8) -> SimDisk) {
-        self.0.retain(|(node, path), (before, header)| {
-            let disk = disk_of(*node);
-            let now = disk.peek(path, crc32c::crc32c);
-            now.is_some_and(|now| now != *before || !disk.is_readable(path))
-                && disk.peek(path, header_crc) == Some(*header)
-        });
-    }
-
-    /// The first corrupt segment in `dir` on the disk of `node`.
-    pub fn first_corrupt_segment(
-        &mut self,
-        node: u8,
-        dir: &str,
-        disk_of: impl Fn(u8) -> SimDisk,
-    ) -> Option<SegmentNo> {
-        self.prune(disk_of);
-        let all = self.0.keys().filter(|(other, _)| *other == node);
-        let numbers = all.filter_map(|(_, path)| {
-            let name = path.strip_prefix(dir)?.strip_prefix('/')?;
-            name.strip_suffix(".msg")?.parse().ok()
-        });
-        numbers.min().map(SegmentNo)
-    }
-
-    /// Whether a broker other than `node` may have corruption in `dir`, or anywhere if `dir`
-    /// is `None`.
-    pub fn is_corrupt_elsewhere(
-        &mut self,
-        node: u8,
-        dir: Option<&str>,
-        disk_of: impl Fn(u8) -> SimDisk,
-    ) -> bool {
-        self.prune(disk_of);
-        let is_there = |path: &str| dir.is_none_or(|dir| path.starts_with(dir));
-        let mut all = self.0.keys();
-        all.any(|(other, path)| *other != node && is_there(path))
+/// Corrupts a segment in `dir` that recovery does not scan: `turn` selects one of those before
+/// `synced`.
+pub fn corrupt_segment(
+    disk: &SimDisk,
+    dir: &str,
+    synced: SegmentNo,
+    (how, turn): (Corruption, usize),
+) -> Option<CorruptRange> {
+    let segments = segments(disk, dir);
+    let old = segments.windows(2).filter(|pair| pair[1] < synced.0);
+    let old: Vec<&[u64]> = old.collect();
+    let [struck, next] = old.get(turn.checked_rem(old.len())?)?[..] else {
+        return None;
+    };
+    let (path, next) = (format!("{dir}/{struck}.msg"), format!("{dir}/{next}.msg"));
+    let len = disk.peek(&path, <[u8]>::len)?;
+    let middle = len as u64 / 2;
+    match how {
+        Corruption::Bit => CorruptRange::flip(disk, &path, middle, 3),
+        Corruption::Misplaced if disk.peek(&path, is_packed)? => {
+            // A packed file has no batch boundaries, so the write begins with its first block.
+            let blocks =
+                |bytes: &[u8]| Some(bytes.get(PACKED_BLOCKS_AT..len.min(bytes.len()))?.to_vec());
+            let stray = disk.peek(&next, blocks)??;
+            CorruptRange::misdirect(disk, &path, PACKED_BLOCKS_AT as u64, &next, &stray)
+        }
+        Corruption::Misplaced => {
+            let stray = disk.peek(&next, last_batch)??;
+            let at = disk.peek(&path, |bytes| misdirected_write_target(bytes, stray.len()))??;
+            CorruptRange::misdirect(disk, &path, at, &next, &stray)
+        }
+        Corruption::OtherPartition => {
+            let (at, other, stray) = batch_of_other_partition(disk, dir, &path)?;
+            CorruptRange::misdirect(disk, &path, at, &other, &stray)
+        }
+        Corruption::Unreadable => CorruptRange::unreadable(disk, &path, middle),
+        Corruption::Stale => CorruptRange::stale(disk, &path, middle),
     }
 }
 

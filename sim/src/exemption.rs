@@ -32,6 +32,9 @@ pub enum Exemption {
     /// A replica is left out of the final comparison: no other replica still has the records of its
     /// corrupt segment.
     UnrepairableSegment,
+    /// A replica is left out of the final comparison: its active segment has corruption that no read
+    /// has met. The scrub finds it once the segment is sealed.
+    ActiveSegmentUnread,
     /// A single node is restarted, because read errors made it give up on a segment.
     RestartAfterReadErrors,
     /// A partition is left out of the final checks for MQTT, transactions or compaction, because it
@@ -96,6 +99,7 @@ impl Exemption {
             Self::DeletedAgeUnknown => "deleted-age-unknown",
             Self::DuplicatedProduce => "duplicated-produce",
             Self::UnrepairableSegment => "unrepairable-segment",
+            Self::ActiveSegmentUnread => "active-segment-unread",
             Self::RestartAfterReadErrors => "restart-after-read-errors",
             Self::LossyPartitionSkipped => "lossy-partition-skipped",
             Self::WithinLease => "within-lease",

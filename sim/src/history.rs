@@ -306,9 +306,6 @@ pub struct History {
     /// Partitions with a replica whose checkpoint may be unusable, so that its broker cannot prove
     /// that the log is complete.
     pub unverifiable: std::collections::BTreeSet<TopicPartition>,
-    /// Brokers whose checkpoint was corrupted. Their recovery cannot distinguish a torn tail from
-    /// corruption in the middle of a log.
-    pub corrupt_checkpoints: std::collections::BTreeSet<u8>,
     /// The leader epoch of the last unclean election that the metadata records: that leader may
     /// have started without some committed records.
     pub declared_unclean: BTreeMap<TopicPartition, u32>,

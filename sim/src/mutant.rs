@@ -151,6 +151,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine("bug.purges-without-agreement") => "compaction/replica-misses-tombstones",
     Mutant::Engine("bug.swap-without-fsync") => "compaction/power-loss-on-only-replica",
     Mutant::Engine("bug.packs-without-fsync") => "packing/power-loss-on-only-replica",
+    Mutant::Engine("bug.unlinks-before-rename") => "packing/crash-before-swap",
     Mutant::Engine("bug.packed-block-unchecked") => "packing/corrupt-blocks",
     Mutant::Engine("bug.forwarded-request-unchecked") => "security/revocation-across-failovers",
     Mutant::Engine("bug.fetch-session-unchecked") => "security/revocation-across-failovers",

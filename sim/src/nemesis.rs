@@ -3,6 +3,7 @@
 
 mod activity;
 mod disk;
+mod marks;
 mod minority;
 mod storm;
 
@@ -20,6 +21,7 @@ use crate::trace::Event;
 use crate::workload::Workload;
 
 pub use activity::{FaultActivity, Scope};
+pub use marks::MarkTraps;
 
 /// Timeout for all brokers to be up after the faults end.
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -38,15 +40,25 @@ pub type FaultCounts = BTreeMap<&'static str, u64>;
 
 /// Injects the plan's faults until the safety phase ends.
 pub async fn run(workload: &Rc<Workload>) {
-    if !workload.cluster.is_single_node() {
-        return storm::run(workload).await;
+    match workload.cluster.is_single_node() {
+        true => run_sequentially(workload).await,
+        false => storm::run(workload).await,
     }
+    workload.marks.traps.disarm();
+}
+
+async fn run_sequentially(workload: &Rc<Workload>) {
     let node = &workload.cluster.nodes()[0];
     let until = exec::now() + workload.plan.safety;
-    for SequentialFault { after, fault } in &workload.plan.sequential_faults {
+    let faults = workload.plan.sequential_faults.iter();
+    for (index, SequentialFault { after, fault }) in faults.enumerate() {
         wait(workload, node, *after, until).await;
         if exec::now() >= until || workload.first_violation().is_some() {
             break;
+        }
+        if let Fault::AtMark(fault) = fault {
+            marks::arm(workload, index, fault, workload.cluster.nodes());
+            continue;
         }
         trace_fault(workload, format!("broker 1: {fault}"));
         let index = workload.history.borrow_mut().begin_fault(exec::now());
@@ -64,7 +76,9 @@ fn trace_fault(workload: &Workload, what: String) {
 async fn wait(workload: &Workload, node: &Node, time: Duration, until: Duration) {
     let until = until.min(exec::now() + time);
     while exec::now() < until && workload.first_violation().is_none() {
-        if let Status::Ended(_) = node.status() {
+        // A fault at a mark claims a single node for its downtime.
+        let is_held = workload.cluster.is_single_node() && !workload.cluster.is_free(1);
+        if matches!(node.status(), Status::Ended(_)) && !is_held {
             exec::sleep(Duration::from_millis(100)).await;
             restart(workload, node);
         }
@@ -85,7 +99,7 @@ fn lose_power(workload: &Workload, node: &Node, tear: Tear) {
     workload.history.borrow_mut().power_losses.push(exec::now());
 }
 
-/// Waits until all metadata changes are committed. Only then may a disk be lost.
+/// Waits until all metadata changes are committed.
 async fn await_metadata_commit(workload: &Workload) {
     let is_busy = || (!workload.cluster.is_metadata_committed()).then_some(());
     exec::wait(SETTLE_LIMIT, is_busy).await;
@@ -208,7 +222,9 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) -> Option<&'sta
             has_effect = others.any(|other| node.net().is_connected(node.number(), other));
             node.net().reset_connections();
         }
+        Fault::AtMark(_) => unreachable!("a fault at a mark is armed instead"),
         Fault::Wipe { .. }
+        | Fault::CorruptFile { .. }
         | Fault::OldDisk { .. }
         | Fault::LoseLogHead { .. }
         | Fault::SwapDirs { .. }

@@ -61,8 +61,8 @@ struct Inner {
     marks: Marks,
     disk: Mutex<SimDisk>,
     copy: Mutex<Option<Image>>,
-    /// The disk was replaced, and the broker has not been up since.
-    disk_replaced: Mutex<bool>,
+    /// The corrupt files because of which the broker may fail to start.
+    fatal_files: Mutex<Vec<String>>,
     /// The losses that the disk does not count itself.
     losses: Mutex<DataLosses>,
     disk_number: Mutex<u32>,
@@ -134,7 +134,7 @@ impl Node {
             marks,
             disk: Mutex::new(disk),
             copy: Mutex::default(),
-            disk_replaced: Mutex::default(),
+            fatal_files: Mutex::default(),
             losses: Mutex::default(),
             disk_number: Mutex::default(),
             status: Mutex::new(Status::Down),
@@ -206,6 +206,12 @@ impl Node {
 
     /// Starts the process, which must not be running.
     pub fn start(&self) {
+        if self.has_reported_corrupt_file() {
+            // The operator follows the advice for a cluster member: start with an empty directory.
+            self.inner.marks.add("workload.corrupt-disk-replaced");
+            self.kill();
+            self.replace_disk();
+        }
         self.inner.net.power_on();
         if lock(&self.inner.machine).is_some() {
             self.apply_mutant();
@@ -316,7 +322,6 @@ impl Node {
 
     /// Marks the process as up.
     pub fn set_up(&self, broker: &SimBroker) {
-        *lock(&self.inner.disk_replaced) = false;
         *lock(&self.inner.broker) = Some(Arc::clone(broker));
         self.set(Status::Up);
     }
@@ -355,6 +360,27 @@ impl Node {
         .await;
     }
 
+    /// Whether the process is starting or up, and not frozen.
+    pub fn is_running(&self) -> bool {
+        matches!(self.status(), Status::Starting | Status::Up) && !self.disk().is_frozen()
+    }
+
+    /// Begins a crash from inside a task of the process. No other task runs, and what this one still
+    /// does has no effect. [`Node::kill`] or [`Node::power_loss`] must follow.
+    pub fn freeze(&self, loses_power: bool) {
+        self.machine(Machine::pause);
+        self.disk().freeze();
+        match loses_power {
+            true => self.inner.net.power_off(),
+            false => self.inner.net.kill(),
+        }
+    }
+
+    /// Marks the dead process as one that has exited on its own.
+    pub fn set_ended(&self, why: &str) {
+        self.set(Status::Ended(why.to_owned()));
+    }
+
     /// Kills the process; its machine keeps running.
     pub fn kill(&self) {
         self.machine(Machine::kill);
@@ -374,15 +400,21 @@ impl Node {
     /// Replaces the disk with an empty one. The machine must be down.
     pub fn replace_disk(&self) {
         self.trace_line("disk replaced with an empty one".to_owned());
-        *lock(&self.inner.disk_replaced) = true;
+        lock(&self.inner.fatal_files).clear();
         self.note_disk_loss();
         *lock(&self.inner.disk_number) += 1;
         self.disk().wipe();
     }
 
-    /// Whether the disk was replaced and the other brokers may not know it yet.
-    pub fn is_disk_replaced(&self) -> bool {
-        *lock(&self.inner.disk_replaced)
+    /// Records that the broker may fail to start, because the file `path` is corrupt.
+    pub fn expect_failed_start(&self, path: &str) {
+        lock(&self.inner.fatal_files).push(path.to_owned());
+    }
+
+    /// Whether the process has failed to start, with an error that names such a file.
+    fn has_reported_corrupt_file(&self) -> bool {
+        let files = lock(&self.inner.fatal_files);
+        matches!(self.status(), Status::Ended(why) if files.iter().any(|path| why.contains(path)))
     }
 
     /// How often the disk was replaced or restored from a copy.
@@ -399,7 +431,6 @@ impl Node {
     pub fn restore_disk_copy(&self) {
         if let Some(copy) = lock(&self.inner.copy).take() {
             self.trace_line("disk restored from an old copy".to_owned());
-            *lock(&self.inner.disk_replaced) = true;
             self.note_disk_loss();
             *lock(&self.inner.disk_number) += 1;
             self.disk().restore(copy);

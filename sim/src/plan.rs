@@ -1,5 +1,6 @@
 //! The plan of a run, generated from its seed: cluster configuration, workload and fault schedule.
 
+mod bad_disks;
 mod clients;
 mod cluster;
 mod compression;
@@ -8,6 +9,7 @@ mod controller;
 mod describe;
 mod fault;
 mod keyed;
+mod mark_fault;
 mod mqtt;
 mod mqtt_sessions;
 mod qos2_step;
@@ -27,6 +29,7 @@ use crate::history::{MQTT_TOPIC, TopicPartition};
 use crate::mutant::Mutant;
 use crate::runtime::{Buggify, Clock};
 
+pub use bad_disks::DiskChange;
 pub use clients::{ClientsPlan, ExtraClient};
 pub use cluster::kind;
 pub use compression::CompressionPlan;
@@ -37,6 +40,7 @@ pub use keyed::{
     CompactionPlan, KeyedPlan, ReaderPlan, TRANSACTIONAL_IDS, TransactionPlan, TransactionVersion,
     WriterPlan,
 };
+pub use mark_fault::{MarkFault, MarkHit};
 pub use mqtt::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use mqtt_sessions::{SessionPlan, SharePlan};
 pub use qos2_step::Qos2Step;
@@ -241,6 +245,8 @@ impl Plan {
         plan.add_client_behaviour();
         plan.add_consumer_group();
         plan.add_staged();
+        plan.add_bad_disks();
+        plan.add_mark_faults();
         plan.add_secure();
         plan.add_compression();
         plan
@@ -277,6 +283,14 @@ impl Plan {
             .chain(keyed.map(|(index, topic)| (*index, topic)))
     }
 
+    /// The topics that exist for the whole run.
+    pub fn topics_mut(&mut self) -> impl Iterator<Item = &mut TopicPlan> {
+        let mqtt = self.mqtt.iter_mut().map(|mqtt| &mut mqtt.topic);
+        let keyed = self.keyed.iter_mut().flat_map(|keyed| &mut keyed.topics);
+        let plain = self.topics.iter_mut().chain(mqtt);
+        plain.chain(keyed.map(|(_, topic)| topic))
+    }
+
     /// The topics without transactions and compaction, whose offsets have no gaps.
     fn plain_topics(&self) -> impl Iterator<Item = (u16, &TopicPlan)> {
         let mqtt = self.mqtt.iter().map(|mqtt| (MQTT_TOPIC, &mqtt.topic));
@@ -310,7 +324,10 @@ impl Plan {
     /// Whether the brokers have the default replication settings of a real cluster, which apply to
     /// `__mqtt_retained` and `__mqtt_sessions`.
     pub fn has_replicated_defaults(&self) -> bool {
-        self.mqtt.is_some() || self.keyed.is_some() || self.secure.is_some()
+        self.mqtt.is_some()
+            || self.keyed.is_some()
+            || self.secure.is_some()
+            || !self.preserves_durable_data()
     }
 
     /// The `min.insync.replicas` of the topics that are not in the plan.

@@ -14,7 +14,7 @@ use crate::history::Failure;
 use crate::mutant::Mutant;
 use crate::nemesis::{self, FaultCounts};
 use crate::node::Node;
-use crate::plan::Plan;
+use crate::plan::{MarkHit, Plan};
 use crate::runtime::Marks;
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
 use crate::workload::secure::SecureWorkload;
@@ -69,6 +69,8 @@ pub struct Outcome {
     pub judged: Judged,
     /// Coverage events, by name.
     pub marks: BTreeMap<&'static str, u64>,
+    /// The marks at which faults were injected.
+    pub mark_hits: Vec<MarkHit>,
     /// The counters of all disks, summed.
     pub disk: DiskCounts,
     /// Records acknowledged.
@@ -120,17 +122,18 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
     let seed = plan.seed;
     plan.mutant = mutant;
     let (done, verdict) = mpsc::channel();
-    let inner = trace.clone();
+    let (inner, marks) = (trace.clone(), Marks::default());
+    let traps = marks.traps.clone();
     let panicked: Arc<Mutex<Option<String>>> = Arc::default();
     let message = panicked.clone();
     let builder = std::thread::Builder::new().name(format!("seed {seed}"));
     let thread = builder.spawn(move || {
         crate::panic::catch_into(message);
-        let outcome = exec::run(seed, VIRTUAL_LIMIT, simulate(plan, inner));
+        let outcome = exec::run(seed, VIRTUAL_LIMIT, simulate(plan, inner, marks));
         let _ = done.send(outcome);
     });
     let thread = thread.expect("the OS can spawn another thread");
-    match watch(&verdict, trace) {
+    let outcome = match watch(&verdict, trace) {
         Ok(mut outcome) => {
             let _ = thread.join();
             outcome.hash = trace.hash();
@@ -153,6 +156,10 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
                 Failure::liveness("termination: the run finishes", what),
             )
         }
+    };
+    Outcome {
+        mark_hits: traps.hits(),
+        ..outcome
     }
 }
 
@@ -187,6 +194,7 @@ fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
         exemptions: BTreeMap::new(),
         judged: Judged::default(),
         marks: BTreeMap::new(),
+        mark_hits: Vec::new(),
         disk: DiskCounts::default(),
         acked: 0,
         read: 0,
@@ -214,8 +222,8 @@ pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Workload> {
     Workload::new(plan, world, trace.clone(), marks.clone())
 }
 
-async fn simulate(plan: Plan, trace: Trace) -> Outcome {
-    let (seed, marks) = (plan.seed, Marks::default());
+async fn simulate(plan: Plan, trace: Trace, marks: Marks) -> Outcome {
+    let seed = plan.seed;
     let workload = build(plan, &trace, &marks);
     if let Some(recorder) = trace.recorder() {
         recorder.observe(&workload);
@@ -250,6 +258,7 @@ async fn simulate(plan: Plan, trace: Trace) -> Outcome {
         exemptions: workload.exemptions.counts(),
         judged: result.unwrap_or_default(),
         marks: marks.counts(),
+        mark_hits: Vec::new(),
         disk,
         acked: history.acked,
         read: history.records_read,

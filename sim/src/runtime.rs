@@ -14,6 +14,7 @@ use rand_chacha::rand_core::RngCore;
 
 use crate::exec;
 use crate::history::EPOCH_MS;
+use crate::nemesis::MarkTraps;
 use crate::trace::{Event, Trace};
 
 /// The longest delay before a job of [`Runtime::compute`] runs, in microseconds.
@@ -162,13 +163,17 @@ struct Process {
 }
 
 /// The counts of coverage events in a run. Clones share the same state.
-#[derive(Clone, Debug, Default)]
-pub struct Marks(Arc<Mutex<BTreeMap<&'static str, u64>>>);
+#[derive(Clone, Default)]
+pub struct Marks {
+    counts: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+    /// The faults that wait for a mark of the engine.
+    pub(crate) traps: MarkTraps,
+}
 
 impl Marks {
     /// Increments the count of `event` and returns the new count.
     pub fn add(&self, event: &'static str) -> u64 {
-        let mut counts = self.0.lock().expect("counting never panics");
+        let mut counts = self.counts.lock().expect("counting never panics");
         let count = counts.entry(event).or_default();
         *count += 1;
         *count
@@ -176,13 +181,13 @@ impl Marks {
 
     /// The count of `event`.
     pub fn count(&self, event: &str) -> u64 {
-        let counts = self.0.lock().expect("counting never panics");
+        let counts = self.counts.lock().expect("counting never panics");
         counts.get(event).copied().unwrap_or(0)
     }
 
     /// All counts.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
-        self.0.lock().expect("counting never panics").clone()
+        self.counts.lock().expect("counting never panics").clone()
     }
 }
 
@@ -328,9 +333,11 @@ impl Runtime for SimRuntime {
         let ProcessEnv {
             node, marks, trace, ..
         } = self.env();
-        if marks.add(event) <= MARKS_TRACED_MAX {
+        let nth = marks.add(event);
+        if nth <= MARKS_TRACED_MAX {
             trace.add(exec::now(), Event::Mark { node: *node, event });
         }
+        marks.traps.on_mark(*node, event, nth);
     }
 }
 

@@ -9,6 +9,7 @@ mod document;
 mod fields;
 mod keyed;
 mod mqtt;
+mod selectors;
 mod steps;
 mod write;
 

@@ -55,6 +55,7 @@ pub fn shrink(
         origin,
         failure: &failure,
     };
+    let plan = &plan.clone().with_marks(&outcome.mark_hits);
     file.write(plan)?;
     output.text(&format!("{:<10} {}", "original", Size::of(plan)));
     let mut oracle = Simulator {

@@ -170,9 +170,13 @@ pub async fn run(workload: Rc<Workload>) {
         loss_counts: BTreeMap::new(),
         traced: BTreeMap::new(),
     };
+    let has_bad_disks = !workload.plan.preserves_durable_data();
     while workload.phase.get() != Phase::Done {
         workload.faults.observe(&workload.cluster);
         workload.observe_logs();
+        if has_bad_disks {
+            workload.cluster.observe_repairs();
+        }
         if !workload.cluster.is_single_node()
             && let Err(failure) = memory.check(&workload)
         {

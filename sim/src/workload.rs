@@ -327,7 +327,6 @@ impl Workload {
     pub fn note_checkpoint_corrupt(&self, node: u8) {
         self.note_checkpoint_unreliable(node);
         self.cluster.node(node).note_unverifiable_start();
-        self.history.borrow_mut().corrupt_checkpoints.insert(node);
     }
 
     /// Whether the log start offset of `place` may advance.

@@ -1,5 +1,6 @@
 //! The simulated cluster: its machines, and a global view of their state for faults and checkers.
 
+mod budget;
 mod changes;
 mod health;
 mod storage;
@@ -14,8 +15,10 @@ use highwater_partition::Partition;
 use highwater_sim_disk::SimNet;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
+pub use self::budget::Damage;
+use self::budget::DiskBudget;
 use self::changes::MetadataChanges;
-use crate::corruption::CorruptionTracker;
+use crate::corruption::CorruptRange;
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::message_fault::MessageFaults;
@@ -60,7 +63,10 @@ pub struct SimCluster {
     synced: Vec<TopicPartition>,
     /// The id of the first MQTT client.
     mqtt_client_id: Option<String>,
-    corruptions: RefCell<CorruptionTracker>,
+    /// All injected corruption, by broker. A power loss can undo a repair.
+    corruptions: RefCell<Vec<(u8, CorruptRange)>>,
+    budget: RefCell<DiskBudget>,
+    marks: Marks,
     /// Brokers that have failed permanently.
     gone: RefCell<BTreeSet<u8>>,
 }
@@ -91,6 +97,8 @@ impl SimCluster {
             mqtt_client_id: (plan.mqtt.as_ref())
                 .and_then(|mqtt| Some(mqtt.clients.first()?.client_id.clone())),
             corruptions: RefCell::default(),
+            budget: RefCell::default(),
+            marks: marks.clone(),
             gone: RefCell::default(),
         }
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use highwater_log::{CleanError, PackStep, ReadError, SegmentPacker};
-use highwater_runtime::{Pool, Runtime};
+use highwater_runtime::{Disk, Pool, Runtime};
 
 use crate::Partition;
 
@@ -40,6 +40,11 @@ impl<R: Runtime> Partition<R> {
         let new = packer.finish(syncs).await?;
         let (bytes, mut state) = (new.bytes, self.lock());
         state.check_online()?;
+        if self.runtime.planted_bug("bug.unlinks-before-rename") {
+            let path = format!("{}/{}.msg", self.name(), new.id.no);
+            let _ = self.runtime.disk().remove(&path);
+        }
+        self.runtime.mark("packed.written");
         let swapped = state.log.swap_packed(new);
         match state.log.failure().cloned() {
             Some(failure) => self.disk_failed(&mut state, failure),

@@ -20,6 +20,16 @@ pub struct Image {
     names: Namespace,
 }
 
+impl State {
+    fn end_process(&mut self) {
+        self.alive = false;
+        if let Some(image) = self.frozen.take() {
+            (self.files, self.names) = (image.files, image.names);
+        }
+        self.collect();
+    }
+}
+
 impl SimDisk {
     /// Creates an empty disk whose I/O completes immediately.
     pub fn new(seed: u64) -> Self {
@@ -42,8 +52,7 @@ impl SimDisk {
     pub fn kill(&self) {
         let mut guard = self.lock();
         let state = &mut *guard;
-        state.alive = false;
-        state.collect();
+        state.end_process();
         for file in state.files.values_mut() {
             file.open = 0;
             file.views.clear();
@@ -65,8 +74,7 @@ impl SimDisk {
         assert!(tear.unit > 0, "the tear unit must not be 0");
         let mut guard = self.lock();
         let state = &mut *guard;
-        state.alive = false;
-        state.collect();
+        state.end_process();
         let mut lost = false;
         for file in state.files.values_mut() {
             lost |= file.lose_power(tear, &mut state.loss_rng);
@@ -92,6 +100,18 @@ impl SimDisk {
             u64::from(tear.keep_percent),
             true,
         );
+    }
+
+    /// Makes the next kill or power loss take effect as of now. Calls until then succeed, but their
+    /// changes are discarded.
+    pub fn freeze(&self) {
+        let image = self.image();
+        self.lock().frozen = Some(image);
+    }
+
+    /// Whether [`SimDisk::freeze`] was called and the process is not dead yet.
+    pub fn is_frozen(&self) -> bool {
+        self.lock().frozen.is_some()
     }
 
     /// Sets a crash point. After the matching operation, every call fails without effect until

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_runtime::{DiskError, DiskErrorKind};
 use rand_chacha::ChaCha8Rng;
 
+use crate::control::Image;
 use crate::faults::{CrashPoint, DiskCounts, DiskEvent, Faults, Observer};
 use crate::inode::Inode;
 use crate::namespace::{Ino, Namespace};
@@ -49,6 +50,8 @@ pub(crate) struct State {
     pub crash_point: Option<CrashPoint>,
     /// Whether the crash point was reached. From then on every call fails without effect.
     pub crash_point_reached: Cell<bool>,
+    /// The content to which the disk returns when the process dies.
+    pub frozen: Option<Image>,
     used: Option<u64>,
     /// The number of directory syncs since [`State::collect`] last ran.
     dirs_synced: u32,
@@ -86,6 +89,7 @@ impl State {
             observer: None,
             crash_point: None,
             crash_point_reached: Cell::new(false),
+            frozen: None,
             used: None,
             dirs_synced: 0,
         }

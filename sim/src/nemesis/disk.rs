@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
+use highwater_sim_disk::SimDisk;
+
 use super::activity::PendingCount;
-use super::{
-    START_LIMIT, await_metadata_commit, inject, lose_power, restart, stop, wait, while_down,
-};
-use crate::corruption::{self, Corruption, Files};
+use super::{START_LIMIT, inject, lose_power, restart, stop, wait, while_down};
+use crate::corruption::{self, Files};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::node::{Node, Status};
 use crate::plan::Fault;
 use crate::workload::Workload;
+use crate::world::Damage;
 
 /// Timeout for a broker that cannot start to exit with an error.
 const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,11 +29,19 @@ pub(super) async fn change(
     let (world, number) = (&workload.cluster, node.number());
     let down = Duration::ZERO;
     let mut lesser = Fault::Kill { down };
+    let is_allowed = match fault {
+        _ if fault.loses_disk() => world.try_charge(number, Damage::Disk),
+        Fault::UnreadableFiles { .. } | Fault::CorruptKv => {
+            world.try_charge(number, Damage::DerivedFiles)
+        }
+        // The others choose their files within the budget.
+        _ => true,
+    };
+    if !is_allowed {
+        return None;
+    }
     let is_changed = match fault {
         Fault::Wipe { down } => {
-            // The broker may just have sent an AlterIsr request that shrinks the ISR. It can still
-            // take effect after the disk is gone.
-            workload.note_checkpoint_unreliable(number);
             while_down(workload, node, *down, || node.replace_disk()).await;
             true
         }
@@ -45,7 +54,6 @@ pub(super) async fn change(
             let mut is_changed = false;
             if matches!(node.status(), Status::Ended(_)) {
                 lesser = Fault::Stop { down: *down };
-                await_metadata_commit(workload).await;
                 is_changed = match fault {
                     Fault::LoseLogHead { .. } => world.lose_log_heads(number),
                     _ => world.swap_dirs(number),
@@ -60,13 +68,13 @@ pub(super) async fn change(
             restart(workload, node);
             is_changed
         }
-        // Recovery needs the checkpoint to distinguish a torn tail from corruption in the middle of
-        // a log, so a broker never has both a corrupt checkpoint and an unreadable segment.
-        Fault::CorruptSegment {
-            how: Corruption::Unreadable,
-            ..
-        } if (workload.history.borrow().corrupt_checkpoints).contains(&number) => return None,
-        Fault::UnreadableFiles { .. } if world.has_corruption(number) => return None,
+        Fault::CorruptFile { what, down, tear } => {
+            if let Some(tear) = *tear {
+                lesser = Fault::Power { down: *down, tear };
+                lose_power(workload, node, tear);
+            }
+            while_down(workload, node, *down, || world.corrupt_file(number, what)).await
+        }
         Fault::CorruptSegment { how, down } => {
             let damage = || {
                 let turn = match workload.plan.any_segment {
@@ -86,9 +94,7 @@ pub(super) async fn change(
             workload.note_checkpoint_corrupt(number);
             let corrupt = || {
                 node.disk().corrupt_kv(crate::process::KV_DIR);
-                if !world.has_corruption(number) {
-                    node.disk().corrupt("checkpoint", 20, 3);
-                }
+                node.disk().corrupt("checkpoint", 20, 3);
             };
             while_down(workload, node, Duration::from_millis(50), corrupt).await;
             true
@@ -150,24 +156,15 @@ pub(super) async fn degrade(workload: &Workload, node: &Node, fault: &Fault) -> 
     let (disk, before) = (node.disk(), node.disk().counts());
     let arm = |pending: PendingCount, count: &u32| {
         workload.faults.arm(node, fault.kind(), pending, *count);
-        *count
+        note_io_error(workload, node, fault);
+        fail_next(&disk, fault);
     };
     match fault {
-        Fault::FailSyncs { count } => disk.fail_syncs(arm(|next| next.syncs, count)),
-        Fault::NoSpaceOnSync { count } => {
-            disk.fail_syncs_disk_full(arm(|next| next.full_syncs, count));
-        }
-        Fault::FailDirSyncs { count } => disk.fail_dir_syncs(arm(|next| next.dir_syncs, count)),
-        // A failed append or read may take a log offline. If the broker stops before the log has
-        // recovered, the next startup may consider the log incomplete.
-        Fault::FailAppends { count } => {
-            workload.note_checkpoint_unreliable(node.number());
-            disk.fail_appends(arm(|next| next.appends, count));
-        }
-        Fault::FailReads { count } => {
-            workload.note_checkpoint_unreliable(node.number());
-            disk.fail_reads(arm(|next| next.reads, count));
-        }
+        Fault::FailSyncs { count } => arm(|next| next.syncs, count),
+        Fault::NoSpaceOnSync { count } => arm(|next| next.full_syncs, count),
+        Fault::FailDirSyncs { count } => arm(|next| next.dir_syncs, count),
+        Fault::FailAppends { count } => arm(|next| next.appends, count),
+        Fault::FailReads { count } => arm(|next| next.reads, count),
         Fault::Stall { lasts } => {
             node.device().stall(*lasts);
             wait(workload, node, *lasts, Duration::MAX).await;
@@ -200,4 +197,24 @@ pub(super) async fn degrade(workload: &Workload, node: &Node, fault: &Fault) -> 
         other => unreachable!("{other:?} does not degrade the disk"),
     }
     false
+}
+
+/// Makes the next operations of `disk` fail, as the I/O error `fault` describes.
+pub(super) fn fail_next(disk: &SimDisk, fault: &Fault) {
+    match fault {
+        Fault::FailSyncs { count } => disk.fail_syncs(*count),
+        Fault::NoSpaceOnSync { count } => disk.fail_syncs_disk_full(*count),
+        Fault::FailDirSyncs { count } => disk.fail_dir_syncs(*count),
+        Fault::FailAppends { count } => disk.fail_appends(*count),
+        Fault::FailReads { count } => disk.fail_reads(*count),
+        other => unreachable!("{other:?} is not an I/O error"),
+    }
+}
+
+/// A failed append or read may take a log offline. If the broker stops before the log has
+/// recovered, the next startup may consider the log incomplete.
+pub(super) fn note_io_error(workload: &Workload, node: &Node, fault: &Fault) {
+    if matches!(fault, Fault::FailAppends { .. } | Fault::FailReads { .. }) {
+        workload.note_checkpoint_unreliable(node.number());
+    }
 }

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{Scope, await_metadata_commit, inject, inject_and_count, restart, trace_fault};
+use super::{Scope, inject, inject_and_count, marks, restart, trace_fault};
 use crate::exec;
 use crate::node::{Node, Status};
 use crate::plan::{Action, Fault, Step, Target};
@@ -36,11 +36,23 @@ pub(super) async fn run(workload: &Rc<Workload>) {
         until: began + workload.plan.safety,
         active: Cell::new(0),
     });
-    for step in &workload.plan.steps {
+    for (index, step) in workload.plan.steps.iter().enumerate() {
         let at = began + step.at;
         storm.supervise_until(at.min(storm.until), || false).await;
         if at >= storm.until || workload.first_violation().is_some() {
             break;
+        }
+        if let Action::AtMark(fault)
+        | Action::Machine {
+            fault: Fault::AtMark(fault),
+            ..
+        } = &step.action
+        {
+            let (world, target) = (&workload.cluster, step.action.target());
+            let mut nodes = world.nodes().to_vec();
+            nodes.retain(|node| target.is_none_or(|it| world.resolve(it) == Some(node.number())));
+            marks::arm(workload, index, fault, &nodes);
+            continue;
         }
         let (storm, step) = (Rc::clone(&storm), step.clone());
         storm.active.set(storm.active.get() + 1);
@@ -149,12 +161,13 @@ impl ClusterNemesis {
                 stagger,
                 tear,
             } => self.outage(step, *down, *stagger, *tear).await,
-            Action::ColdStart { age, ahead, .. } => {
-                self.cold_start(step, machine(), *age, *ahead).await;
+            Action::ColdStart { disk, ahead, .. } => {
+                self.cold_start(step, machine(), disk, *ahead).await
             }
-            Action::Blackout {
-                snapshot, ahead, ..
-            } => self.blackout(step, machine(), *snapshot, *ahead).await,
+            Action::Blackout { disk, ahead, .. } => {
+                self.blackout(step, machine(), disk, *ahead).await
+            }
+            Action::AtMark(_) => unreachable!("a fault at a mark is armed instead"),
         }
     }
 
@@ -170,21 +183,8 @@ impl ClusterNemesis {
         if ends_life && !world.claim(number) {
             return;
         }
-        if fault.loses_disk() {
-            await_metadata_commit(&self.workload).await;
-        }
-        // A clean shutdown hands over leadership to ISR members. One of them may have lost its disk
-        // without the metadata reflecting it yet.
-        let leaves = matches!(
-            fault,
-            Fault::Stop { .. } | Fault::LoseLogHead { .. } | Fault::SwapDirs { .. }
-        );
-        let is_too_much = fault.loses_disk() && !world.may_lose_disk(number)
-            || leaves && world.has_replaced_disk();
-        if !is_too_much {
-            self.trace_at(step, number);
-            inject_and_count(&self.workload, node, fault).await;
-        }
+        self.trace_at(step, number);
+        inject_and_count(&self.workload, node, fault).await;
         if ends_life {
             world.release(number);
         }

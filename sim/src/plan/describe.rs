@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{
-    Action, Direction, Durability, ExtraClient, Fault, KINDS, MessageFault, MessageKind,
-    MessageRule, Peers, Plan, Target, all_requests,
+    Action, Direction, DiskChange, Durability, ExtraClient, Fault, KINDS, MessageFault,
+    MessageKind, MessageRule, Peers, Plan, Target, all_requests,
 };
 use crate::corruption::{Corruption, Files};
 use crate::history::topic_name;
@@ -176,6 +176,11 @@ impl fmt::Display for Fault {
                 let lasts = time(lasts);
                 format!("disk has {free} bytes free for {lasts}, with a power loss halfway")
             }
+            Self::AtMark(fault) => fault.to_string(),
+            Self::CorruptFile { what, down, tear } => {
+                let crash = tear.map_or("killed", |_| "power loss");
+                down_for(&format!("{crash}, {what}"), down)
+            }
             Self::Reset => "all connections reset".to_owned(),
             Self::CorruptKv => "killed, index store and checkpoint corrupted".to_owned(),
             Self::CorruptSegment { how, down } => {
@@ -218,6 +223,7 @@ impl Action {
             | Self::Blackout { target, .. } => Some(*target),
             Self::Messages(rule) => rule.from,
             Self::Split { .. }
+            | Self::AtMark(_)
             | Self::CrashVoters { .. }
             | Self::Roll { .. }
             | Self::Outage { .. } => None,
@@ -278,16 +284,22 @@ impl fmt::Display for Action {
                 let (down, stagger) = (time(down), time(stagger));
                 format!("power loss, down for {down}, restarted {stagger} apart")
             }
-            Self::ColdStart { age, .. } => {
-                let age = time(age);
-                format!("starts first after a full shutdown, from a disk copy that is {age} old")
-            }
-            Self::Blackout { .. } => {
-                "starts first after a power loss of all brokers, without some fsynced data"
-                    .to_owned()
-            }
+            Self::ColdStart { disk, ahead, .. } => starts_first("shutdown", disk, ahead),
+            Self::Blackout { disk, ahead, .. } => starts_first("power loss", disk, ahead),
+            Self::AtMark(fault) => fault.to_string(),
         })
     }
+}
+
+fn starts_first(outage: &str, disk: &DiskChange, ahead: &Duration) -> String {
+    let disk = match disk {
+        DiskChange::Intact => String::new(),
+        DiskChange::Tails => ", bit flips in the tails of its logs".to_owned(),
+        DiskChange::File(what) => format!(", {what}"),
+        DiskChange::OldCopy(age) => format!(", from a disk copy that is {} old", time(age)),
+    };
+    let ahead = time(ahead);
+    format!("starts {ahead} ahead after a {outage} of all brokers{disk}")
 }
 
 fn traffic(peers: Peers, direction: Direction) -> String {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use highwater_sim_disk::{CrashPoint, Tear, chance};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Qos2Step, pick, pick_ms};
-use crate::corruption::{Corruption, Files};
+use super::{MarkFault, Qos2Step, pick, pick_ms};
+use crate::corruption::{Corruption, FileCorruption, Files};
 
 /// A fault of one machine.
 #[derive(Clone, Debug)]
@@ -45,6 +45,8 @@ pub enum Fault {
         /// Which unsynced data survives a power loss. With `None`, the process is killed instead.
         tear: Option<Tear>,
     },
+    /// A crash or an I/O error at a coverage mark of this broker.
+    AtMark(MarkFault),
     /// The next `count` fsyncs fail.
     FailSyncs {
         /// Number of failures.
@@ -109,6 +111,15 @@ pub enum Fault {
         /// The downtime.
         down: Duration,
     },
+    /// The broker crashes, and any one file is corrupted before it restarts.
+    CorruptFile {
+        /// The file and the position.
+        what: FileCorruption,
+        /// The downtime.
+        down: Duration,
+        /// Which unsynced data survives a power loss. With `None`, the process is killed instead.
+        tear: Option<Tear>,
+    },
     /// The process is killed, and some files get an unreadable sector before it restarts.
     UnreadableFiles {
         /// The affected files.
@@ -137,24 +148,23 @@ pub enum Fault {
         /// The new offset from the original wall clock, in milliseconds.
         by_ms: i64,
     },
-    /// The disk is replaced with an empty one. Other replicas hold all its data.
+    /// The disk is replaced with an empty one.
     Wipe {
         /// The downtime.
         down: Duration,
     },
     /// The process is shut down cleanly, and the oldest segment of each log is deleted before it
-    /// restarts. Other replicas hold all its data.
+    /// restarts.
     LoseLogHead {
         /// The downtime.
         down: Duration,
     },
-    /// The process is shut down cleanly, and the directories of two partitions are swapped. Other
-    /// replicas hold all its data.
+    /// The process is shut down cleanly, and the directories of two partitions are swapped.
     SwapDirs {
         /// The downtime.
         down: Duration,
     },
-    /// The disk is restored from an old copy. Other replicas hold all its data.
+    /// The disk is restored from an old copy. That is outside the fault model.
     OldDisk {
         /// The age of the copy.
         age: Duration,
@@ -164,19 +174,19 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Whether the fault loses the disk's content, which other replicas must therefore hold.
+    /// Whether the fault loses the whole content of the disk.
     pub fn loses_disk(&self) -> bool {
         let takes_quorum =
             matches!(self, Self::UnreadableFiles { what, .. } if *what == Files::Quorum);
         takes_quorum || matches!(self, Self::Wipe { .. } | Self::OldDisk { .. })
     }
 
-    /// Whether the fault may corrupt or lose fsynced data.
+    /// Whether the fault may corrupt or lose fsynced data that cannot be rebuilt from the same disk.
     pub fn affects_durable_data(&self) -> bool {
         let harms = matches!(
             self,
             Self::CorruptSegment { .. }
-                | Self::UnreadableFiles { .. }
+                | Self::CorruptFile { .. }
                 | Self::LoseLogHead { .. }
                 | Self::SwapDirs { .. }
         );
@@ -185,6 +195,11 @@ impl Fault {
 
     /// Whether the fault is instantaneous and leaves the process running.
     pub fn is_momentary(&self) -> bool {
+        self.is_io_error() || matches!(self, Self::Reset | Self::ClockStep { .. })
+    }
+
+    /// Whether the fault makes the next disk operations of some kind fail.
+    pub fn is_io_error(&self) -> bool {
         matches!(
             self,
             Self::FailSyncs { .. }
@@ -192,8 +207,6 @@ impl Fault {
                 | Self::FailDirSyncs { .. }
                 | Self::FailAppends { .. }
                 | Self::FailReads { .. }
-                | Self::Reset
-                | Self::ClockStep { .. }
         )
     }
 
@@ -218,6 +231,8 @@ impl Fault {
                 what: Files::Index, ..
             } => "unreadable-index",
             Self::UnreadableFiles { .. } => "unreadable-quorum",
+            Self::AtMark(fault) => fault.kind(),
+            Self::CorruptFile { .. } => "corrupt-file",
             Self::CorruptKv => "corrupt-index",
             Self::CorruptSegment {
                 how: Corruption::Bit,

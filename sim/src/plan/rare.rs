@@ -165,15 +165,6 @@ impl Plan {
         })
     }
 
-    /// Whether no fault of the plan corrupts or loses fsynced data.
-    pub fn preserves_durable_data(&self) -> bool {
-        let harms = |step: &Step| match &step.action {
-            Action::Machine { fault, .. } => fault.affects_durable_data(),
-            _ => false,
-        };
-        !self.steps.iter().any(harms)
-    }
-
     /// Bounds of how far any wall clock is behind and ahead of virtual time, in milliseconds.
     pub fn clock_errors_ms(&self) -> (i64, i64) {
         let of_steps = self.steps.iter().filter_map(|step| match &step.action {

@@ -130,7 +130,7 @@ impl Plan {
     }
 
     /// Draws a time from which on `needed` is left of the safety phase.
-    fn draw_time(&self, needed: Duration, rng: &mut ChaCha8Rng) -> Duration {
+    pub(super) fn draw_time(&self, needed: Duration, rng: &mut ChaCha8Rng) -> Duration {
         let latest_ms = self.safety.saturating_sub(needed).as_millis() as u64;
         Duration::from_millis(pick(rng, 400, latest_ms.max(500) - 100))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_disk::Tear;
 
-use super::{Fault, Plan};
+use super::{DiskChange, Fault, MarkFault, Plan};
 use crate::history::TopicPartition;
 
 /// A scheduled cluster fault.
@@ -150,27 +150,26 @@ pub enum Action {
         /// Which unsynced data survives.
         tear: Tear,
     },
-    /// All brokers shut down cleanly. One has its disk restored from a copy taken at an earlier
-    /// clean shutdown, and starts before the others.
+    /// All brokers shut down cleanly. An old copy is taken at an earlier clean shutdown.
     ColdStart {
-        /// The broker with the old copy.
+        /// The broker that starts first.
         target: Target,
-        /// How long the broker kept running after the copy was taken.
-        age: Duration,
+        /// What happens to its disk.
+        disk: DiskChange,
         /// The interval between broker startups.
         ahead: Duration,
     },
-    /// All machines lose power. One disk silently loses fsynced records, and its broker starts
-    /// before the others.
+    /// All machines lose power, and one disk is bad. An old copy is taken from the running broker.
     Blackout {
-        /// The broker with that disk.
+        /// The broker that starts first.
         target: Target,
-        /// The age of the snapshot, taken from the running broker, that the disk is restored from.
-        /// With `None`, a bit is flipped after the checkpoint of each log instead.
-        snapshot: Option<Duration>,
-        /// As in [`Action::ColdStart`].
+        /// What happens to its disk.
+        disk: DiskChange,
+        /// The interval between broker startups.
         ahead: Duration,
     },
+    /// A crash or an I/O error of the first broker that reaches a coverage mark.
+    AtMark(MarkFault),
 }
 
 /// The kind of a message.
@@ -244,7 +243,10 @@ impl Action {
             | Self::Blackout { target, .. } => vec![target],
             Self::Split { group, .. } => group.iter_mut().collect(),
             Self::Messages(rule) => rule.from.iter_mut().collect(),
-            Self::CrashVoters { .. } | Self::Roll { .. } | Self::Outage { .. } => Vec::new(),
+            Self::AtMark(_)
+            | Self::CrashVoters { .. }
+            | Self::Roll { .. }
+            | Self::Outage { .. } => Vec::new(),
         }
     }
 
@@ -273,6 +275,7 @@ impl Action {
             Self::CrashVoters { .. } => "voter-crash",
             Self::Roll { .. } => "rolling-restart",
             Self::Outage { .. } => "outage",
+            Self::AtMark(fault) => fault.kind(),
             Self::ColdStart { .. } => "cold-start",
             Self::Blackout { .. } => "blackout",
         }

@@ -5,15 +5,16 @@ use std::time::Duration;
 use highwater_sim_disk::{CrashPoint, Tear};
 
 use super::fields::{Fields, unknown};
+use super::selectors::{at_mark, disk_change, file_corruption};
 use super::{TEAR, parse_partition};
 use crate::corruption::{Corruption, Files};
 use crate::plan::{
-    Action, Direction, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers, Qos2Step,
-    SequentialFault, Step, Target, all_requests, kind,
+    Action, Direction, DiskChange, Fault, KINDS, MessageFault, MessageKind, MessageRule, Peers,
+    Qos2Step, SequentialFault, Step, Target, all_requests, kind,
 };
 
 /// The valid values of `do`.
-const ACTIONS: [&str; 41] = [
+const ACTIONS: [&str; 42] = [
     "kill",
     "power-loss",
     "power-loss-at",
@@ -35,6 +36,7 @@ const ACTIONS: [&str; 41] = [
     "slow-disk",
     "disk-full",
     "corrupt-index",
+    "corrupt-file",
     "bit-rot",
     "misdirect-write",
     "unreadable-segment",
@@ -76,16 +78,8 @@ pub(super) fn sequential(fields: &Fields<'_>) -> Result<SequentialFault, String>
     let after = fields.time("after")?;
     let after = after.ok_or("with brokers = 1, a step needs the key \"after\"")?;
     let name = fields.text("do")?.ok_or("a step needs the key \"do\"")?;
-    let fault = fault(fields, &name)?;
-    if fault.affects_durable_data()
-        && !matches!(
-            fault,
-            Fault::UnreadableFiles {
-                what: Files::Index,
-                ..
-            }
-        )
-    {
+    let fault = at_mark(fields, fault(fields, &name)?)?;
+    if fault.affects_durable_data() {
         return Err(format!("do = {name:?} needs more than one broker"));
     }
     fields.done()?;
@@ -158,17 +152,20 @@ fn parse_action(fields: &Fields<'_>, deed: &str) -> Result<Action, String> {
         },
         "cold-start" => Action::ColdStart {
             target: target_field(fields, "node")?,
-            age: fields.time("age")?.unwrap_or(Duration::from_secs(2)),
+            disk: disk_change(fields, "age", DiskChange::Intact)?,
             ahead: fields.time("ahead")?.unwrap_or(Duration::from_secs(1)),
         },
         "blackout" => Action::Blackout {
             target: target_field(fields, "node")?,
-            snapshot: fields.time("snapshot")?,
+            disk: disk_change(fields, "snapshot", DiskChange::Tails)?,
             ahead: fields.time("ahead")?.unwrap_or(Duration::from_secs(1)),
         },
-        machine => Action::Machine {
-            fault: fault(fields, machine)?,
-            target: target_field(fields, "node")?,
+        machine => match at_mark(fields, fault(fields, machine)?)? {
+            Fault::AtMark(fault) if fields.text("node")?.is_none() => Action::AtMark(fault),
+            fault => Action::Machine {
+                fault,
+                target: target_field(fields, "node")?,
+            },
         },
     })
 }
@@ -251,6 +248,11 @@ fn fault(fields: &Fields<'_>, deed: &str) -> Result<Fault, String> {
             free: fields.number("free")?.unwrap_or(100),
             lasts: time("for", 2_000)?,
             tear: parse_tear(fields)?,
+        },
+        "corrupt-file" => Fault::CorruptFile {
+            what: file_corruption(fields)?.ok_or("corrupt-file needs a file")?,
+            down: time("down", 300)?,
+            tear: optional_tear(fields)?,
         },
         "corrupt-index" => Fault::CorruptKv,
         "bit-rot" | "misdirect-write" | "unreadable-segment" | "stale-read" => {

@@ -159,7 +159,8 @@ fn without_last_keyed_topic(plan: &Plan) -> Option<Plan> {
 fn with_partitions(plan: &Plan, count: i32) -> Option<Plan> {
     plan.partitions().find(|place| place.partition >= count)?;
     let mut plan = plan.clone();
-    topics(&mut plan).for_each(|topic| topic.partitions = topic.partitions.min(count));
+    plan.topics_mut()
+        .for_each(|topic| topic.partitions = topic.partitions.min(count));
     Some(retargeted(plan))
 }
 
@@ -167,20 +168,11 @@ fn with_three_brokers(plan: &Plan) -> Option<Plan> {
     let mut plan = (plan.brokers > 3).then(|| plan.clone())?;
     plan.brokers = 3;
     plan.clocks.truncate(3);
-    for topic in topics(&mut plan) {
+    for topic in plan.topics_mut() {
         topic.replicas = topic.replicas.min(3);
         topic.min_in_sync = topic.min_in_sync.min(2);
     }
     Some(retargeted(plan))
-}
-
-fn topics(plan: &mut Plan) -> impl Iterator<Item = &mut TopicPlan> {
-    let mqtt = plan.mqtt.iter_mut().map(|mqtt| &mut mqtt.topic);
-    let keyed = plan.keyed.iter_mut().flat_map(|keyed| &mut keyed.topics);
-    plan.topics
-        .iter_mut()
-        .chain(mqtt)
-        .chain(keyed.map(|(_, topic)| topic))
 }
 
 /// Points every target whose broker or partition no longer exists at one that does.

@@ -25,9 +25,14 @@ struct Milestone {
     at: Duration,
 }
 
-/// The oldest milestone of each follower that lags.
+/// The followers that lag.
 #[derive(Default)]
-pub struct Lags(BTreeMap<(TopicPartition, u8), Milestone>);
+pub struct Lags {
+    /// The oldest milestone of each.
+    milestones: BTreeMap<(TopicPartition, u8), Milestone>,
+    /// The last time at which a fault disturbed a node that the quorum needed then.
+    quorum_disturbed_at: Option<Duration>,
+}
 
 /// How long a follower may lag while it is in the ISR: `replica.lag.time.max.ms`, plus 250 ms until
 /// the leader's next periodic check, 500 ms for an injected delay of the previous AlterIsr
@@ -43,7 +48,8 @@ impl Lags {
     /// A follower is still in the ISR, although no fault has kept the leader from removing it.
     pub fn check(&mut self, workload: &Workload, truth: &MetadataState) -> Result<(), Failure> {
         let (now, limit) = (exec::now(), lag_limit(&workload.plan));
-        let before = std::mem::take(&mut self.0);
+        let before = std::mem::take(&mut self.milestones);
+        self.observe_quorum(workload);
         for place in workload.plan.partitions() {
             let topic = truth.topic(&place.topic_name());
             let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
@@ -68,9 +74,11 @@ impl Lags {
                 let pending = before.get(&(place, node)).copied();
                 let pending = pending.filter(|old| old.epoch == epoch && reached < old.end);
                 let milestone = pending.unwrap_or(Milestone { epoch, end, at });
-                self.0.insert((place, node), milestone);
+                self.milestones.insert((place, node), milestone);
                 let lag = now - milestone.at;
-                if lag <= workload.plan.timeouts.lag_max / 2 || !can_shrink(workload, node, limit) {
+                if lag <= workload.plan.timeouts.lag_max / 2
+                    || !self.can_shrink(workload, node, limit)
+                {
                     continue;
                 }
                 workload.marks.add("workload.slow-follower-judged");
@@ -89,20 +97,26 @@ impl Lags {
         }
         Ok(())
     }
-}
 
-/// Whether the leader could reach a working quorum during the last `time`. Faults of the `follower`
-/// do not matter, unless the quorum needs it.
-fn can_shrink(workload: &Workload, follower: u8, time: Duration) -> bool {
-    let world = &workload.cluster;
-    let voters = world.voters();
-    let is_dispensable = world.controller().is_some_and(|node| node != follower)
-        && (voters.len() > 2 || !voters.contains(&follower));
-    let matters = |scope| match scope {
-        Scope::Replication => false,
-        Scope::Machine(node) => node != follower || !is_dispensable,
-        Scope::Cluster => true,
-    };
-    let last = workload.faults.last_active(world, matters);
-    last.is_none_or(|last| last + ALTER_ISR_TIMEOUT + time <= exec::now())
+    /// The quorum needs the controller, and both voters while there are only two. That must be noted
+    /// at the time: a fault can delay the promotion of the third voter until just after it ends.
+    fn observe_quorum(&mut self, workload: &Workload) {
+        let world = &workload.cluster;
+        let (voters, controller) = (world.voters(), world.controller());
+        let is_needed = |node| {
+            controller.is_none_or(|it| it == node) || voters.len() <= 2 && voters.contains(&node)
+        };
+        let matters = |scope| matches!(scope, Scope::Machine(node) if is_needed(node));
+        let last = workload.faults.last_active(world, matters);
+        self.quorum_disturbed_at = self.quorum_disturbed_at.max(last);
+    }
+
+    /// Whether the leader could reach a working quorum during the last `time`. Faults of the
+    /// `follower` do not matter, unless the quorum needed it.
+    fn can_shrink(&self, workload: &Workload, follower: u8, time: Duration) -> bool {
+        let matters = |scope| scope != Scope::Replication && scope != Scope::Machine(follower);
+        let last = workload.faults.last_active(&workload.cluster, matters);
+        let last = last.max(self.quorum_disturbed_at);
+        last.is_none_or(|last| last + ALTER_ISR_TIMEOUT + time <= exec::now())
+    }
 }

@@ -1,4 +1,4 @@
-//! Which brokers and replicas are healthy, and which further faults the cluster therefore tolerates.
+//! Which brokers and replicas are healthy, and whether the cluster stays available without some.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ impl SimCluster {
     }
 
     /// Whether `node` is healthy: up, registered with its current incarnation, and not fenced.
-    fn is_healthy(&self, node: u8, truth: &MetadataState) -> bool {
+    pub(super) fn is_healthy(&self, node: u8, truth: &MetadataState) -> bool {
         let machine = self.node(node);
         let known = truth.broker(id_of(node));
         machine.status() == Status::Up
@@ -43,30 +43,17 @@ impl SimCluster {
                 .is_some_and(|truth| self.is_healthy(node, &truth))
     }
 
-    /// Whether the partition's ISR has a healthy member other than `node`. Such a replica has all
-    /// committed records, at least in its page cache.
-    pub fn has_other_healthy_replica(&self, node: u8, place: TopicPartition) -> bool {
-        let Some(truth) = self.latest_metadata() else {
-            return false;
-        };
-        let topic = truth.topic(&place.topic_name());
-        let state = topic.and_then(|topic| topic.partitions.get(place.partition as usize));
-        state.is_some_and(|state| {
-            let others = state.in_sync.iter().map(|id| id.0 as u8);
-            let mut others = others.filter(|other| *other != node);
-            others.any(|other| self.is_healthy(other, &truth))
-        })
-    }
-
     /// Whether `node` has a replica of `place`.
     pub fn has_replica(&self, node: u8, place: TopicPartition) -> bool {
         let state = self.partition(&place.topic_name(), place.partition);
         state.is_some_and(|state| state.replicas.contains(&id_of(node)))
     }
 
-    /// Whether a broker's disk was replaced and the others may not know it yet.
-    pub fn has_replaced_disk(&self) -> bool {
-        self.nodes.iter().any(Node::is_disk_replaced)
+    /// The planned `min.insync.replicas` of `topic`.
+    pub(super) fn min_in_sync(&self, topic: &str) -> u8 {
+        let place = TopicPartition::named(topic, 0);
+        let planned = place.and_then(|place| self.min_in_sync.get(&place.topic));
+        planned.copied().unwrap_or(self.default_min_in_sync)
     }
 
     /// Whether the cluster tolerates losing the disk of `node`: all other brokers are healthy
@@ -83,12 +70,12 @@ impl SimCluster {
             !is_here || in_sync.any(|other| other != node)
         };
         let is_whole = || {
-            let mut atlas = self.corruptions.borrow_mut();
-            !atlas.is_corrupt_elsewhere(node, None, |other| self.node(other).disk())
+            !self.corruptions.borrow().iter().any(|(n, r)| {
+                *n != node && r.path.ends_with("msg") && r.is_present(&self.node(*n).disk())
+            })
         };
         self.nodes.len() > 2
             && is_whole()
-            && self.is_metadata_committed()
             && !self.net.has_blocked_links()
             && others
                 .iter()
@@ -112,7 +99,7 @@ impl SimCluster {
     }
 
     /// Whether the other brokers can operate without `group`: they are a healthy majority without
-    /// corruption, and each partition keeps an ISR member and at least `min.insync.replicas`
+    /// a bad disk, and each partition keeps an ISR member and at least `min.insync.replicas`
     /// replicas.
     pub fn tolerates_loss_of(&self, group: &BTreeSet<u8>) -> bool {
         let Some(truth) = self.latest_metadata() else {
@@ -127,20 +114,15 @@ impl SimCluster {
                 && in_sync.filter(stays).any(|id| state.is_verified(*id))
                 && replicas.filter(stays).count() >= usize::from(min_in_sync)
         };
-        let min_in_sync = |name: &str| {
-            let place = TopicPartition::named(name, 0);
-            let planned = place.and_then(|place| self.min_in_sync.get(&place.topic));
-            planned.copied().unwrap_or(self.default_min_in_sync)
-        };
         self.is_metadata_committed()
             && self.is_metadata_propagated()
             && others.len() > group.len()
-            && !others.iter().any(|other| self.has_corruption(*other))
+            && !others.iter().any(|other| self.has_bad_disk(*other))
             && others
                 .iter()
                 .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
             && truth.topics().all(|topic| {
-                let needed = min_in_sync(&topic.name);
+                let needed = self.min_in_sync(&topic.name);
                 let mut partitions = topic.partitions.iter().enumerate();
                 partitions.all(|(index, state)| {
                     goes_on(state, needed) && self.is_led_or_in(group, topic.id, index)

@@ -62,7 +62,8 @@ pub struct SegmentPacker<D: Disk> {
 /// A complete packed file that has not been renamed yet. Dropping it removes the file.
 #[must_use = "the plain file is replaced only by `Log::swap_packed`"]
 pub struct PackedSegment<D: Disk> {
-    pub(crate) id: SegmentId,
+    /// The segment that the file replaces.
+    pub id: SegmentId,
     pub(crate) version: Arc<()>,
     pub(crate) temporary: TempFile<D>,
     /// The lengths of the plain and the packed file, in bytes.

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use highwater_sim_disk::Tear;
 
-use crate::corruption::{Corruption, Files};
+use crate::corruption::{Corruption, FileCorruption, Files};
 use crate::plan::{
-    Action, Direction, Fault, MessageFault, MessageKind, MessageRule, Peers, SequentialFault, Step,
-    Target,
+    Action, Direction, DiskChange, Fault, MarkFault, MessageFault, MessageKind, MessageRule, Peers,
+    SequentialFault, Step, Target,
 };
 use crate::scenario::document::Table;
 
@@ -69,21 +69,50 @@ pub(super) fn step(step: &Step) -> Table {
             let table = table.text("do", "outage").time("down", *down);
             torn(table.time("stagger", *stagger), tear)
         }
-        Action::ColdStart { target, age, ahead } => on("cold-start", target)
-            .time("age", *age)
-            .time("ahead", *ahead),
+        Action::ColdStart {
+            target,
+            disk,
+            ahead,
+        } => disk_change(on("cold-start", target), "age", disk).time("ahead", *ahead),
         Action::Blackout {
             target,
-            snapshot,
+            disk,
             ahead,
-        } => on("blackout", target)
-            .optional("snapshot", *snapshot, Table::time)
-            .time("ahead", *ahead),
+        } => disk_change(on("blackout", target), "snapshot", disk).time("ahead", *ahead),
+        Action::AtMark(one) => at_mark(table, None, one),
     }
 }
 
+fn disk_change(table: Table, age_key: &'static str, disk: &DiskChange) -> Table {
+    match disk {
+        DiskChange::Intact | DiskChange::Tails => table,
+        DiskChange::File(what) => file_corruption(table, what),
+        DiskChange::OldCopy(age) => table.time(age_key, *age),
+    }
+}
+
+fn file_corruption(table: Table, what: &FileCorruption) -> Table {
+    table
+        .text("file", &what.file)
+        .plain("newest", what.newest)
+        .plain("pick", what.pick)
+        .plain("from_end", what.from_end)
+        .plain("unreadable", what.unreadable)
+}
+
+fn at_mark(table: Table, target: Option<Target>, one: &MarkFault) -> Table {
+    fault(table, target, &one.fault)
+        .text("mark", one.mark.as_deref().unwrap_or("*"))
+        .plain("skip", one.skip)
+}
+
 fn fault(table: Table, target: Option<Target>, fault: &Fault) -> Table {
-    let named = |name: &str| table.text("do", name).optional("node", target, Table::text);
+    let named = |name: &str| {
+        table
+            .clone()
+            .text("do", name)
+            .optional("node", target, Table::text)
+    };
     match fault {
         Fault::Kill { down } => named("kill").time("down", *down),
         Fault::Stop { down } => named("stop").time("down", *down),
@@ -123,6 +152,11 @@ fn fault(table: Table, target: Option<Target>, fault: &Fault) -> Table {
         Fault::FullPower { free, lasts, tear } => {
             let table = named("disk-full-power-loss").plain("free", free);
             torn(table.time("for", *lasts), tear)
+        }
+        Fault::AtMark(one) => at_mark(table, target, one),
+        Fault::CorruptFile { what, down, tear } => {
+            let table = file_corruption(named("corrupt-file"), what);
+            optionally_torn(table.time("down", *down), tear)
         }
         Fault::Reset => named("reset"),
         Fault::CorruptKv => named("corrupt-index"),

@@ -1,0 +1,90 @@
+//! Corruption of any file of a data directory, at any position. The files are found by listing the
+//! disk, so a new kind of file needs no change here.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use highwater_runtime::Disk;
+use highwater_sim_disk::SimDisk;
+
+use super::CorruptRange;
+
+/// Selects a file and a position in it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileCorruption {
+    /// A pattern for the path, in which one `*` matches anything.
+    pub file: String,
+    /// Whether only the highest-numbered file of each kind in a directory matches, such as the
+    /// active segment.
+    pub newest: bool,
+    /// Selects one of the kinds of files that match, and then one file of that kind.
+    pub pick: u64,
+    /// The number of bytes after the corrupt one, modulo the length of the file.
+    pub from_end: u64,
+    /// Whether the sector becomes unreadable. Otherwise a bit is flipped.
+    pub unreadable: bool,
+}
+
+impl FileCorruption {
+    /// The paths of the matching files of the selected kind, beginning with the selected file.
+    pub(crate) fn candidates(&self, disk: &SimDisk) -> Vec<String> {
+        let list = |dir: &str| disk.list(dir).unwrap_or_default();
+        let dirs = list("").into_iter().filter(|entry| entry.is_dir);
+        let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for dir in dirs.map(|entry| entry.name).chain([String::new()]) {
+            let mut files = list(&dir);
+            files.retain(|entry| entry.len > 0);
+            // Numeric order within each kind.
+            files.sort_by_key(|entry| entry.name.len());
+            let mut here: BTreeMap<String, Vec<String>> = BTreeMap::new();
+            for name in files.into_iter().map(|entry| entry.name) {
+                let kind = name.rsplit('.').next().unwrap_or_default();
+                let kind = kind.replace(|c: char| c.is_ascii_digit(), "");
+                let path = format!("{dir}/{name}").trim_start_matches('/').to_owned();
+                if self.matches(&path) {
+                    here.entry(kind).or_default().push(path);
+                }
+            }
+            for (kind, mut paths) in here {
+                let first = if self.newest { paths.len() - 1 } else { 0 };
+                kinds.entry(kind).or_default().extend(paths.drain(first..));
+            }
+        }
+        let (pick, count) = (self.pick as usize, kinds.len().max(1));
+        let mut paths = kinds.into_values().nth(pick % count).unwrap_or_default();
+        let first = pick / count % paths.len().max(1);
+        paths.rotate_left(first);
+        paths
+    }
+
+    /// Corrupts `path`, one of the candidates.
+    pub(crate) fn apply(&self, disk: &SimDisk, path: &str) -> Option<CorruptRange> {
+        let len = disk.peek(path, <[u8]>::len)? as u64;
+        let at = len - 1 - self.from_end % len;
+        match self.unreadable {
+            true => CorruptRange::unreadable(disk, path, at),
+            false => CorruptRange::flip(disk, path, at, (self.pick % 8) as u8),
+        }
+    }
+
+    fn matches(&self, path: &str) -> bool {
+        match self.file.split_once('*') {
+            Some((start, end)) => path.starts_with(start) && path.ends_with(end),
+            None => path == self.file,
+        }
+    }
+}
+
+impl fmt::Display for FileCorruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.unreadable {
+            true => write!(f, "unreadable sector in a file {:?}", self.file),
+            false => write!(f, "bit flip in a file {:?}", self.file),
+        }
+    }
+}
+
+/// Whether a broker may fail to start if the file `path` is corrupt.
+pub fn is_needed_to_start(path: &str) -> bool {
+    path == "highwater.meta" || path.starts_with("quorum/")
+}

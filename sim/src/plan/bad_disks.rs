@@ -1,0 +1,165 @@
+//! Corruption of arbitrary files, restarts of the whole cluster with a bad disk, and the
+//! replication that a plan needs to tolerate its storage faults.
+
+use std::time::Duration;
+
+use highwater_sim_disk::{chance, stream};
+use rand_chacha::ChaCha8Rng;
+
+use super::cluster::draw_target;
+use super::fault::draw_tear;
+use super::{Action, Fault, Plan, Step, pick, pick_ms};
+use crate::corruption::FileCorruption;
+
+/// What happens to one disk while all brokers are down.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiskChange {
+    /// Nothing.
+    Intact,
+    /// A bit is flipped after the checkpoint of each log, where it looks like a torn write.
+    Tails,
+    /// One file is corrupted.
+    File(FileCorruption),
+    /// The disk is restored from a copy of this age. That is outside the fault model, so only
+    /// scenarios use it.
+    OldCopy(Duration),
+}
+
+/// `*` matches every file. The other patterns give more weight to the files with most state.
+const FILES: [&str; 8] = [
+    "*",
+    "*",
+    "*.msg",
+    "*.msg",
+    "*.msg",
+    "*.journal",
+    "*.producers",
+    "*/partition.meta",
+];
+
+impl Plan {
+    /// Adds these faults to a share of the cluster plans. Call it after all topics and all other
+    /// storage faults are drawn.
+    pub(super) fn add_bad_disks(&mut self) {
+        if self.brokers == 1 {
+            return;
+        }
+        let rng = &mut stream(self.seed, "plan.bad-disks");
+        let mut actions = Vec::new();
+        if chance(rng, 200) {
+            for _ in 0..pick(rng, 1, 4) {
+                let fault = Fault::CorruptFile {
+                    what: draw_corruption(rng),
+                    down: pick_ms(rng, 10, 2_000),
+                    tear: chance(rng, 500).then(|| draw_tear(rng)),
+                };
+                let target = draw_target(self, rng);
+                actions.push(Action::Machine { target, fault });
+            }
+        }
+        if chance(rng, 120) {
+            let (target, ahead) = (draw_target(self, rng), self.draw_start_interval(rng));
+            let disk = draw_file_or(DiskChange::Tails, rng);
+            actions.push(Action::Blackout {
+                target,
+                disk,
+                ahead,
+            });
+        }
+        if chance(rng, 80) {
+            let (target, ahead) = (draw_target(self, rng), self.draw_start_interval(rng));
+            let disk = draw_file_or(DiskChange::Intact, rng);
+            actions.push(Action::ColdStart {
+                target,
+                disk,
+                ahead,
+            });
+        }
+        for action in actions {
+            let at = self.draw_time(Duration::ZERO, rng);
+            self.steps.push(Step { at, action });
+        }
+        self.steps.sort_by_key(|step| step.at);
+        self.raise_replication();
+    }
+
+    /// Draws the interval between startups. Half of them exceed the session timeout.
+    fn draw_start_interval(&self, rng: &mut ChaCha8Rng) -> Duration {
+        match chance(rng, 500) {
+            true => self.timeouts.session + pick_ms(rng, 300, 3_000),
+            false => pick_ms(rng, 1, 500),
+        }
+    }
+
+    /// `min.insync.replicas=1` tolerates no bad disk. Raises it for all topics if a fault may affect
+    /// a whole disk, and for the first topic if faults affect single replicas.
+    fn raise_replication(&mut self) {
+        // An unclean election is provoked with the first topic, and needs its value.
+        let skipped = usize::from(self.topics.first().is_some_and(|topic| topic.unclean));
+        if self.brokers < 3
+            || self.topics[..skipped]
+                .iter()
+                .any(|topic| topic.min_in_sync == 1)
+        {
+            // The only voter, or that topic, can never lose a disk.
+            self.steps.retain(
+                |step| !matches!(&step.action, Action::Machine { fault, .. } if fault.loses_disk()),
+            );
+        }
+        let due = self.steps.iter().filter(|step| step.at < self.safety);
+        let topic_counts = due.map(|step| match &step.action {
+            Action::Machine {
+                fault: Fault::CorruptSegment { .. } | Fault::LoseLogHead { .. },
+                ..
+            }
+            | Action::Blackout {
+                disk: DiskChange::Tails,
+                ..
+            } => 1,
+            action if action.affects_durable_data() => usize::MAX,
+            _ => 0,
+        });
+        let count = topic_counts.max().unwrap_or(0);
+        for topic in self.topics_mut().skip(skipped).take(count) {
+            topic.replicas = topic.replicas.max(2);
+            topic.min_in_sync = topic.min_in_sync.max(2);
+        }
+    }
+
+    /// Whether no fault of the plan corrupts or loses fsynced data that only another disk has.
+    pub fn preserves_durable_data(&self) -> bool {
+        let mut due = self.steps.iter().filter(|step| step.at < self.safety);
+        !due.any(|step| step.action.affects_durable_data())
+    }
+}
+
+impl Action {
+    fn affects_durable_data(&self) -> bool {
+        match self {
+            Self::Machine { fault, .. } => fault.affects_durable_data(),
+            Self::ColdStart { disk, .. } | Self::Blackout { disk, .. } => {
+                *disk != DiskChange::Intact
+            }
+            _ => false,
+        }
+    }
+}
+
+fn draw_file_or(other: DiskChange, rng: &mut ChaCha8Rng) -> DiskChange {
+    match chance(rng, 500) {
+        true => DiskChange::File(draw_corruption(rng)),
+        false => other,
+    }
+}
+
+fn draw_corruption(rng: &mut ChaCha8Rng) -> FileCorruption {
+    // The last frame of a file is the hardest to tell from a torn write.
+    let from_end_max = [40, 1_000, 1 << 24, 1 << 24][pick(rng, 0, 3) as usize];
+    FileCorruption {
+        file: FILES[pick(rng, 0, FILES.len() as u64 - 1) as usize].to_owned(),
+        newest: chance(rng, 600),
+        pick: pick(rng, 0, 9_999),
+        from_end: pick(rng, 0, from_end_max),
+        unreadable: chance(rng, 250),
+    }
+}
