@@ -35,6 +35,9 @@ pub enum Exemption {
     /// A replica is left out of the final comparison: its active segment has corruption that no read
     /// has met. The scrub finds it once the segment is sealed.
     ActiveSegmentUnread,
+    /// The operator forces an unclean election: the partition may have lost records already, and
+    /// the only member of its ISR and ELR is corrupt.
+    OperatorElection,
     /// A single node is restarted, because read errors made it give up on a segment.
     RestartAfterReadErrors,
     /// A partition is left out of the final checks for MQTT, transactions or compaction, because it
@@ -100,6 +103,7 @@ impl Exemption {
             Self::DuplicatedProduce => "duplicated-produce",
             Self::UnrepairableSegment => "unrepairable-segment",
             Self::ActiveSegmentUnread => "active-segment-unread",
+            Self::OperatorElection => "operator-election",
             Self::RestartAfterReadErrors => "restart-after-read-errors",
             Self::LossyPartitionSkipped => "lossy-partition-skipped",
             Self::WithinLease => "within-lease",

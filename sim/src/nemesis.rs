@@ -18,7 +18,7 @@ use crate::history::Failure;
 use crate::node::{Node, Status};
 use crate::plan::{Fault, SequentialFault};
 use crate::trace::Event;
-use crate::workload::Workload;
+use crate::workload::{Workload, operator};
 
 pub use activity::{FaultActivity, Scope};
 pub use marks::MarkTraps;
@@ -88,7 +88,7 @@ async fn wait(workload: &Workload, node: &Node, time: Duration, until: Duration)
 }
 
 /// Restarts the process and records the exit of the previous one in the history.
-fn restart(workload: &Workload, node: &Node) {
+pub fn restart(workload: &Workload, node: &Node) {
     workload.history.borrow_mut().deaths.push(exec::now());
     node.start();
 }
@@ -106,7 +106,7 @@ async fn await_metadata_commit(workload: &Workload) {
 }
 
 /// Requests a clean shutdown and waits up to 10 s for the process to exit.
-async fn stop(node: &Node) {
+pub async fn stop(node: &Node) {
     node.stop();
     let until = exec::now() + Duration::from_secs(10);
     while !matches!(node.status(), Status::Ended(_)) && exec::now() < until {
@@ -248,7 +248,7 @@ async fn inject(workload: &Workload, node: &Node, fault: &Fault) -> Option<&'sta
 ///
 /// # Errors
 /// A liveness failure if a broker does not start in time.
-pub async fn heal(workload: &Workload) -> Result<(), Failure> {
+pub async fn heal(workload: &Rc<Workload>) -> Result<(), Failure> {
     trace_fault(workload, HEALING.to_owned());
     workload.faults.disarm(&workload.cluster);
     workload.cluster.heal_net();
@@ -284,6 +284,7 @@ pub async fn heal(workload: &Workload) -> Result<(), Failure> {
     if workload.cluster.is_single_node() {
         disk::restart_after_read_errors(workload, workload.cluster.node(1)).await;
     }
+    operator::replace_corrupt_leaders(workload).await;
     if workload.plan.minority_fails {
         minority::fail_permanently(workload).await;
     }

@@ -18,6 +18,7 @@ mod latency;
 mod lookup;
 mod min_bytes;
 pub(crate) mod mqtt;
+pub(crate) mod operator;
 mod probe;
 mod producer;
 mod reassignment;

@@ -187,6 +187,12 @@ impl<R: Runtime> DataDir<R> {
         self.node_id
     }
 
+    /// Whether `highwater.meta` can be read now, which tells a bad sector elsewhere from a failed disk.
+    #[must_use]
+    pub fn is_readable(&self) -> bool {
+        self.disk.read(META).is_ok()
+    }
+
     /// Whether this run initialized the directory.
     #[must_use]
     pub fn is_new(&self) -> bool {

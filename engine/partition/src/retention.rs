@@ -18,8 +18,8 @@ impl<R: Runtime> Partition<R> {
         state.log.reset_verified();
     }
 
-    /// Rolls the leader's active segment if it is due, or if it is corrupt, since only sealed
-    /// segments can be repaired. On any replica, also queues for repair the segments that were
+    /// Rolls the leader's active segment if it is due. On any replica, rolls it if it is corrupt,
+    /// since only sealed segments can be repaired, and queues for repair the segments that were
     /// unreadable when the log was opened. Called by the broker's scheduler, which clears
     /// `may_roll` to postpone time-based rolls while inodes are short.
     pub fn roll_by_time(self: &Arc<Self>, now_ms: i64, may_roll: bool) {
@@ -27,8 +27,7 @@ impl<R: Runtime> Partition<R> {
         for no in std::mem::take(&mut state.broken) {
             self.suspect(&mut state, no);
         }
-        if state.status != Status::Online || !matches!(state.role, Role::Leading(_)) {
-            // Followers roll at the same offsets as the leader.
+        if state.status != Status::Online {
             return;
         }
         let corrupt =
@@ -39,8 +38,12 @@ impl<R: Runtime> Partition<R> {
                 self.suspect(&mut state, no);
                 self.start_sync(&mut state);
                 state.subscribers.notify(self.key());
+            } else if let Some(failure) = state.log.failure().cloned() {
+                return self.disk_failed(&mut state, failure);
             }
         }
+        // Otherwise followers roll at the same offsets as the leader.
+        let may_roll = may_roll && matches!(state.role, Role::Leading(_));
         if !may_roll || state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
             return;
         }

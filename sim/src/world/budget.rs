@@ -89,29 +89,6 @@ impl SimCluster {
     pub fn try_charge(&self, node: u8, damage: Damage<'_>) -> bool {
         let is_allowed = self.allows(node, damage);
         self.count_draw(node, is_allowed);
-        if damage == Damage::Disk {
-            if !is_allowed {
-                let b = self.budget.borrow();
-                let c = self.copies(node, damage);
-                self.marks.add(if c.iter().any(|x| x.1 == 1) {
-                    "tmp.min1"
-                } else if b.bad.keys().any(|k| k.1 != node) {
-                    "tmp.otherbad"
-                } else {
-                    "tmp.voters"
-                });
-            }
-            self.marks.add(if is_allowed {
-                "tmp.new-yes"
-            } else {
-                "tmp.new-no"
-            });
-            self.marks.add(if self.may_lose_disk(node) {
-                "tmp.old-yes"
-            } else {
-                "tmp.old-no"
-            });
-        } // TMP
         if is_allowed {
             self.charge(node, damage);
         }

@@ -56,33 +56,6 @@ impl SimCluster {
         planned.copied().unwrap_or(self.default_min_in_sync)
     }
 
-    /// Whether the cluster tolerates losing the disk of `node`: all other brokers are healthy
-    /// voters and hold all its data.
-    pub fn may_lose_disk(&self, node: u8) -> bool {
-        let Some(truth) = self.latest_metadata() else {
-            return false;
-        };
-        let others = self.nodes.iter().map(Node::number);
-        let others: Vec<u8> = others.filter(|other| *other != node).collect();
-        let held = |state: &PartitionState| {
-            let mut in_sync = state.in_sync.iter().map(|id| id.0 as u8);
-            let is_here = state.replicas.contains(&id_of(node));
-            !is_here || in_sync.any(|other| other != node)
-        };
-        let is_whole = || {
-            !self.corruptions.borrow().iter().any(|(n, r)| {
-                *n != node && r.path.ends_with("msg") && r.is_present(&self.node(*n).disk())
-            })
-        };
-        self.nodes.len() > 2
-            && is_whole()
-            && !self.net.has_blocked_links()
-            && others
-                .iter()
-                .all(|other| self.is_healthy(*other, &truth) && self.knows_voters(*other, &others))
-            && truth.topics().flat_map(|topic| &topic.partitions).all(held)
-    }
-
     /// Whether the partition's leader is in `group` or is acting as the leader. A leader whose disk
     /// failed is not: it resigns in favour of a replica that must remain available.
     fn is_led_or_in(&self, group: &BTreeSet<u8>, topic: TopicId, index: usize) -> bool {

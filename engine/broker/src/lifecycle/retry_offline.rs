@@ -82,12 +82,11 @@ impl<R: Runtime> Broker<R> {
     /// Whether the unreadable local replica may be discarded and replicated again.
     ///
     /// Another broker must be the leader, and this replica must be in neither the ISR nor the ELR:
-    /// the controller removed it when the read error was reported. At least one other partition
-    /// must be open here, which shows that the disk works.
+    /// the controller removed it when the read error was reported. The rest of the disk must work.
     fn may_discard_replica(&self, topic: &Topic, index: usize) -> bool {
         let (state, me) = (&topic.partitions[index], self.metadata.broker());
         let mut counted = state.in_sync.iter().chain(&state.eligible);
         let is_led = state.leader.is_some_and(|leader| leader != me);
-        is_led && counted.all(|one| *one != me) && self.catalog().partitions().next().is_some()
+        is_led && counted.all(|one| *one != me) && self.data_dir.is_readable()
     }
 }

@@ -68,10 +68,12 @@ impl<R: Runtime> Broker<R> {
         let catalog = self.catalog();
         let is_missing = |place: &&(TopicId, u32)| catalog.with_key(**place).is_none();
         let unread = report.unreadable.iter().filter(is_missing);
-        let unread = unread
-            .filter(|place| self.has_other_eligible_replica(place))
-            .copied();
-        let unread: Vec<(TopicId, u32)> = unread.collect();
+        let (unread, last): (Vec<(TopicId, u32)>, Vec<_>) = unread
+            .copied()
+            .partition(|place| self.has_other_eligible_replica(place));
+        for place in last {
+            self.log_unreadable_last_member(place);
+        }
         let count = unread.len();
         if count > 0 && self.report_until_committed(&Call::Unreadable(unread)).await {
             self.runtime.mark("replica.unreadable");
@@ -80,6 +82,26 @@ impl<R: Runtime> Broker<R> {
                 "cannot open {count} partitions (I/O error): other brokers lead them"
             );
         }
+    }
+
+    /// Tells the operator how to continue with a replica outside the ISR and ELR, if there is one.
+    fn log_unreadable_last_member(&self, (topic, partition): (TopicId, u32)) {
+        let state = self.metadata.state();
+        let known = state.partition_by_id((topic, partition));
+        let has_others = known.is_some_and(|known| known.replicas.len() > 1);
+        let Some(topic) = state.topic_by_id(topic).filter(|_| has_others) else {
+            return;
+        };
+        let name = &topic.name;
+        self.runtime.mark("replica.last-unreadable");
+        error!(
+            self.runtime,
+            topic = %name,
+            partition = partition,
+            "partition {name}-{partition} is offline: its log cannot be read, and no other replica \
+             is in the ISR or ELR. If the error persists, stop this broker, run `highwater cluster \
+             elect {name}:{partition} --unclean`, which may lose records, and start the broker again"
+        );
     }
 
     /// Reports the replicas that must leave the ISR and ELR while the broker runs. Called

@@ -269,3 +269,15 @@ fn nothing_changes_after_a_crash_point() {
     assert!(!disk.is_crash_point_reached());
     assert_eq!(disk.read("1.msg").expect("kept"), "");
 }
+
+#[test]
+fn a_kill_discards_the_changes_since_the_freeze() {
+    let disk = SimDisk::new(1);
+    let file = disk.create("a").expect("create");
+    file.append(&[b"before"]).expect("append");
+    disk.freeze();
+    file.append(&[b"after"]).expect("append");
+    disk.rename("a", "b").expect("rename");
+    disk.kill();
+    assert_eq!(disk.reboot().read("a").expect("named")[..], *b"before");
+}
