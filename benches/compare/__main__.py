@@ -43,7 +43,6 @@ def arguments():
     parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs", help="where --publish writes")
     parser.add_argument("--highwater", default=str(target / "highwater"))
     parser.add_argument("--load", default=str(target / "highwater-load"))
-    parser.add_argument("--kafka-peer", default=os.environ.get("KAFKA_PEER"), help="a script that starts Kafka instead")
     parser.add_argument("--no-kafka", dest="kafka", action="store_false", help="measure Highwater only")
     parser.add_argument("--baseline", help="another Highwater binary to compare with, instead of Kafka")
     parser.add_argument("--mosquitto", default=shutil.which("mosquitto") or shutil.which("/usr/sbin/mosquitto"),
@@ -78,6 +77,8 @@ def arguments():
     options.kafka = options.kafka and not options.baseline
     if options.publish and not options.kafka:
         parser.error("--publish compares with Kafka")
+    if options.publish and not options.from_json and not options.mosquitto:
+        parser.error("--publish compares with mosquitto, which is not installed; run tests/clients/setup")
     if options.publish and options.quick and options.docs == ROOT / "docs":
         parser.error("a quick run must not replace the published page; name another directory with --docs")
     if options.publish or options.from_json is True:

@@ -7,7 +7,7 @@ import time
 
 from brokers import Baseline, Highwater, Load, gone
 from clusters import FLAT
-from kafka import Kafka, ScriptedKafka
+from kafka import Kafka
 
 # Parameters of the produce rows, as documented in docs/benchmarking.md.
 PARTITIONS = 8
@@ -39,8 +39,6 @@ class Bench:
         self.sides = [Highwater(options.highwater, directory / "highwater", self.load)]
         if options.baseline:
             self.sides.append(Baseline(options.baseline, directory / "baseline", self.load))
-        elif options.kafka and options.kafka_peer:
-            self.sides.append(ScriptedKafka(options.kafka_peer, directory / "kafka", self.load))
         elif options.kafka:
             self.sides.append(Kafka(directory / "kafka", self.load))
         self.measurements = []

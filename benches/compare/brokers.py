@@ -131,9 +131,6 @@ class Broker:
         self.pid = figures["pid"]
         return figures
 
-    def format(self):
-        """Prepares an empty directory for a timed start; nothing by default."""
-
     def kill(self):
         """Kills the broker, simulating a process crash."""
         os.kill(self.pid, signal.SIGKILL)

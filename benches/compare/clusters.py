@@ -118,29 +118,12 @@ class KafkaCluster(Cluster):
     no_sync = ()
     sync = ("--config", "flush.messages=1")
 
-    def __init__(self, peer, directory, load):
-        super().__init__(directory, load)
-        self.peer = peer
-
     def start(self):
-        if self.peer:
-            self.start_by_script()
-            return
         ports = [free_port() for _ in range(3)]
         self.bootstrap = f"127.0.0.1:{ports[0]}"
         for node, command in [(node, kafka.prepare_node(self.directory / str(node), ports, node, ())) for node in (1, 2, 3)]:
             with open(self.directory / str(node) / "log", "ab") as log:
                 self.pids.append(subprocess.Popen(command, stdout=log, stderr=log).pid)
-
-    def start_by_script(self):
-        # The script assigns node N the port PORT + 10 (N - 1) and the next one.
-        port = free_port()
-        self.directory.mkdir(parents=True)
-        self.bootstrap = f"127.0.0.1:{port}"
-        with open(self.directory / "peer.log", "ab") as log:
-            start = [self.peer, "start3", str(self.directory), str(port)]
-            subprocess.run(start, check=True, stdout=log, stderr=log, timeout=300)
-        self.pids = [int((self.directory / str(node) / "pid").read_text()) for node in (1, 2, 3)]
 
 
 def await_three(side):
@@ -180,7 +163,7 @@ def cluster(bench):
     bench.stop()
     sides = [HighwaterCluster(bench.options.highwater, bench.directory / "highwater-3", bench.load)]
     if bench.options.kafka:
-        sides.append(KafkaCluster(bench.options.kafka_peer, bench.directory / "kafka-3", bench.load))
+        sides.append(KafkaCluster(bench.directory / "kafka-3", bench.load))
     for side in sides:
         try:
             side.start()

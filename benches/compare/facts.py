@@ -33,8 +33,6 @@ def commit():
 def kafka_name(options):
     if not options.kafka:
         return None
-    if options.kafka_peer:
-        return "Apache Kafka"
     return f"Apache Kafka {kafka.version()} on JDK {output('java', '--version').split()[1]}"
 
 

@@ -29,7 +29,6 @@ def start(bench):
     """
     bench.stop()
     for side in bench.sides * bench.options.starts:
-        side.format()
         os.sync()
         bench.record("start", side, side.start())
         time.sleep(5)

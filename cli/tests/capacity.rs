@@ -83,7 +83,7 @@ impl Limited {
             .ok();
         let stdout = self.mount.as_mut().and_then(|child| child.stdout.take());
         if stdout.is_none_or(|mut stdout| stdout.read_exact(&mut [0]).is_err()) {
-            eprintln!("skipped: cannot mount a tmpfs in a user namespace");
+            crate::harness::skip("cannot mount a tmpfs in a user namespace");
             return None;
         }
         self.root = format!("/proc/{}/root{path}", self.mount.as_ref()?.id()).into();

@@ -208,7 +208,7 @@ fn terminal() -> Option<(File, Stdio)> {
 fn a_broker_is_killed_and_restarted_by_typing_its_id() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let Some((mut keys, typed)) = terminal() else {
-        eprintln!("skipped: no pseudoterminal is available");
+        crate::harness::skip("no pseudoterminal is available");
         return;
     };
     let log = Stdio::inherit();

@@ -51,9 +51,7 @@ fn corruption_in_v0_and_v1_is_reported() {
 }
 
 fn check_case(name: &str) {
-    let Some(case) = KafkaCase::unpack(name) else {
-        return;
-    };
+    let case = KafkaCase::unpack(name);
     check_dump(&case);
     check_verify(&case);
     check_lookups(&case);
@@ -174,9 +172,7 @@ fn check_every_seek(case: &KafkaCase) {
 
 #[test]
 fn the_text_form_shows_batches_and_faults() {
-    let Some(case) = KafkaCase::unpack("damage-corrupt") else {
-        return;
-    };
+    let case = KafkaCase::unpack("damage-corrupt");
     let path = text(&case.data.join("flip-first-0"));
     let fault = "corrupt: flip-first-0/00000000000000000000.log at byte 0: crc: ";
     let dumped = stdout_of(&["log", "dump", &path]);

@@ -17,8 +17,6 @@ def main():
     parser.add_argument("--slow", action="store_true", help="run the large cases and further cluster sizes instead")
     arguments = parser.parse_args()
     chosen = select(SLOW_CASES if arguments.slow else CASES, arguments)
-    if packets.SKIPPED:
-        print(f"skipped: {packets.SKIPPED}", flush=True)
     return summarise(len(chosen), run_concurrently(chosen, arguments.binary, arguments.jobs))
 
 

@@ -1,18 +1,16 @@
-"""What consumers must see: in the shared data directories of Kafka, and in a workload that is produced to Highwater.
+"""What consumers must see: in the recorded data directories of Kafka, and in a workload that is produced to Highwater.
 
 A view maps each partition, such as "orders-0", to its "start", "end" and "records", as Driver.java reads them.
 """
 
 import gzip
 import json
-import os
 import subprocess
-from pathlib import Path
 
 from driver import Broken
 from processes import HERE, eventually
 
-SHARED = Path(os.environ.get("HIGHWATER_KAFKA_LOGS", HERE.parents[2] / "shared/data/kafka-logs"))
+KAFKA_LOGS = HERE.parent / "data/kafka-logs"
 LEVELS = ("read_uncommitted", "read_committed")
 COMMIT_KEY = "AAAAAQ=="
 ODD_GROUP = 'a "quoted", group'
@@ -76,18 +74,18 @@ class Expected:
 
 
 def unpack(name, directory):
-    """Returns the data directory of a shared case."""
+    """Returns the data directory of a recorded case."""
     directory.mkdir()
-    archive = subprocess.run(["zstd", "-dc", SHARED / f"{name}.tar.zst"], check=True, stdout=subprocess.PIPE).stdout
+    archive = subprocess.run(["zstd", "-dc", KAFKA_LOGS / f"{name}.tar.zst"], check=True, stdout=subprocess.PIPE).stdout
     subprocess.run(["tar", "--sparse", "-xf", "-", "-C", directory], check=True, input=archive)
     return directory / "data"
 
 
-def shared_case(name):
+def recorded_case(name):
     expected, is_internal = Expected(name), lambda line: (line["topic"] or "__").startswith("__")
     # The records of open transactions, by partition and producer.
     pending = {}
-    with gzip.open(SHARED / f"{name}.expect.jsonl.gz") as lines:
+    with gzip.open(KAFKA_LOGS / f"{name}.expect.jsonl.gz") as lines:
         for line in (line for line in map(json.loads, lines) if not is_internal(line)):
             partition = f"{line['topic']}-{line['partition']}"
             uncommitted, committed = (expected.records[level].setdefault(partition, []) for level in LEVELS)
@@ -108,7 +106,7 @@ def shared_case(name):
     for partition, still_open in pending.items():
         expected.records["read_committed"][partition].sort(key=lambda record: record[0])
         expected.ends_after_aborts[partition] = expected.ends[partition] + len(still_open)
-    for it in json.loads((SHARED / f"{name}.json").read_text())["groups"]:
+    for it in json.loads((KAFKA_LOGS / f"{name}.json").read_text())["groups"]:
         expected.offsets.append([it["group"], it["partition"], it["offset"], it["leader_epoch"], it["metadata"]])
     return expected
 

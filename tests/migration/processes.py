@@ -9,19 +9,17 @@ import sys
 import time
 from pathlib import Path
 
+import apache_kafka
 from driver import Broken, call
-from ledgers.ports import reserve_ports
 
 HERE = Path(__file__).resolve().parent
-JARS = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients")) / "java"
-JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Dfile.encoding=UTF-8", "-cp", f"{JARS}/*",
-        "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+JAVA = apache_kafka.java(*apache_kafka.TEST_JVM_FLAGS, "-Dfile.encoding=UTF-8")
 TOOLS = {"kafka-topics": "org.apache.kafka.tools.TopicCommand",
          "kafka-get-offsets": "org.apache.kafka.tools.GetOffsetShell",
          "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"}
 # How long anything may take on a loaded machine, in seconds.
 TIMEOUT = 300
-# The shared cases have old timestamps, and must stay as they are.
+# The recorded cases have old timestamps, and must stay as they are.
 UNCHANGING = ["log.retention.check.interval.ms=86400000", "log.initial.task.delay.ms=86400000", "log.cleaner.enable=false"]
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("HIGHWATER_", "KAFKA_"))}
 
@@ -125,20 +123,15 @@ class Kafka(Process):
 
     def __init__(self, directory, driver):
         super().__init__(directory / "kafka.log")
-        self.data, self.properties = directory / "kafka", directory / "kafka.properties"
-        self.address, controller = (f"127.0.0.1:{port}" for port in reserve_ports(2))
-        self.properties.write_text("\n".join([
-            "process.roles=broker,controller", "node.id=1", f"controller.quorum.voters=1@{controller}",
-            f"listeners=PLAINTEXT://{self.address},CONTROLLER://{controller}", "controller.listener.names=CONTROLLER",
-            f"log.dirs={self.data}", "offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1",
-            "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
-            "transaction.state.log.num.partitions=1", "broker.heartbeat.interval.ms=200", *UNCHANGING]))
-        driver.tool("kafka.tools.StorageTool", "format", "-t", "aGlnaHdhdGVyLXRhcmdldA", "-c", self.properties)
+        settings = apache_kafka.parse_settings(["broker.heartbeat.interval.ms=200", *UNCHANGING])
+        self.node = apache_kafka.Node(directory / "kafka", apache_kafka.SMALL_INTERNAL_TOPICS | settings)
+        self.node.format(run=driver.tool)
+        self.data, self.address = self.node.data, self.node.bootstrap
 
     def start(self, *settings):
         """Does not wait: see `await_ready`."""
         overrides = [word for setting in settings for word in ("--override", setting)]
-        self.launch([*JAVA, "kafka.Kafka", self.properties, *overrides])
+        self.launch([*self.node.command(), *overrides])
 
     def await_ready(self):
         def accepts():

@@ -1,4 +1,4 @@
-//! The Kafka data directories in `../shared/data/kafka-logs`, with what a reader must find in them.
+//! The Kafka data directories in `tests/data/kafka-logs`, with what a reader must find in them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,19 +20,13 @@ pub struct KafkaCase {
 }
 
 impl KafkaCase {
-    /// Unpacks a case. Returns `None`, after a message, if the case or `zstd` is absent.
-    pub fn unpack(name: &str) -> Option<Self> {
-        let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/kafka-logs");
+    /// Unpacks a case.
+    pub fn unpack(name: &str) -> Self {
+        let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/kafka-logs");
         let archive = cases.join(format!("{name}.tar.zst"));
-        if !archive.is_file() {
-            eprintln!("skipped: {} is absent", archive.display());
-            return None;
-        }
         let mut zstd = Command::new("zstd");
-        let Ok(mut zstd) = zstd.arg("-dc").arg(&archive).stdout(Stdio::piped()).spawn() else {
-            eprintln!("skipped: zstd is not installed");
-            return None;
-        };
+        let zstd = zstd.arg("-dc").arg(&archive).stdout(Stdio::piped()).spawn();
+        let mut zstd = zstd.expect("zstd is installed, as by `ci/needs zstd`");
         let scratch = tempfile::tempdir().expect("a temporary directory");
         let mut tar = Command::new("tar");
         tar.args(["-xf", "-", "-C"]).arg(scratch.path());
@@ -45,12 +39,12 @@ impl KafkaCase {
         let lines = lines.expect("gzip starts");
         assert!(lines.status.success(), "{name}");
         let about = fs::read(cases.join(format!("{name}.json"))).expect("the description");
-        Some(Self {
+        Self {
             data: scratch.path().join("data"),
             scratch,
             about: serde_json::from_slice(&about).expect("the description is JSON"),
             expected: json_lines(str::from_utf8(&lines.stdout).expect("text")),
-        })
+        }
     }
 }
 

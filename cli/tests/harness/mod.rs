@@ -27,6 +27,16 @@ const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// How long a broker may take to exit after a signal.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
+/// Reports that a test cannot run because the system restricts it, as a container or a chroot may.
+///
+/// # Panics
+/// If `HIGHWATER_TEST_NO_SKIP` is set, as it is in CI.
+pub fn skip(reason: &str) {
+    let may_skip = std::env::var_os("HIGHWATER_TEST_NO_SKIP").is_none();
+    assert!(may_skip, "{reason}, and HIGHWATER_TEST_NO_SKIP is set");
+    eprintln!("skipped: {reason}");
+}
+
 /// Returns a command for the binary, without the inherited environment variables that affect it.
 pub fn highwater(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));

@@ -39,9 +39,7 @@ fn corrupt_partitions_are_left_out_or_salvaged() {
 
 #[test]
 fn imported_data_is_served_as_kafka_served_it() {
-    let Some(case) = imported("broker-killed", "data") else {
-        return;
-    };
+    let case = imported("broker-killed", "data");
     let broker = Broker::start(&case.scratch.path().join("node"), &[]);
     assert_served(&case, &broker.addr);
     let used = lines(&case, "batch").filter_map(|it| it["producer_id"].as_i64());
@@ -61,9 +59,7 @@ fn imported_data_is_served_as_kafka_served_it() {
 
 #[test]
 fn old_message_formats_are_served_across_restarts() {
-    let Some(case) = imported("legacy", "data") else {
-        return;
-    };
+    let case = imported("legacy", "data");
     let node = case.scratch.path().join("node");
     // The first leader of `v-edges` has the last epoch that there is.
     assert_eq!(Broker::start(&node, &[]).stop().0, Some(0));
@@ -72,9 +68,7 @@ fn old_message_formats_are_served_across_restarts() {
 
 #[test]
 fn an_imported_node_grows_into_a_cluster_that_can_lose_it() {
-    let Some(case) = imported("broker-killed", "data/node-1") else {
-        return;
-    };
+    let case = imported("broker-killed", "data/node-1");
     let node = case.scratch.path().join("node");
     let broker = Broker::start(&node, &["--nodes", "3"]);
     let mut topics = topics(&case);
@@ -94,9 +88,7 @@ fn an_imported_node_grows_into_a_cluster_that_can_lose_it() {
 
 #[test]
 fn a_partition_whose_epochs_are_exhausted_gets_no_replicas() {
-    let Some(case) = imported("legacy", "data/node-1") else {
-        return;
-    };
+    let case = imported("legacy", "data/node-1");
     let broker = Broker::start(&case.scratch.path().join("node"), &["--nodes", "3"]);
     let reassign = |topic| {
         [
@@ -113,9 +105,7 @@ fn a_partition_whose_epochs_are_exhausted_gets_no_replicas() {
 
 /// Imports a case with and without `--salvage`, and compares the result with its expectation.
 fn check(name: &str) {
-    let Some(case) = KafkaCase::unpack(name) else {
-        return;
-    };
+    let case = KafkaCase::unpack(name);
     let before = files(&case.data);
     let refused = case.about["refused"].as_array().expect("a list");
     for salvage in [false, true] {
@@ -302,11 +292,11 @@ fn committed_offsets(addr: &str, group: &str) -> Vec<Value> {
 }
 
 /// Unpacks a case, and imports it into `out` in the directory `node` beside it.
-fn imported(name: &str, out: &str) -> Option<KafkaCase> {
-    let case = KafkaCase::unpack(name)?;
+fn imported(name: &str, out: &str) -> KafkaCase {
+    let case = KafkaCase::unpack(name);
     let out = case.scratch.path().join("node").join(out);
     import(&[&case.data], &out, &[]).assert(0, "Imported");
-    Some(case)
+    case
 }
 
 fn lines<'a>(case: &'a KafkaCase, kind: &'a str) -> impl Iterator<Item = &'a Value> {

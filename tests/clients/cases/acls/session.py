@@ -1,24 +1,13 @@
 """A Kafka connection that sends any request, given as a dictionary with the field names of Kafka's schemas."""
 
-import os
 import socket
-import sys
-from pathlib import Path
+
+import kafka_protocol
 
 from .. import wire
-from ..external import CACHE
 from ..security import scram
 
-# The codec belongs to the conformance suite, which is not part of this repository (see tests/conformance/run).
-SUITE = Path(os.environ.get("HIGHWATER_CONFORMANCE", Path(__file__).resolve().parents[5] / "shared/conformance"))
-if not (SUITE / "proto.py").exists():
-    print(f"acls: skipped, because {SUITE} is missing")
-    sys.exit(0)
-os.environ["KAFKA_PEER_LIBS"] = str(CACHE / "java")
-sys.path.append(str(SUITE))
-import proto  # noqa: E402
-
-NO_ID = proto.ZERO
+NO_ID = kafka_protocol.ZERO_UUID
 MECHANISM = "SCRAM-SHA-256"
 
 
@@ -51,7 +40,7 @@ class Session(wire.Connection):
 
     def post(self, api, version, **body):
         """Sends a request without reading a response."""
-        self.send(proto.request(api, version, 1, "acls", body))
+        self.send(kafka_protocol.request(api, version, 1, "acls", body))
 
     def call(self, api, version, **body):
         """Returns the response; raises `wire.Closed` if the broker closes the connection instead."""
@@ -59,4 +48,4 @@ class Session(wire.Connection):
         return self.response(api, version)
 
     def response(self, api, version):
-        return proto.response(api, version, self.exactly(int.from_bytes(self.exactly(4), "big")))[1]
+        return kafka_protocol.response(api, version, self.exactly(int.from_bytes(self.exactly(4), "big")))[1]

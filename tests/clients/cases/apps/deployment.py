@@ -11,12 +11,12 @@ from pathlib import Path
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
 
+import apache_kafka
 from ledgers.broker import HIGHWATER, Broker
 from ledgers.nodes import Nodes
-from ledgers.ports import reserve_ports
 
 from .. import confluent
-from ..external import APACHE_KAFKA, JAVA, program
+from ..external import APACHE_KAFKA, JAVA
 from ..model import Case, eventually
 
 CASES = []
@@ -108,18 +108,10 @@ class Deployment:
 
     def apache_kafka(self, name):
         """Starts a single-node Apache Kafka; returns its process and its address."""
-        address, controller = (f"127.0.0.1:{port}" for port in reserve_ports(2))
-        file = self.properties(name, {
-            "process.roles": "broker,controller", "node.id": 1, "controller.quorum.voters": f"1@{controller}",
-            "listeners": f"PLAINTEXT://{address},CONTROLLER://{controller}", "controller.listener.names": "CONTROLLER",
-            "log.dirs": self.directory / name, "offsets.topic.replication.factor": 1, "offsets.topic.num.partitions": 1,
-            "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1,
-            "transaction.state.log.num.partitions": 1, **self.settings})
-        program([*JVM, "kafka.tools.StorageTool", "format", "-t", "aGlnaHdhdGVyLXNvdXJjZQ", "-c", file],
-                timeout_s=WAIT_S)
-        process = self.run(name, *JVM, "kafka.Kafka", file)
-        self.wait(lambda: accepts(address), f"{name} listens")
-        return process, address
+        node = apache_kafka.Node(self.directory / name, apache_kafka.SMALL_INTERNAL_TOPICS | self.settings)
+        process = self.run(name, *node.command())
+        self.wait(lambda: accepts(node.bootstrap), f"{name} listens")
+        return process, node.bootstrap
 
     def stop(self):
         """Kills the applications and stops the brokers, each of which must exit with code 0."""

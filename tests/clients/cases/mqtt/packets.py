@@ -1,4 +1,4 @@
-"""Runs the raw packet cases of Eclipse Mosquitto; their README.md describes the format.
+"""Runs the raw packet cases of Eclipse Mosquitto; tests/data/README.md describes the format.
 
 A case that differs from the expected packets must be listed in `packet-exceptions.txt`, with the exact difference.
 """
@@ -17,7 +17,7 @@ from .wire import Message
 from .world import case
 
 HERE = Path(__file__).resolve().parent
-DATA = HERE.parents[4] / "shared" / "data" / "mqtt-packets"
+DATA = HERE.parents[2] / "data" / "mqtt-packets"
 CASE_COUNT = 1826
 # Below 1.5 times the cases' keep alive of 10 s, so that no keep alive timeout passes for a rejection.
 WAIT_S = 12
@@ -172,6 +172,7 @@ def exceptions():
     return listed
 
 
+@case("packets")
 def every_packet_case_passes_or_is_a_listed_exception(world):
     scripts, listed, results = load(), exceptions(), {}
     assert len(scripts) == CASE_COUNT, f"{DATA} has {len(scripts)} cases, not {CASE_COUNT}"
@@ -196,8 +197,3 @@ def every_packet_case_passes_or_is_a_listed_exception(world):
     print("".join(f"     {line}\n" for line in wrong), end="")
     assert not wrong, f"{len(wrong)} of {len(scripts)} packet cases are wrong; they are printed above"
     print(f"     {len(scripts) - len(listed)} packet cases pass, {len(listed)} are listed exceptions")
-
-
-SKIPPED = None if DATA.is_dir() else f"the packet cases, because {DATA} does not exist"
-if not SKIPPED:
-    case("packets")(every_packet_case_passes_or_is_a_listed_exception)

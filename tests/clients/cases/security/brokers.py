@@ -5,15 +5,14 @@ import os
 import shlex
 import subprocess
 
+import apache_kafka
 from ledgers.broker import Broker
 from ledgers.ports import reserve_ports
 
-from ..external import APACHE_KAFKA, JVM, program
-from ..model import eventually
+from ..external import APACHE_KAFKA
 from . import scram
 
 ADMIN = "admin"
-WAIT_S = 240
 
 
 def brokers_of(binary, directory, count, listeners, settings, users=(ADMIN,)):
@@ -79,49 +78,35 @@ class ApacheKafka:
 
     def __init__(self, _binary, directory, count, listeners, settings, users):
         assert count == 1, "Apache Kafka runs as one node"
-        self.directory, self.users, self.process = directory, users, None
+        self.users = users
         listeners = {name: protocol for name, protocol in listeners.items() if not name.startswith("MQTT")}
         listeners |= {"BROKER": "PLAINTEXT", "CONTROLLER": "PLAINTEXT"}
         bound = {name: f"127.0.0.1:{port}" for name, port in zip(listeners, reserve_ports(len(listeners)))}
         self.addresses = {1: bound}
-        own = {"process.roles": "broker,controller", "node.id": 1, "log.dirs": directory / "data",
-               "controller.quorum.voters": f"1@{bound['CONTROLLER']}", "controller.listener.names": "CONTROLLER",
+        own = {"controller.quorum.voters": f"1@{bound['CONTROLLER']}",
                "listeners": ",".join(f"{name}://{address}" for name, address in bound.items()),
                "listener.security.protocol.map": protocol_map(listeners), "inter.broker.listener.name": "BROKER",
-               "offsets.topic.replication.factor": 1, "offsets.topic.num.partitions": 1,
-               "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1,
-               "transaction.state.log.num.partitions": 1}
+               **apache_kafka.SMALL_INTERNAL_TOPICS}
         for name in (name for name, protocol in listeners.items() if protocol.startswith("SASL")):
             own |= {f"listener.name.{name.lower()}.{key}": value for key, value in login_modules(users).items()}
         own |= {**settings, "super.users": f"User:ANONYMOUS;{settings.get('super.users', '')}"}
-        self.file = directory / "kafka.properties"
-        self.file.write_text("".join(f"{key}={value}\n".replace("\\", "\\\\") for key, value in own.items()))
-        self.allowed_urls = ",".join(str(value) for key, value in own.items() if key.endswith("jwks.endpoint.url"))
+        urls = ",".join(str(value) for key, value in own.items() if key.endswith("jwks.endpoint.url"))
+        flags = [*apache_kafka.TEST_JVM_FLAGS, f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={urls}"]
+        self.node = apache_kafka.Node(directory, own, jvm_flags=flags)
 
     def start(self):
         credentials = [part for user in self.users for mechanism in scram.HASHES
                        for part in ("--add-scram", f"{mechanism}=[name={user},password={scram.password_of(user)}]")]
-        program([*JVM, "kafka.tools.StorageTool", "format", "-t", "aGlnaHdhdGVyLXNvdXJjZQ", "-c", self.file,
-                 *credentials], timeout_s=WAIT_S)
-        command = [*JVM, "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info",
-                   f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={self.allowed_urls}", "kafka.Kafka", self.file]
-        with open(self.directory / "kafka.log", "wb") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-
-        def started():
-            assert self.process.poll() is None, f"Apache Kafka exited: {self.logs()[-3000:]}"
-            return "Kafka Server started" in self.logs()
-
-        eventually(started, "Apache Kafka starts", WAIT_S)
+        self.node.format(*credentials)
+        self.node.spawn()
+        self.node.await_start()
 
     def stop(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+        self.node.kill()
         return []
 
     def logs(self):
-        return (self.directory / "kafka.log").read_text(errors="replace")
+        return self.node.log.read_text(errors="replace")
 
 
 def login_modules(users):

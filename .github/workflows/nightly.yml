@@ -1,0 +1,35 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+    inputs:
+      first:
+        description: The value of FIRST that an earlier run printed, to repeat its seeds
+        required: false
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    # A job may take at most six hours, so the steps are split.
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: [clusters, other_simulations, real_brokers]
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # The tests create namespaces and mount overlays, whose upper directory cannot be on the overlay of the container.
+      options: --privileged --init --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: ci/nightly build ${{ matrix.steps }}
+        env:
+          # If it is empty, ci/nightly derives new seeds from the date.
+          FIRST: ${{ inputs.first }}
