@@ -56,6 +56,7 @@ def programs():
         ("aiokafka", "Python", pip("aiokafka"), {"aiokafka"}),
         ("kafkajs", "JavaScript", npm("kafkajs"), {"kafkajs"}),
         ("rdkafka", "Rust", f"{cargo('rdkafka')}, with librdkafka {librdkafka}", {"rdkafka"}),
+        ("segmentio/kafka-go", "Go", pinned("go/go.mod", r"kafka-go v(\S+)"), {"kafka-go"}),
         ("kcat", "C", DEBIAN, {"kcat"}),
         ("Kafka Streams", "Java", maven("kafka-streams"), {"streams"}),
         ("Kafka Connect", "Java", maven("connect-file"), {"connect"}),

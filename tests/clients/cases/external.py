@@ -1,4 +1,4 @@
-"""Cases that run outside Python: a process each, in Node, on the JVM or a console tool."""
+"""Cases that run outside Python: a process each, in Node, Rust or Go, on the JVM or a console tool."""
 
 import os
 import re
@@ -57,3 +57,5 @@ register_all("cluster", r"^    static void (\w+)\(Cluster cluster\)",
              [*JVM, "Main"], 120, needs_cluster=True)
 register_all("rdkafka", r"^fn (\w+)\(world: &World\) \{", [HERE / "rust" / "src" / "main.rs"],
              [str(CACHE / "rust" / "release" / "highwater-client-cases")], 90)
+register_all("kafka-go", r'^\tclaim\("(\w+)"', sorted((HERE / "go").glob("*.go")),
+             [str(CACHE / "bin" / "kafka-go-cases")], 90)
