@@ -42,8 +42,14 @@ pub enum Files {
 }
 
 /// Makes the first sector of each of `files` on `disk` unreadable and returns their paths. `trims`
-/// returns whether clients call DeleteRecords on the partition in a given directory.
-pub fn make_unreadable(disk: &SimDisk, files: Files, trims: &dyn Fn(&str) -> bool) -> Vec<String> {
+/// returns whether clients call DeleteRecords on the partition in a given directory, and
+/// `may_lose_snapshots` whether its producer snapshots are included.
+pub fn make_unreadable(
+    disk: &SimDisk,
+    files: Files,
+    trims: &dyn Fn(&str) -> bool,
+    may_lose_snapshots: &dyn Fn(&str) -> bool,
+) -> Vec<String> {
     let in_dir = |dir: &str, is_meant: &dyn Fn(&str) -> bool| {
         let entries = disk.list(dir).unwrap_or_default().into_iter();
         let meant = entries.filter(move |entry| entry.len > 0 && is_meant(&entry.name));
@@ -56,8 +62,10 @@ pub fn make_unreadable(disk: &SimDisk, files: Files, trims: &dyn Fn(&str) -> boo
             let dirs = disk.list("").unwrap_or_default().into_iter();
             let dirs = dirs.filter(|entry| entry.is_dir).map(|entry| entry.name);
             let parts = dirs.flat_map(|dir| {
+                let has_snapshots = may_lose_snapshots(&dir);
                 let is_index = |name: &str| {
-                    name.ends_with(".producers") || name == "partition.meta" && !trims(&dir)
+                    name.ends_with(".producers") && has_snapshots
+                        || name == "partition.meta" && !trims(&dir)
                 };
                 in_dir(&dir, &is_index)
             });
