@@ -72,8 +72,8 @@ pub struct BulkLog {
     active_len: u64,
     unsynced_len: u64,
     unsynced_roll_count: u32,
-    /// The producers that last appended before this time were forgotten.
-    producers_since_ms: i64,
+    /// The producers that last appended before this offset were forgotten.
+    producers_from: Offset,
 }
 
 impl BulkLoader {
@@ -124,7 +124,6 @@ impl BulkLoader {
         let config = LogConfig {
             // Nothing is read, so no index is needed in memory; the index store gets its entries.
             index_bytes: 1 << 32,
-            producer_expiry_ms: 0,
             ..LogConfig::default()
         };
         let (kv, now_ms) = (Some(&self.kv), self.now_ms());
@@ -137,7 +136,7 @@ impl BulkLoader {
             active_len: 0,
             unsynced_len: 0,
             unsynced_roll_count: 0,
-            producers_since_ms: now_ms,
+            producers_from: Offset::ZERO,
         })
     }
 
@@ -171,8 +170,9 @@ impl BulkLoader {
         // Forgets the ended transactions: all markers are committed.
         log.first_unstable(appended.end);
         if log.producers().size_hint().0 > PRODUCERS_MAX {
-            bulk.producers_since_ms = bulk.producers_since_ms.midpoint(now_ms);
-            log.expire_producers(bulk.producers_since_ms);
+            let from = bulk.producers_from.max(log.start());
+            bulk.producers_from = Offset(from.0.midpoint(appended.end.0));
+            log.expire_producers_before(bulk.producers_from);
         }
         bulk.active_len += len;
         bulk.unsynced_len += len;

@@ -104,7 +104,8 @@ impl<R: Runtime> Broker<R> {
         // old topic into this one can read the copy first. The interval is shorter while the disk
         // is full.
         let full = self.disk_is_full();
-        let may_roll = self.disk_space.allows_idle_rolls();
+        let may_roll = self.disk_space.allows_idle_rolls()
+            && !self.runtime.planted_bug("bug.idle-log-never-rolls");
         let retention = match done.first_retention {
             _ if full => retention.min(ROLL_INTERVAL),
             Some(first) => first.saturating_sub(done.retention),

@@ -4,6 +4,7 @@
 //! and their offsets in `__consumer_offsets`, [`transactions`] transactional producers in
 //! `__transaction_state`, and [`sessions`] MQTT sessions in `__mqtt_sessions`.
 
+mod clock;
 pub mod coding;
 pub mod groups;
 pub mod machine;

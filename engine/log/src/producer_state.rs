@@ -2,8 +2,8 @@
 //!
 //! Kafka: `ProducerStateManager` (kafka rules 71-80; kafka items 2, 3, 16 and 18). The state is
 //! derived from the log: snapshots hold the last five batches of each producer, and replay adds the
-//! rest. Idle time is measured by the broker's clock, not by record timestamps, so that records
-//! with old timestamps do not expire their producer.
+//! rest. Idle time is summed from the monotonic clock, so that neither old record timestamps nor a
+//! step of the wall clock expire a producer.
 
 mod page;
 mod snapshot;
@@ -46,8 +46,10 @@ pub struct BatchEntry {
 pub struct ProducerEntry {
     /// The producer's newest epoch.
     pub epoch: ProducerEpoch,
-    /// The time of the producer's last append, by the broker's wall clock in ms.
-    pub last_seen_ms: i64,
+    /// A lower bound of the time since the producer's last append. Downtime does not count.
+    idle_ms: u64,
+    /// The monotonic time up to which `idle_ms` is counted; `None` until the next expiry check.
+    counted_at_ms: Option<u64>,
     /// The largest timestamp of its last batch or marker.
     pub last_timestamp: i64,
     /// The coordinator epoch of its last marker; -1 for none.
@@ -57,10 +59,11 @@ pub struct ProducerEntry {
 }
 
 impl ProducerEntry {
-    fn new(epoch: ProducerEpoch, last_seen_ms: i64) -> Self {
+    fn new(epoch: ProducerEpoch, idle_ms: u64) -> Self {
         Self {
             epoch,
-            last_seen_ms,
+            idle_ms,
+            counted_at_ms: None,
             last_timestamp: -1,
             coordinator_epoch: -1,
             batches: [BatchEntry::default(); WINDOW],
@@ -404,7 +407,7 @@ impl ProducerState {
     }
 
     /// Updates the state with the batch `head`, after an append or during a replay.
-    pub(crate) fn appended(&mut self, head: &BatchHead, now_ms: i64) {
+    pub(crate) fn appended(&mut self, head: &BatchHead) {
         let Some(batch) = incoming(&head.facts) else {
             return;
         };
@@ -413,8 +416,8 @@ impl ProducerState {
         let entry = self
             .entries
             .entry(batch.id)
-            .or_insert_with(|| ProducerEntry::new(batch.epoch, now_ms));
-        entry.last_seen_ms = entry.last_seen_ms.max(now_ms);
+            .or_insert_with(|| ProducerEntry::new(batch.epoch, 0));
+        (entry.idle_ms, entry.counted_at_ms) = (0, None);
         entry.last_timestamp = head.facts.max_timestamp;
         if entry.epoch != batch.epoch {
             (entry.epoch, entry.batch_count) = (batch.epoch, 0);
@@ -450,7 +453,7 @@ impl ProducerState {
                 None => self
                     .entries
                     .entry(id)
-                    .or_insert(ProducerEntry::new(old.epoch, old.last_seen_ms)),
+                    .or_insert(ProducerEntry::new(old.epoch, old.idle_ms)),
             };
             let first = entry
                 .batches()
@@ -465,14 +468,24 @@ impl ProducerState {
         }
     }
 
-    /// Removes producers that were idle for longer than `expiry_ms` and have no open transaction
+    /// Removes producers that were idle for longer than `expiry_ms` at the monotonic time `mono_ms`
     /// (kafka rule 78). Returns their number.
-    pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: u64) -> usize {
+    pub(crate) fn expire(&mut self, mono_ms: u64, expiry_ms: u64) -> usize {
+        for entry in self.entries.values_mut() {
+            let since_ms = entry.counted_at_ms.replace(mono_ms).unwrap_or(mono_ms);
+            entry.idle_ms = entry
+                .idle_ms
+                .saturating_add(mono_ms.saturating_sub(since_ms));
+        }
+        self.remove_idle(|entry| entry.idle_ms > expiry_ms)
+    }
+
+    /// Removes the producers that match `is_idle` and have no open transaction. Returns their number.
+    pub(crate) fn remove_idle(&mut self, is_idle: impl Fn(&ProducerEntry) -> bool) -> usize {
         let before = self.entries.len();
         let (forgotten, transactions) = (&mut self.forgotten, &self.transactions);
         self.entries.retain(|id, entry| {
-            let is_idle =
-                is_idle(entry, now_ms, expiry_ms) && transactions.first_offset(*id).is_none();
+            let is_idle = is_idle(entry) && transactions.first_offset(*id).is_none();
             if is_idle {
                 *forgotten = (*forgotten).max(*id);
             }
@@ -504,9 +517,4 @@ fn next(last: i32) -> i32 {
 fn is_after(sequence: i32, first: i32) -> bool {
     let distance = sequence.wrapping_sub(first) & i32::MAX;
     sequence >= 0 && distance > 0 && distance < 1 << 30
-}
-
-fn is_idle(entry: &ProducerEntry, now_ms: i64, expiry_ms: u64) -> bool {
-    let idle_ms = now_ms.saturating_sub(entry.last_seen_ms);
-    u64::try_from(idle_ms).is_ok_and(|idle_ms| idle_ms > expiry_ms)
 }

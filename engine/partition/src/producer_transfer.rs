@@ -48,7 +48,7 @@ impl<R: Runtime> Partition<R> {
         // Planted bug: the follower continues without the leader's producer state, as in Kafka.
         if self.runtime.planted_bug("bug.producers-not-copied") {
             state.log.accept_producer_loss();
-        } else if !state.log.install_producers(page, self.runtime.wall_ms()) {
+        } else if !state.log.install_producers(page) {
             return self.notify_after(REFETCH_BACKOFF);
         }
         self.runtime.mark("replica.producers-copied");

@@ -68,7 +68,14 @@ impl<R: Runtime> Partition<R> {
         }
         // Runs even with unlimited retention, or the state of short-lived producers would grow
         // without bound.
-        state.log.expire_producers(now_ms);
+        let mono_ms = match self
+            .runtime
+            .planted_bug("bug.producers-expire-by-wall-clock")
+        {
+            true => now_ms.cast_unsigned(),
+            false => self.runtime.mono().as_millis() as u64,
+        };
+        state.log.expire_producers(mono_ms);
         if !matches!(state.role, Role::Leading(_)) {
             // Followers delete only below the leader's log start offset, and roll where it did.
             let due = state.log.due_below_start(now_ms);

@@ -715,11 +715,14 @@ fn idle_producers_expire_even_with_unlimited_retention() {
         partition.apply_partition_state(&led_by(ONE, 1, &[ONE, TWO]));
         let mut forever = config();
         forever.log.retention_ms = None;
+        forever.log.producer_expiry_ms = 1;
         partition.reconfigure(forever);
         append(&partition, 0, "a").expect("space");
         append(&partition, 9, "b").expect_err("a gap");
         partition.apply_partition_state(&led_by(leader, 2, &[ONE, TWO]));
-        partition.apply_retention(NOW_MS + 2 * 24 * 3_600_000, true, Offset::MAX);
+        partition.apply_retention(NOW_MS, true, Offset::MAX);
+        rt.block_on(rt.sleep(Duration::from_millis(2)));
+        partition.apply_retention(NOW_MS, true, Offset::MAX);
         partition.apply_partition_state(&led_by(ONE, 3, &[ONE, TWO]));
         append(&partition, 9, "b").expect("the producer has expired");
     }

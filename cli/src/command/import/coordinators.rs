@@ -166,6 +166,7 @@ fn add_offset(
         topic_id: topic.id,
         // The group has no members now, so an older time could make the offset expire at once.
         committed_ms: importer.loader.now_ms(),
+        since_ms: importer.loader.now_ms(),
         expires_ms: None,
         metadata: offset.metadata.into(),
     };

@@ -93,6 +93,8 @@ impl Default for ConsumerConfig {
 /// Defects that the simulator enables to test its checkers (`docs/planted-bugs.md`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PlantedBugs {
+    /// Offsets expire by the wall clock.
+    pub expires_by_wall_clock: bool,
     /// A heartbeat does not restart the session timeout.
     pub heartbeat_keeps_deadline: bool,
     /// The new member id of a restarted static member is not written to the log (KAFKA-10284).

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use highwater_types::{EndTransaction, ProducerId};
 
+use crate::clock::CoordinatorClock;
 use crate::groups::group::Group;
 use crate::groups::join::{arm_session_timer, fail_waiting_requests};
 use crate::groups::member::Member;
@@ -27,6 +28,7 @@ use crate::machine::Machine;
 pub struct Coordinator {
     pub(crate) config: Config,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
+    pub(crate) clock: CoordinatorClock,
     timers: Timers,
     log: PendingLog,
     /// Offsets whose tombstones could not be written. The next expiry check retries, unless newer
@@ -116,6 +118,7 @@ impl Coordinator {
     ) -> Self {
         let mut coordinator = Self {
             config,
+            clock: CoordinatorClock::resume_after(groups.values().flat_map(Group::timestamps), now),
             groups,
             timers: Timers::default(),
             log: PendingLog::default(),
@@ -127,7 +130,7 @@ impl Coordinator {
         let mut effects = Vec::new();
         let (groups, mut step) = coordinator.split(now, &mut effects);
         for group in groups.values_mut() {
-            group.since_ms = now.wall_ms;
+            group.since_ms = step.time_ms;
             if let Some(value) = group.durable.take() {
                 group.restore(&mut step, &value);
                 group.durable = Some(value);
@@ -148,6 +151,10 @@ impl Coordinator {
         now: Now,
         effects: &'a mut Vec<Effect>,
     ) -> (&'a mut BTreeMap<Arc<str>, Group>, Step<'a>) {
+        let time_ms = match self.config.planted_bugs.expires_by_wall_clock {
+            true => now.wall_ms,
+            false => self.clock.timestamp(now),
+        };
         let Self {
             config,
             groups,
@@ -159,6 +166,7 @@ impl Coordinator {
             groups,
             Step {
                 now,
+                time_ms,
                 config,
                 timers,
                 log,
@@ -218,7 +226,7 @@ impl Coordinator {
         }
         let group = groups
             .entry(Arc::clone(&join.group))
-            .or_insert_with(|| Group::new(Arc::clone(&join.group), now.wall_ms));
+            .or_insert_with(|| Group::new(Arc::clone(&join.group), step.time_ms));
         if group.consumer.is_some()
             && let Err(error) = group.downgrade_empty(&mut step, join)
         {
@@ -286,7 +294,7 @@ impl Coordinator {
         }
         let group = groups
             .entry(Arc::clone(&commit.group))
-            .or_insert_with(|| Group::new(Arc::clone(&commit.group), now.wall_ms));
+            .or_insert_with(|| Group::new(Arc::clone(&commit.group), step.time_ms));
         group.commit(&mut step, token, commit);
         group.check();
         // Nothing was committed, and nothing else keeps the group alive.

@@ -104,7 +104,7 @@ pub(crate) struct JoinWait {
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     pub(crate) state: GroupState,
-    /// When the group entered its current state, in wall-clock milliseconds.
+    /// When the group entered its current state, in ms of coordinator time.
     pub(crate) since_ms: i64,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<Arc<str>>,

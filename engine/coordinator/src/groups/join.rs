@@ -237,7 +237,7 @@ impl Group {
             self.abandon_assignment(step, GroupError::RebalanceInProgress);
         }
         let is_first = self.state == GroupState::Empty;
-        self.transition_to(GroupState::PreparingRebalance, step.now.wall_ms);
+        self.transition_to(GroupState::PreparingRebalance, step.time_ms);
         self.member_added = false;
         let delay_ms = step.config.initial_rebalance_delay_ms;
         if is_first && delay_ms > 0 {
@@ -318,7 +318,7 @@ impl Group {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol_name = self.elected_protocol();
         if self.members.is_empty() {
-            self.transition_to(GroupState::Empty, step.now.wall_ms);
+            self.transition_to(GroupState::Empty, step.time_ms);
             let value = self.value(|_| Bytes::new());
             let record = value.record(&self.id);
             self.appends += 1;
@@ -326,7 +326,7 @@ impl Group {
             step.append(Change::Empty { group, value }, vec![record]);
             return;
         }
-        self.transition_to(GroupState::CompletingRebalance, step.now.wall_ms);
+        self.transition_to(GroupState::CompletingRebalance, step.time_ms);
         self.announce_generation(step);
     }
 

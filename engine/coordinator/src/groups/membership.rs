@@ -102,7 +102,7 @@ impl Group {
         let Some(mut shares) = self.assignment_pending.take() else {
             return;
         };
-        self.transition_to(GroupState::Stable, step.now.wall_ms);
+        self.transition_to(GroupState::Stable, step.time_ms);
         let mut waiting = Vec::new();
         for member in self.members.values_mut() {
             member.assignment = shares.remove(&member.id).unwrap_or_default();

@@ -48,7 +48,7 @@ impl Group {
                 results.push(Err(GroupError::MetadataTooLarge));
                 continue;
             }
-            let committed = committed(requested, commit.retention_ms, step.now.wall_ms);
+            let committed = committed(requested, commit.retention_ms, step);
             records.push(committed.record(&self.id, &requested.topic, requested.partition));
             offsets.push((Arc::clone(&requested.topic), requested.partition, committed));
             results.push(Ok(()));
@@ -263,7 +263,7 @@ impl Group {
         if is_rebalancing || self.appends > 0 || self.is_dirty() || !self.staged.is_empty() {
             return false;
         }
-        let expired = self.expired(step.config.offsets_retention_ms, step.now.wall_ms);
+        let expired = self.expired(step.config.offsets_retention_ms, step.time_ms);
         let all = self
             .offsets
             .values()
@@ -279,6 +279,15 @@ impl Group {
             self.drop_offsets(step, expired.into_iter().collect(), None);
         }
         false
+    }
+
+    /// The coordinator times in the group's records.
+    pub(crate) fn timestamps(&self) -> impl Iterator<Item = i64> {
+        let offsets = self.offsets.values().flat_map(|it| it.values());
+        let offsets = offsets.chain(self.staged.iter().map(|(.., committed)| committed));
+        (offsets.map(|committed| committed.since_ms))
+            .chain(self.durable.iter().map(|value| value.since_ms))
+            .chain(self.consumer.iter().map(|group| group.since_ms()))
     }
 
     fn expired(&self, retention_ms: u64, now_ms: i64) -> BTreeSet<(Arc<str>, u32)> {
@@ -299,9 +308,9 @@ impl Group {
             // the last member left. Offsets committed without group management expire based on
             // their commit time.
             None if self.is_empty() && self.protocol_type.is_some() => {
-                is_old(committed.committed_ms.max(since_ms))
+                is_old(committed.since_ms.max(since_ms))
             }
-            None => is_old(committed.committed_ms),
+            None => is_old(committed.since_ms),
         })
     }
 
@@ -357,9 +366,9 @@ fn pending_keys(
     keys
 }
 
-fn committed(requested: &CommitOffset, retention_ms: Option<u64>, now_ms: i64) -> Committed {
+fn committed(requested: &CommitOffset, retention_ms: Option<u64>, step: &Step<'_>) -> Committed {
     let expires_ms = retention_ms.map(|retention_ms| {
-        now_ms
+        step.time_ms
             .saturating_add(i64::try_from(retention_ms).unwrap_or(i64::MAX))
             .max(0)
     });
@@ -367,7 +376,8 @@ fn committed(requested: &CommitOffset, retention_ms: Option<u64>, now_ms: i64) -
         offset: requested.offset,
         leader_epoch: requested.leader_epoch,
         topic_id: requested.topic_id,
-        committed_ms: now_ms,
+        committed_ms: step.now.wall_ms,
+        since_ms: step.time_ms,
         expires_ms,
         metadata: Arc::clone(&requested.metadata),
     }

@@ -4,7 +4,8 @@
 //! a committed offset, as Kafka's OffsetCommitKey and OffsetCommitValue:
 //!   key:    type u16 = 1 | group str | topic str | partition u32
 //!   value:  version u16 = 4 | offset i64 | leader_epoch i32 | metadata compact string
-//!           | committed_ms i64 | tagged fields: 0 topic_id 16 bytes, 18519 expires_ms i64
+//!           | committed_ms i64 | tagged fields: 0 topic_id 16 bytes, 18519 expires_ms i64,
+//!             18520 since_ms i64
 //! a group, under a type that Kafka's readers skip as unknown:
 //!   key:    type u16 = 0x4857 | group str
 //!   value:  version u16 = 1 | since_ms i64 | generation i32 | protocol_type opt
@@ -34,6 +35,8 @@ const OFFSET_VERSION: u16 = 4;
 const TAG_TOPIC_ID: u32 = 0;
 /// Not one of Kafka's tags. Kafka stores an expiry time only in version 1, which has no topic id.
 const TAG_EXPIRES: u32 = 0x4857;
+/// Not one of Kafka's tags either. Omitted if it equals the commit time.
+const TAG_SINCE: u32 = 0x4858;
 const TYPE_GROUP: u16 = 0x4857;
 const TYPE_MEMBER: u16 = 0x4858;
 const TYPE_TARGET: u16 = 0x4859;
@@ -72,7 +75,7 @@ pub enum Key {
 /// A group's state as of its last completed rebalance. Kafka: GroupMetadataValue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupValue {
-    /// When the group entered its current state, in wall-clock milliseconds.
+    /// When the group entered its current state, in ms of coordinator time.
     pub since_ms: i64,
     /// The generation.
     pub generation: i32,
@@ -119,7 +122,9 @@ pub struct Committed {
     pub topic_id: TopicId,
     /// The commit time, in wall-clock milliseconds.
     pub committed_ms: i64,
-    /// The expiry time in wall-clock milliseconds, if the client requested its own retention time.
+    /// The commit time in milliseconds of coordinator time, from which the retention counts.
+    pub since_ms: i64,
+    /// The expiry time in coordinator time, if the client requested its own retention time.
     pub expires_ms: Option<i64>,
     /// Arbitrary metadata that the consumer stored with the offset.
     pub metadata: Arc<str>,
@@ -216,7 +221,9 @@ impl Committed {
         put_varint(&mut out, self.metadata.len() as u32 + 1);
         out.put_slice(self.metadata.as_bytes());
         out.put_i64(self.committed_ms);
-        put_varint(&mut out, 1 + u32::from(self.expires_ms.is_some()));
+        let has_since = self.since_ms != self.committed_ms;
+        let tag_count = 1 + u32::from(self.expires_ms.is_some()) + u32::from(has_since);
+        put_varint(&mut out, tag_count);
         let mut put_tagged = |tag, field: &[u8]| {
             put_varint(&mut out, tag);
             put_varint(&mut out, field.len() as u32);
@@ -225,6 +232,9 @@ impl Committed {
         put_tagged(TAG_TOPIC_ID, &self.topic_id.0);
         if let Some(at_ms) = self.expires_ms {
             put_tagged(TAG_EXPIRES, &at_ms.to_be_bytes());
+        }
+        if has_since {
+            put_tagged(TAG_SINCE, &self.since_ms.to_be_bytes());
         }
         let (group, topic) = (Arc::clone(group), Arc::clone(topic));
         let key = Key::Offset {

@@ -9,6 +9,8 @@ use crate::groups::{
 /// The coordinator state that is available while handling one event.
 pub(crate) struct Step<'a> {
     pub(crate) now: Now,
+    /// The coordinator time, by which offsets expire.
+    pub(crate) time_ms: i64,
     pub(crate) config: &'a Config,
     pub(crate) timers: &'a mut Timers,
     pub(crate) log: &'a mut PendingLog,

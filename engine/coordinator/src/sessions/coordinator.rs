@@ -10,12 +10,12 @@ use highwater_types::{
     SessionResponse,
 };
 
-use super::clock::CoordinatorClock;
 use super::journal::{Effects, Journal};
 use super::record::Key;
 use super::table::{Session, SessionTable, deadline_ms};
 use super::wills::{Waiter, Wills};
 use super::{Call, Config, Event, INTERNAL_KEY_PREFIX, SessionLoader};
+use crate::clock::CoordinatorClock;
 use crate::machine::{Effect, Machine, Now, Signal, Token};
 
 /// One event changes at most this many sessions, which bounds its append and its time.

@@ -9,7 +9,6 @@
 //! The live state of a session is on the broker of its connection; the coordinator keeps the last
 //! snapshot. Source: MQTT 5, 3.1.2.4, 3.1.2.5 and 4.1.
 
-mod clock;
 mod coordinator;
 mod journal;
 mod record;

@@ -20,10 +20,10 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId};
 
-use super::clock::CoordinatorClock;
 use super::table::Session;
 use super::wills::{Round, Wills};
 use super::{Config, SessionCoordinator, Target};
+use crate::clock::CoordinatorClock;
 use crate::coding::{Input, put_bytes, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
 

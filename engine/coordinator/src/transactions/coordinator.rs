@@ -14,6 +14,7 @@ use super::{
     Granted, PartitionKey, Request, TransactionError, TransactionMetadata, TransactionState,
     metadata,
 };
+use crate::clock::CoordinatorClock;
 use crate::machine::{Append, AppendId, Loader, Machine, Now, Record, RecordError, Signal, Token};
 
 /// How long a request may wait in the queue, and how many requests may wait per transactional id.
@@ -71,6 +72,7 @@ pub type Effect = crate::machine::Effect<Result<Granted, TransactionError>, Writ
 #[derive(Debug)]
 pub struct TransactionCoordinator {
     config: Config,
+    clock: CoordinatorClock,
     entries: BTreeMap<Arc<str>, Entry>,
     /// The `timer_ms` of each entry that has one.
     timers: BTreeSet<(u64, Arc<str>)>,
@@ -273,7 +275,7 @@ impl TransactionCoordinator {
         effects: &mut Vec<Effect>,
     ) {
         next.iter_mut()
-            .for_each(|next| next.updated_ms = now.wall_ms);
+            .for_each(|next| next.updated_ms = self.clock.timestamp(now));
         let append = self.append(metadata::record(id, next.as_ref()), effects);
         let id = Arc::clone(id);
         self.writes.insert(
@@ -371,7 +373,7 @@ impl TransactionCoordinator {
             true => TransactionState::CompleteCommit,
             false => TransactionState::CompleteAbort,
         };
-        state.updated_ms = now.wall_ms;
+        state.updated_ms = self.clock.timestamp(now);
         *due = Some(due_ms(state, &self.config, now, 0));
         let complete = metadata::record(id, Some(state));
         self.advance(now, id, effects);
@@ -409,12 +411,14 @@ impl Loader<TransactionCoordinator> for Replay {
     /// The first tick sends the markers of prepared transactions.
     fn finish(self, config: Config, now: Now) -> TransactionCoordinator {
         let (mut entries, mut timers) = (BTreeMap::new(), BTreeSet::new());
+        let clock = CoordinatorClock::resume_after(self.0.values().map(|it| it.updated_ms), now);
         for (id, state) in self.0 {
-            let since_ms = match state.state {
-                TransactionState::Ongoing => state.started_ms,
-                _ => state.updated_ms,
+            let elapsed_ms = match state.state {
+                // An early abort is safe, whereas a late one blocks `read_committed` consumers.
+                TransactionState::Ongoing => now.wall_ms.saturating_sub(state.started_ms),
+                _ => clock.timestamp(now).saturating_sub(state.updated_ms),
             };
-            let elapsed_ms = u64::try_from(now.wall_ms.saturating_sub(since_ms)).unwrap_or(0);
+            let elapsed_ms = u64::try_from(elapsed_ms).unwrap_or(0);
             let at_ms = due_ms(&state, &config, now, elapsed_ms);
             timers.insert((at_ms, Arc::clone(&id)));
             let entry = Entry {
@@ -427,6 +431,7 @@ impl Loader<TransactionCoordinator> for Replay {
         }
         TransactionCoordinator {
             config,
+            clock,
             entries,
             timers,
             writes: BTreeMap::new(),

@@ -111,7 +111,7 @@ pub struct TransactionMetadata {
     pub number: u64,
     /// When the last transaction began, in wall-clock ms; -1 for none.
     pub started_ms: i64,
-    /// When the state last changed, in wall-clock ms.
+    /// When the state last changed, in milliseconds of coordinator time.
     pub updated_ms: i64,
     /// The partitions of the transaction that have no marker yet.
     pub partitions: BTreeSet<PartitionKey>,

@@ -58,6 +58,8 @@ impl<R: Runtime> KafkaFrontend<R> {
         security: Arc<Security<R>>,
         quotas: Arc<ClientQuotas<R>>,
     ) -> Arc<Self> {
+        let stale_after =
+            std::time::Duration::from_millis(broker.settings().fetch_session_eviction_ms);
         let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
         Arc::new(Self {
             groups: Coordinators::new(Arc::clone(&broker), Groups),
@@ -69,7 +71,7 @@ impl<R: Runtime> KafkaFrontend<R> {
             buffers: Buffers::default(),
             sequence_gaps: SequenceGaps::default(),
             forwarding: Forwarding::default(),
-            sessions: Mutex::new(SessionCache::new(slots)),
+            sessions: Mutex::new(SessionCache::new(slots, stale_after)),
             invalid_request_log: LogLimiter::default(),
             unsupported: UnsupportedLog::default(),
             counters: KafkaCounters::default(),

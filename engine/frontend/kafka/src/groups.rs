@@ -49,8 +49,11 @@ impl Service for Groups {
             write_timeout_ms: settings.offsets_commit_timeout_ms,
             metadata_bytes_max: count(settings.offset_metadata_bytes_max),
             offsets_retention_ms: settings.offsets_retention_ms,
+            retention_check_interval_ms: (settings.offsets_retention_ms / 4)
+                .min(Config::default().retention_check_interval_ms),
             consumer: consumer_config(&settings.consumer_groups),
             planted_bugs: PlantedBugs {
+                expires_by_wall_clock: runtime.planted_bug("bug.offsets-expire-by-wall-clock"),
                 heartbeat_keeps_deadline: runtime.planted_bug("bug.heartbeat-keeps-deadline"),
                 replacement_unwritten: runtime.planted_bug("bug.static-rejoin-unwritten"),
                 assigns_before_revoked: runtime.planted_bug("bug.assigns-before-revoked"),

@@ -207,7 +207,7 @@ impl<R: Runtime> Log<R> {
         }
         active.max_timestamp = active.max_timestamp.max(head.facts.max_timestamp);
         active.compression_balance += head.compression_balance();
-        self.producers.appended(head, now_ms);
+        self.producers.appended(head);
         self.snapshots.since_bytes += head.len() as u64;
         let segment = self.last_mut();
         if let Some(index) = &mut segment.cache_mut().index {

@@ -43,7 +43,7 @@ impl<R: Runtime> Log<R> {
         if offset < self.end() && !self.producers.is_empty() {
             let first = self.segments[0].start;
             if first == Offset::ZERO || self.ensure_snapshot_covers(first, offset) {
-                rebuilt = self.producers_at(offset, 0, |_| true).ok();
+                rebuilt = self.producers_at(offset, |_| true).ok();
             }
             if rebuilt.as_ref().is_none_or(|it| it.missing_from.is_some()) {
                 // Under load a follower may never be at the log end, but it passes a snapshot.
@@ -65,7 +65,7 @@ impl<R: Runtime> Log<R> {
     /// the next sync job makes it durable. Returns false if the page must be requested again: it is
     /// stale or corrupt, or no snapshot could be written.
     #[must_use]
-    pub fn install_producers(&mut self, page: &ProducerPage, now_ms: i64) -> bool {
+    pub fn install_producers(&mut self, page: &ProducerPage) -> bool {
         let end = self.end();
         let is_wanted = self.failed.is_none() && self.missing_producers() == Some(page.from);
         let snapshot = producer_state::decode(&page.snapshot);
@@ -77,7 +77,7 @@ impl<R: Runtime> Log<R> {
             snapshot.producers.transactions = Transactions::default();
         }
         self.producers
-            .merge_page(snapshot.producers, (page.from, page.next), now_ms);
+            .merge_page(snapshot.producers, (page.from, page.next));
         if page.next.is_some() {
             return true;
         }

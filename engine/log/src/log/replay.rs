@@ -124,7 +124,6 @@ impl<R: Runtime> Log<R> {
     pub(super) fn producers_at(
         &self,
         end: Offset,
-        now_ms: i64,
         is_usable: impl Fn(&ProducerState) -> bool,
     ) -> Result<ProducerState, LogError> {
         let first = self.segments[0].start;
@@ -153,7 +152,7 @@ impl<R: Runtime> Log<R> {
             producers.transactions = Transactions::starting_at(self.transactions_start());
         }
         self.walk(from, end, |step| match step {
-            Step::Batch(head) => producers.appended(head, now_ms),
+            Step::Batch(head) => producers.appended(head),
             Step::Gap(_) => producers.reset(),
             Step::Unreadable(from, end) => producers.skip_unreadable(from, end),
         })?;
@@ -179,7 +178,7 @@ impl<R: Runtime> Log<R> {
                     );
                 }
                 if head.base_offset() >= producers_from {
-                    producers.appended(head, recovery.now_ms);
+                    producers.appended(head);
                     replayed += u64::from(head.facts.producer.is_some());
                 }
             }

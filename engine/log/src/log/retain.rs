@@ -39,9 +39,16 @@ enum Cause {
 impl<R: Runtime> Log<R> {
     /// Expires producers that were idle for longer than `producer.id.expiration.ms`, and returns
     /// their number. An expired producer may continue at any sequence number.
-    pub fn expire_producers(&mut self, now_ms: i64) -> usize {
+    /// Idle time counts from the first call after an append; `mono_ms` is the monotonic time.
+    pub fn expire_producers(&mut self, mono_ms: u64) -> usize {
         self.producers
-            .expire(now_ms, self.config.producer_expiry_ms)
+            .expire(mono_ms, self.config.producer_expiry_ms)
+    }
+
+    /// Expires the producers that have no batch at or above `offset`, and no open transaction.
+    pub fn expire_producers_before(&mut self, offset: Offset) {
+        self.producers
+            .remove_idle(|entry| entry.batches().iter().all(|it| it.last_offset < offset));
     }
 
     /// Deletes the segments that exceed the retention settings, but no records at or above `limit`,

@@ -131,7 +131,7 @@ impl<R: Runtime> Log<R> {
         let covers = |index: &AbortIndex| {
             index.from <= start && index.unknown.is_none_or(|it| it.end <= floor)
         };
-        match self.producers_at(end, 0, |state| covers(&state.transactions.index)) {
+        match self.producers_at(end, |state| covers(&state.transactions.index)) {
             Ok(producers) => Ok(producers.transactions),
             Err(LogError::Disk(error)) => Err(error.into()),
             Err(error) => unreachable!("a scan fails only with a disk error: {error}"),

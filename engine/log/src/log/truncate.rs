@@ -106,7 +106,7 @@ impl<R: Runtime> Log<R> {
         // a scan of the whole log.
         let producers = match self.producers.is_empty() {
             true => self.producers.clone(),
-            false => match self.producers_at(end, now_ms, |_| true) {
+            false => match self.producers_at(end, |_| true) {
                 // An unreadable sector must not stop the replica; it is repaired from the leader
                 // later.
                 Err(LogError::Disk(_)) => {

@@ -29,20 +29,15 @@ impl ProducerState {
         (page, live.next().map(|(id, _)| *id))
     }
 
-    /// Replaces the producers from the id `from` up to `next` with those of `page`. Their idle time
-    /// starts at `now_ms`, because the other replica has another clock.
+    /// Replaces the producers from the id `from` up to `next` with those of `page`.
     pub(crate) fn merge_page(
         &mut self,
         page: Self,
         (from, next): (ProducerId, Option<ProducerId>),
-        now_ms: i64,
     ) {
         self.entries
             .retain(|id, _| *id < from || next.is_some_and(|next| *id >= next));
-        for (id, mut entry) in page.entries {
-            entry.last_seen_ms = now_ms;
-            self.entries.insert(id, entry);
-        }
+        self.entries.extend(page.entries);
         self.transactions.merge_open(&page.transactions);
         self.missing_from = next;
         if next.is_none() {

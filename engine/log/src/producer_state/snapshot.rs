@@ -2,8 +2,8 @@
 //! transactions.
 //!
 //! ```text
-//! "HWPS" | version u8 (4) | offset u64 | print u32 | forgotten i64 | count u32
-//!   | (id i64 | epoch i16 | last_seen_ms i64 | last_timestamp i64 | coordinator_epoch i32
+//! "HWPS" | version u8 (5) | offset u64 | print u32 | forgotten i64 | count u32
+//!   | (id i64 | epoch i16 | idle_ms u64 | last_timestamp i64 | coordinator_epoch i32
 //!      | batch_count u8
 //!      | (first_sequence i32 | last_sequence i32 | base u64 | last u64 | timestamp i64)*)*
 //! | used_from i64 | open_count u32 | (producer i64 | first u64)*
@@ -26,7 +26,7 @@ use super::{AbortedTransaction, BatchEntry, ProducerEntry, ProducerState, Transa
 use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWPS";
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 
 /// Encodes the producer state of a log that ends at `offset`. `print` is the fingerprint of the
 /// last batch.
@@ -39,7 +39,7 @@ pub(crate) fn encode(producers: &ProducerState, offset: Offset, print: u32) -> B
     for (id, entry) in producers.iter() {
         out.put_i64(id.0);
         out.put_i16(entry.epoch.0);
-        out.put_i64(entry.last_seen_ms);
+        out.put_u64(entry.idle_ms);
         out.put_i64(entry.last_timestamp);
         out.put_i32(entry.coordinator_epoch);
         out.put_u8(entry.batch_count);
@@ -107,7 +107,7 @@ pub(crate) fn decode(content: &[u8]) -> Option<Snapshot> {
     };
     for _ in 0..take.u32()? {
         let id = ProducerId(take.i64()?);
-        let mut entry = ProducerEntry::new(ProducerEpoch(take.i16()?), take.i64()?);
+        let mut entry = ProducerEntry::new(ProducerEpoch(take.i16()?), take.u64()?);
         (entry.last_timestamp, entry.coordinator_epoch) = (take.i64()?, take.i32()?);
         let batch_count = take.u8()?;
         if usize::from(batch_count) > WINDOW {

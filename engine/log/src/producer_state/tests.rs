@@ -44,7 +44,7 @@ fn check(table: &ProducerState, head: &BatchHead) -> Result<Option<u64>, Produce
 fn table_of(batches: &[(i16, i32, u64, u32)]) -> ProducerState {
     let mut table = ProducerState::default();
     for (epoch, sequence, base, count) in batches {
-        table.appended(&head(7, *epoch, *sequence, *base, *count), 0);
+        table.appended(&head(7, *epoch, *sequence, *base, *count));
     }
     table
 }
@@ -71,7 +71,8 @@ fn a_producer_that_never_wrote_starts_at_0_unless_it_may_be_forgotten() {
     assert_eq!(check(&table, &first), Ok(None));
     let passes = "the first batch was rejected, and the second one was in flight";
     assert!(check(&table, &second).is_err(), "{passes}");
-    assert_eq!(table.expire(DAY_MS as i64 + 1, DAY_MS), 1);
+    table.expire(0, DAY_MS);
+    assert_eq!(table.expire(DAY_MS + 1, DAY_MS), 1);
     assert!(
         check(&table, &second).is_err(),
         "its id is above all expired ids"
@@ -146,7 +147,7 @@ fn epoch_minus_1_is_not_checked_for_order() {
 #[test]
 fn a_marker_raises_the_epoch_and_leaves_no_batch() {
     let mut table = table_of(&[(0, 0, 0, 2)]);
-    table.appended(&head(7, 1, -1, 2, 1), 0);
+    table.appended(&head(7, 1, -1, 2, 1));
     let (_, entry) = table.iter().next().expect("the producer is known");
     assert_eq!((entry.epoch, entry.batches().len()), (ProducerEpoch(1), 0));
     assert_eq!(check(&table, &head(7, 1, 0, 3, 1)), Ok(None));
@@ -179,7 +180,7 @@ fn a_forgotten_producer_resumes_at_its_rejected_batch() {
         Ok(None),
         "the producer gave up and started again"
     );
-    table.appended(&batches[0], 0);
+    table.appended(&batches[0]);
     assert_eq!(check(&table, &batches[1]), Ok(None));
     for id in 0..2 * REJECTED_MAX as i64 {
         refuse(&mut table, &head(id, 0, 5, 0, 1));
@@ -215,8 +216,9 @@ fn a_new_producers_rejected_batch_is_not_overtaken_when_others_are_forgotten() {
 #[test]
 fn an_idle_producer_is_forgotten_by_the_brokers_clock() {
     let mut table = table_of(&[(0, 0, 0, 2)]);
-    let late = DAY_MS as i64 + 1;
+    let late = DAY_MS + 1;
     let gap = head(7, 0, 9, 2, 1);
+    table.expire(0, DAY_MS);
     assert_eq!(table.expire(late - 1, DAY_MS), 0);
     assert!(
         check(&table, &gap).is_err(),
@@ -228,10 +230,20 @@ fn an_idle_producer_is_forgotten_by_the_brokers_clock() {
 }
 
 #[test]
+fn idle_time_continues_after_a_restart() {
+    let mut table = table_of(&[(0, 0, 0, 2)]);
+    table.expire(500, DAY_MS);
+    table.expire(500 + DAY_MS, DAY_MS);
+    let snapshot = decode(&encode(&table, Offset(2), 0)).expect("it is intact");
+    let mut table = snapshot.producers;
+    assert_eq!([7, 8].map(|ms| table.expire(ms, DAY_MS)), [0, 1]);
+}
+
+#[test]
 fn a_snapshot_round_trips_and_detects_all_corruption() {
     let batches: Vec<_> = (0..6).map(|i| (4, i, i as u64, 1)).collect();
     let mut table = table_of(&batches);
-    table.appended(&head(9, -1, -1, 6, 1), 55);
+    table.appended(&head(9, -1, -1, 6, 1));
     let bytes = encode(&table, Offset(7), 0xfeed);
     let snapshot = Snapshot {
         offset: Offset(7),
@@ -253,7 +265,7 @@ fn a_snapshot_round_trips_and_detects_all_corruption() {
 fn mutated_snapshots_never_panic() {
     let batches: Vec<_> = (0..6).map(|i| (4, i, i as u64, 1)).collect();
     let mut table = table_of(&batches);
-    table.appended(&head(9, -1, -1, 6, 1), 55);
+    table.appended(&head(9, -1, -1, 6, 1));
     crate::fuzz::rounds(&encode(&table, Offset(7), 5), |bytes, round| {
         let Some(found) = decode(bytes) else {
             return false;

@@ -67,12 +67,16 @@ pub struct SettingsLimits {
     /// The minimum `segment.bytes`. It is 1 MiB in production, as in Kafka (kafka rule 20).
     /// Simulations and tests lower it to get many small segments.
     pub segment_bytes_min: i64,
+    /// The length of a minute in `offsets.retention.minutes` and in the eviction time of fetch
+    /// sessions. A simulation lasts only seconds.
+    pub minute_ms: u64,
 }
 
 impl SettingsLimits {
-    /// For simulations and tests: segments of any size.
+    /// For simulations and tests: segments of any size, and minutes of one second.
     pub const TINY: Self = Self {
         segment_bytes_min: 1,
+        minute_ms: 1_000,
     };
 }
 
@@ -80,6 +84,7 @@ impl Default for SettingsLimits {
     fn default() -> Self {
         Self {
             segment_bytes_min: 1 << 20,
+            minute_ms: 60_000,
         }
     }
 }

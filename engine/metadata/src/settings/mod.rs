@@ -49,7 +49,9 @@ pub use nearest::{is_misspelling, nearest};
 pub use nodes::{ClusterNode, parse as parse_nodes};
 pub use principal_mapping::PrincipalMapping;
 pub use quota_keys::{QuotaSettings, ThrottledReplicas};
-pub use registry::{broker_key, effective_broker_keys, group_key, shown_value, topic_key};
+pub use registry::{
+    broker_key, effective_broker_keys, group_key, shown_value, topic_key, topic_keys,
+};
 pub use security_keys::SecuritySettings;
 pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;

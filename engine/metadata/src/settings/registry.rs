@@ -69,7 +69,7 @@ pub fn shown_value<'a>(name: &str, value: &'a str) -> &'a str {
 }
 
 /// All accepted topic keys; those that have an effect come first.
-pub(super) fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
+pub fn topic_keys() -> impl Iterator<Item = &'static Key> + Clone {
     TOPIC_KEYS
         .iter()
         .chain(quota_keys::TOPIC)

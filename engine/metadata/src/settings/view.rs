@@ -180,6 +180,8 @@ pub struct BrokerSettings {
     pub connections_max: u32,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_session_slots: u32,
+    /// The idle time after which a fetch session may be evicted (kafka rule 69).
+    pub fetch_session_eviction_ms: u64,
     /// The settings of the MQTT front end.
     pub mqtt: MqttSettings,
     /// The settings of `__mqtt_sessions`.
@@ -400,12 +402,14 @@ impl Layers<'_> {
             retention_check_interval_ms: count("log.retention.check.interval.ms"),
             scrub_interval_s: count("log.scrub.interval.seconds"),
             connections_max: narrow(self.number("max.connections")),
+            fetch_session_eviction_ms: 2 * self.statics.limits().minute_ms,
             fetch_session_slots: narrow(self.number("max.incremental.fetch.session.cache.slots")),
             node_id: narrow(self.number("node.id")),
             partitions_default: narrow(self.number("num.partitions")),
             offset_metadata_bytes_max: count("offset.metadata.max.bytes"),
             offsets_commit_timeout_ms: count("offsets.commit.timeout.ms"),
-            offsets_retention_ms: count("offsets.retention.minutes").saturating_mul(60_000),
+            offsets_retention_ms: count("offsets.retention.minutes")
+                .saturating_mul(self.statics.limits().minute_ms),
             offsets_topic: InternalTopicSettings {
                 partitions: narrow(self.number("offsets.topic.num.partitions")),
                 replication: narrow(self.number("offsets.topic.replication.factor")),

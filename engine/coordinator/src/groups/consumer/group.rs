@@ -17,7 +17,7 @@ const UNWRITTEN_TOMBSTONES_MAX: usize = 64;
 /// The content of a consumer group's own record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
-    /// When the last member left, in wall-clock milliseconds. Meaningful while the group is empty.
+    /// When the last member left, in ms of coordinator time. Meaningful while the group is empty.
     pub(super) since_ms: i64,
     pub(super) epoch: i32,
     /// The group epoch for which the target assignment was computed.
@@ -192,7 +192,7 @@ impl ConsumerGroup {
             // No heartbeat will refresh the cache.
             self.topics = Topics::default();
         }
-        self.header.since_ms = step.now.wall_ms;
+        self.header.since_ms = step.time_ms;
         self.bump_epoch(reason);
     }
 

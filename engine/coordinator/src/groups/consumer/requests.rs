@@ -36,7 +36,8 @@ impl Coordinator {
         let config = self.config.consumer;
         request.validate(&config)?;
         let joins = request.member_epoch == ConsumerHeartbeat::JOIN;
-        let new_group = || Group::new(Arc::clone(&request.group), now.wall_ms);
+        let time_ms = self.clock.timestamp(now);
+        let new_group = || Group::new(Arc::clone(&request.group), time_ms);
         let group = self.groups.get(&request.group);
         let exists = group.is_some();
         let upgraded = match group {

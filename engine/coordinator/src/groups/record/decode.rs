@@ -4,7 +4,7 @@ use bytes::Bytes;
 use highwater_types::TopicId;
 
 use super::{
-    Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, TAG_EXPIRES,
+    Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, TAG_EXPIRES, TAG_SINCE,
     TAG_TOPIC_ID, TYPE_GROUP, TYPE_MEMBER, TYPE_OFFSET, TYPE_TARGET,
 };
 use crate::coding::Input;
@@ -105,14 +105,17 @@ impl Committed {
             metadata: input.compact_str()?,
             committed_ms: input.i64()?,
             topic_id: TopicId::NONE,
+            since_ms: 0,
             expires_ms: None,
         };
+        committed.since_ms = committed.committed_ms;
         for _ in 0..input.varint()? {
             let (tag, len) = (input.varint()?, input.varint()?);
             let mut field = Input(input.take(len as usize)?);
             match tag {
                 TAG_TOPIC_ID => committed.topic_id = TopicId(field.id()?),
                 TAG_EXPIRES => committed.expires_ms = Some(field.i64()?),
+                TAG_SINCE => committed.since_ms = field.i64()?,
                 _ => continue,
             }
             field.end()?;

@@ -39,6 +39,7 @@ fn committed() -> Committed {
         leader_epoch: -1,
         topic_id: TopicId([0xaa; 16]),
         committed_ms: 5,
+        since_ms: 5,
         expires_ms: Some(6),
         metadata: text("x"),
     }

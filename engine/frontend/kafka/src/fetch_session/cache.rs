@@ -8,9 +8,6 @@ use highwater_metadata::state::TOPIC_NAME_BYTES_MAX;
 
 use super::state::{FetchParams, Key, Session};
 
-/// A session that has been idle this long may be evicted for a new one (kafka rule 69).
-const STALE_AFTER: Duration = Duration::from_secs(120);
-
 /// Maximum number of partitions across all sessions; each takes about 300 bytes. A request that
 /// would exceed it gets no session.
 const PARTITIONS_MAX: usize = 1 << 20;
@@ -71,6 +68,8 @@ struct CachedSession {
 pub(crate) struct SessionCache {
     sessions: BTreeMap<i32, CachedSession>,
     sessions_max: usize,
+    /// A session that has been idle this long may be evicted for a new one.
+    stale_after: Duration,
     /// Total number of partitions in all sessions.
     partitions: usize,
     by_use: BTreeMap<(Duration, i32), ()>,
@@ -78,10 +77,11 @@ pub(crate) struct SessionCache {
 
 impl SessionCache {
     /// Creates a cache for at most `sessions_max` sessions.
-    pub(crate) fn new(slots_max: usize) -> Self {
+    pub(crate) fn new(slots_max: usize, stale_after: Duration) -> Self {
         Self {
             sessions: BTreeMap::new(),
             sessions_max: slots_max,
+            stale_after,
             partitions: 0,
             by_use: BTreeMap::new(),
         }
@@ -212,7 +212,7 @@ impl SessionCache {
         let Some((&(used, id), ())) = self.by_use.first_key_value() else {
             return false;
         };
-        if now.saturating_sub(used) < STALE_AFTER {
+        if now.saturating_sub(used) < self.stale_after {
             return false;
         }
         self.close(id);
@@ -288,9 +288,11 @@ mod tests {
         cache.begin("ann", at, asked, &[], Duration::from_secs(now), now)
     }
 
+    const STALE_AFTER: Duration = Duration::from_secs(120);
+
     #[test]
     fn a_wrong_epoch_leaves_the_session_usable_at_the_expected_one() {
-        let mut cache = SessionCache::new(2);
+        let mut cache = SessionCache::new(2, STALE_AFTER);
         let created = begin(&mut cache, (0, 0), &requested(0..2), 0).unwrap();
         let id = created.id();
         assert_eq!(
@@ -309,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_full_cache_creates_no_session_until_one_is_stale() {
-        let mut cache = SessionCache::new(1);
+        let mut cache = SessionCache::new(1, STALE_AFTER);
         let first = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap();
         assert_eq!(
             begin(&mut cache, (0, 0), &requested(0..1), 60),
@@ -325,7 +327,7 @@ mod tests {
 
     #[test]
     fn forgetting_the_last_partition_closes_the_session() {
-        let mut cache = SessionCache::new(1);
+        let mut cache = SessionCache::new(1, STALE_AFTER);
         let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
         let gone = cache.begin("ann", (id, 1), &[], &[key(0)], Duration::ZERO, 0);
         assert_eq!(gone, Ok(FetchContext::Sessionless));
@@ -337,7 +339,7 @@ mod tests {
 
     #[test]
     fn sessions_share_a_bound_on_their_partitions() {
-        let mut cache = SessionCache::new(10);
+        let mut cache = SessionCache::new(10, STALE_AFTER);
         let half = PARTITIONS_MAX as i32 / 2;
         let one = begin(&mut cache, (0, 0), &requested(0..half), 0)
             .unwrap()
@@ -366,7 +368,7 @@ mod tests {
 
     #[test]
     fn partitions_that_returned_data_move_to_the_end() {
-        let mut cache = SessionCache::new(1);
+        let mut cache = SessionCache::new(1, STALE_AFTER);
         let created = begin(&mut cache, (0, 0), &requested(0..3), 0).unwrap();
         let session = cache.session(created).unwrap().expect("session created");
         session.record_sent(&key(0), None, true);
@@ -382,7 +384,7 @@ mod tests {
 
     #[test]
     fn another_user_can_neither_use_nor_close_a_session() {
-        let mut cache = SessionCache::new(10);
+        let mut cache = SessionCache::new(10, STALE_AFTER);
         let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
         let mut as_bob = |epoch| cache.begin("bob", (id, epoch), &[], &[], Duration::ZERO, 0);
         assert_eq!(as_bob(1), Err(SessionError::NotFound));
@@ -392,7 +394,7 @@ mod tests {
 
     #[test]
     fn no_session_keeps_a_name_that_is_too_long_for_a_topic() {
-        let (mut cache, mut long) = (SessionCache::new(10), requested(1..2));
+        let (mut cache, mut long) = (SessionCache::new(10, STALE_AFTER), requested(1..2));
         long[0].0.name = Some("x".repeat(TOPIC_NAME_BYTES_MAX + 1).into());
         assert_eq!(
             begin(&mut cache, (0, 0), &long, 0),

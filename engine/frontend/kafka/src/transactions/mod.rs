@@ -67,7 +67,10 @@ impl Service for Transactions {
         let settings = broker.settings();
         Config {
             timeout_ms_max: settings.transactions.timeout_ms_max,
-            id_expiration_ms: settings.transactions.id_expiration_ms,
+            id_expiration_ms: match broker.runtime().planted_bug("bug.transactional-ids-stay") {
+                true => u64::MAX,
+                false => settings.transactions.id_expiration_ms,
+            },
         }
     }
 

@@ -126,7 +126,7 @@ fn a_compacted_log_before_and_after_its_delete_horizon() {
     clean(&rt, &mut log, NOW_MS);
     let swapped = dumped();
     assert_eq!(verify(rt.disk(), "orders-0"), Ok(vec![]));
-    log.expire_producers(i64::MAX);
+    log.expire_producers_before(Offset::MAX);
     clean(&rt, &mut log, NOW_MS + 500);
     sync(&rt, &mut log);
     insta::assert_snapshot!(format!("{swapped}\n{}", dumped()));

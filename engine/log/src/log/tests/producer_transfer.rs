@@ -25,8 +25,8 @@ fn after_a_power_loss_at_any_step_the_state_is_complete_or_known_to_be_missing()
             match log.missing_producers() {
                 Some(from) => {
                     let page = leader.read_producers(Offset(3), from, 1).expect("intact");
-                    assert!(log.install_producers(&page, NOW_MS));
-                    assert!(!log.install_producers(&page, NOW_MS), "a repeated page");
+                    assert!(log.install_producers(&page));
+                    assert!(!log.install_producers(&page), "a repeated page");
                 }
                 None => sync(&rt, &mut log),
             }

@@ -140,7 +140,8 @@ fn a_producer_with_an_open_transaction_does_not_expire() {
     [(7, None), (8, None), (8, Some(false))]
         .into_iter()
         .for_each(|it| write(&mut log, it));
-    assert_eq!(log.expire_producers(i64::MAX), 1);
+    log.expire_producers(0);
+    assert_eq!(log.expire_producers(u64::MAX), 1);
     assert!(log.producer(ProducerId(7)).is_some());
 }
 
