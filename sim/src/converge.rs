@@ -10,6 +10,7 @@ use highwater_types::{BrokerId, TopicId};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;
+use crate::plan::Expiring;
 use crate::watch::{Batch, Cursor, KeyIndex, is_compacted, read_batches};
 use crate::workload::Workload;
 use crate::world::id_of;
@@ -195,8 +196,9 @@ fn difference(workload: &Workload) -> Option<String> {
 
 /// Whether anything in this run deletes old records of the partition.
 fn may_be_shortened(workload: &Workload, topic: &Topic, partition: u32) -> bool {
-    (workload.plan.place(&topic.name, partition))
-        .is_some_and(|place| workload.may_advance_log_start(place))
+    *topic.name == *Expiring::Record.topic()
+        || (workload.plan.place(&topic.name, partition))
+            .is_some_and(|place| workload.may_advance_log_start(place))
 }
 
 /// The content of one replica's log.

@@ -23,6 +23,8 @@ pub enum Mutant {
     AckBeforeSync,
     /// Sequence numbers of idempotent producers are ignored, so retries are stored as duplicates.
     NoDedup,
+    /// A batch with the same records as its producer's previous one is taken for a retry.
+    DedupByContent,
     /// Some offset commits are acknowledged and never stored.
     CommitLost,
     /// Some acknowledgements report an offset that is too high by one.
@@ -70,6 +72,11 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::IgnoreSyncError => "disk-faults/fsync-errors-on-all-brokers",
     Mutant::AckBeforeSync => "power-loss/all-brokers",
     Mutant::NoDedup => "clients/five-in-flight-batches",
+    Mutant::DedupByContent => "admin/changes-under-load",
+    Mutant::Engine("bug.producers-expire-by-wall-clock") => "clocks/steps-expire-nothing",
+    Mutant::Engine("bug.offsets-expire-by-wall-clock") => "clocks/steps-expire-nothing",
+    Mutant::Engine("bug.transactional-ids-stay") => "clients/everything-expires",
+    Mutant::Engine("bug.idle-log-never-rolls") => "clients/everything-expires",
     Mutant::CommitLost => "groups/isolated-coordinator",
     Mutant::OffsetOff => "replication/isolated-leader",
     Mutant::BitFlip => "power-loss/all-brokers",
@@ -246,6 +253,7 @@ impl Mutant {
             Self::IgnoreSyncError => "ignore-sync-error",
             Self::AckBeforeSync => "ack-before-sync",
             Self::NoDedup => "no-dedup",
+            Self::DedupByContent => "dedup-by-content",
             Self::CommitLost => "commit-lost",
             Self::OffsetOff => "offset-off",
             Self::BitFlip => "bit-flip",

@@ -7,6 +7,7 @@ mod compression;
 mod consumer_group;
 mod controller;
 mod describe;
+mod expiring;
 mod fault;
 mod keyed;
 mod mark_fault;
@@ -15,10 +16,12 @@ mod mqtt_sessions;
 mod qos2_step;
 mod rare;
 mod secure;
+mod settings;
 mod single_node;
 mod staged;
 mod step;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::records::Compression;
@@ -35,6 +38,7 @@ pub use cluster::kind;
 pub use compression::CompressionPlan;
 pub use consumer_group::{ASSIGNORS, CONSUMER_GROUP, ConsumerGroupPlan, GroupProtocol, MemberPlan};
 pub use describe::counted;
+pub use expiring::Expiring;
 pub use fault::{Fault, SequentialFault};
 pub use keyed::{
     CompactionPlan, KeyedPlan, ReaderPlan, TRANSACTIONAL_IDS, TransactionPlan, TransactionVersion,
@@ -45,6 +49,7 @@ pub use mqtt::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use mqtt_sessions::{SessionPlan, SharePlan};
 pub use qos2_step::Qos2Step;
 pub use secure::SecurePlan;
+pub use settings::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
 pub use step::{
     Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
     TRANSACTION_REQUESTS, Target, all_requests,
@@ -221,6 +226,8 @@ pub struct Plan {
     pub tail_bytes: usize,
     /// The compression of segments and of replication.
     pub compression: CompressionPlan,
+    /// Broker settings, which override those that follow from the other fields.
+    pub settings: BTreeMap<&'static str, String>,
     /// The longest allowed gap between two acknowledgements of a partition.
     pub unavailability_max: Option<Duration>,
     /// A planted bug.
@@ -248,6 +255,8 @@ impl Plan {
         plan.add_bad_disks();
         plan.add_mark_faults();
         plan.add_secure();
+        plan.add_settings();
+        plan.add_vanishing_clients();
         plan.add_compression();
         plan
     }
@@ -313,7 +322,12 @@ impl Plan {
     pub fn hub_count(&self) -> u16 {
         let has_subscribers = self.keyed.as_ref().is_some_and(|one| one.subscribers > 0);
         let hubs = self.mqtt.as_ref().map(|mqtt| mqtt.hubs);
-        hubs.unwrap_or((has_subscribers || self.has_mqtt_tenants()).into())
+        hubs.unwrap_or((has_subscribers || self.has_mqtt_tenants() || self.has_repeater()).into())
+    }
+
+    /// Whether clients of both protocols repeat their payloads.
+    pub fn has_repeater(&self) -> bool {
+        self.clients.extra.contains(&ExtraClient::Repeater)
     }
 
     /// Whether MQTT clients log in.
@@ -328,6 +342,7 @@ impl Plan {
             || self.keyed.is_some()
             || self.secure.is_some()
             || !self.preserves_durable_data()
+            || self.has_repeater()
     }
 
     /// The `min.insync.replicas` of the topics that are not in the plan.

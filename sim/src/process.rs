@@ -1,5 +1,6 @@
 //! The simulated broker process: configures, starts and stops a broker.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use highwater_server::Server;
 use highwater_types::{BrokerId, Endpoint};
 
 use crate::node::Node;
-use crate::plan::{Plan, counted};
+use crate::plan::{Expiring, Plan, counted};
 use crate::runtime::SimRuntime;
-use crate::workload::secure;
+use crate::workload::{repeater, secure};
 
 /// The directory of the broker's index store.
 pub const KV_DIR: &str = "index";
@@ -102,14 +103,49 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
     }
 }
 
-/// The broker configuration, with short intervals so that rare events occur within seconds.
 fn config(plan: &Plan, node: u8) -> BrokerConfig {
+    let mut endpoints = vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)];
+    if plan.secure.is_some() {
+        endpoints.push(Endpoint::new(
+            SASL_LISTENER,
+            &sasl_host(node.into()),
+            SASL_PORT,
+        ));
+    }
+    let pairs = settings(plan, node);
+    let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));
+    let settings = StaticSettings::parse(pairs, SettingsLimits::TINY);
+    BrokerConfig {
+        settings: settings.expect("the simulation's settings are valid"),
+        endpoints,
+        cluster: (plan.brokers > 1).then(|| cluster(plan)),
+        tail_bytes: plan.tail_bytes,
+    }
+}
+
+/// The value of `mqtt.mapping.rules`, with `repeater_rules` if the plan has that client.
+pub fn mapping_rules(plan: &Plan, repeater_rules: &str) -> String {
+    let tenants = plan.has_mqtt_tenants().then(secure::mapping_rule);
+    let repeater = plan.has_repeater().then(|| repeater_rules.to_owned());
+    Vec::from_iter(tenants.into_iter().chain(repeater)).join(", ")
+}
+
+/// The settings of a broker, with short intervals so that rare events occur within seconds.
+pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
     let ms = |time: Duration| time.as_millis().to_string();
     let replicas = plan.brokers.min(3).to_string();
+    let min_isr = plan.default_min_in_sync().to_string();
     let mut pairs = vec![
         ("node.id", node.to_string()),
         ("auto.create.topics.enable", "false".to_owned()),
         ("offsets.topic.num.partitions", "2".to_owned()),
+        ("transaction.state.log.num.partitions", "2".to_owned()),
+        ("transaction.state.log.replication.factor", replicas.clone()),
+        ("transaction.state.log.min.isr", min_isr),
+        (
+            "mqtt.mapping.rules",
+            mapping_rules(plan, repeater::RULES[0]),
+        ),
         ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ("group.min.session.timeout.ms", "100".to_owned()),
         ("group.consumer.min.heartbeat.interval.ms", "10".to_owned()),
@@ -134,10 +170,20 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ("broker.session.timeout.ms", ms(plan.timeouts.session)),
             ("broker.heartbeat.interval.ms", ms(plan.timeouts.heartbeat)),
             ("replica.lag.time.max.ms", ms(plan.timeouts.lag_max)),
-            ("offsets.topic.replication.factor", replicas.clone()),
+            ("offsets.topic.replication.factor", replicas),
             ("log.scrub.interval.seconds", "2".to_owned()),
             ("forward_writes", plan.forwards.to_string()),
         ]);
+    }
+    let vanishing = &plan.clients.vanishing;
+    if vanishing.contains(&Expiring::ConsumerMember) {
+        pairs.extend([
+            ("group.consumer.heartbeat.interval.ms", "300".to_owned()),
+            ("group.consumer.session.timeout.ms", "1500".to_owned()),
+        ]);
+    }
+    if Expiring::COMPACTED.iter().any(|it| vanishing.contains(it)) {
+        pairs.push(("log.cleaner.backoff.ms", "200".to_owned()));
     }
     if let Some(group) = &plan.clients.consumer_group {
         let interval = ms(group.heartbeat_interval());
@@ -148,11 +194,7 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
     }
     if let Some(keyed) = &plan.keyed {
         let segment_bytes = keyed.internal_segment_bytes.to_string();
-        let min_isr = plan.default_min_in_sync().to_string();
         pairs.extend([
-            ("transaction.state.log.num.partitions", "2".to_owned()),
-            ("transaction.state.log.replication.factor", replicas),
-            ("transaction.state.log.min.isr", min_isr),
             ("transaction.state.log.segment.bytes", segment_bytes.clone()),
             ("offsets.topic.segment.bytes", segment_bytes),
             (
@@ -176,16 +218,10 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
             ),
         ]);
     }
-    let mut endpoints = vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), PORT)];
     if let Some(secure) = plan.secure {
         pairs.extend(secure::broker_settings(secure));
         let protocols = "MQTT_SASL:SASL_PLAINTEXT".to_owned();
         pairs.push(("listener.security.protocol.map", protocols));
-        endpoints.push(Endpoint::new(
-            SASL_LISTENER,
-            &sasl_host(node.into()),
-            SASL_PORT,
-        ));
     }
     if plan.racks {
         pairs.push(("broker.rack", format!("rack{node}")));
@@ -196,14 +232,7 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
         let key = "log.message.timestamp.after.max.ms";
         pairs.push((key, i64::MAX.to_string()));
     }
-    let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));
-    let settings = StaticSettings::parse(pairs, SettingsLimits::TINY);
-    BrokerConfig {
-        settings: settings.expect("the simulation's settings are valid"),
-        endpoints,
-        cluster: (plan.brokers > 1).then(|| cluster(plan)),
-        tail_bytes: plan.tail_bytes,
-    }
+    pairs.into_iter().chain(plan.settings.clone()).collect()
 }
 
 fn cluster(plan: &Plan) -> ClusterConfig {

@@ -277,6 +277,11 @@ pub const SOMETIMES_SEEDS: u64 = 80;
 pub const RARELY: &[&str] = &[
     "mqtt.message-expired",
     "cleaner.map-full",
+    "workload.broker-altered",
+    "workload.expired-consumer-member",
+    "workload.expired-offset",
+    "workload.mapping-altered",
+    "workload.partition-added",
     "fetch.skipped-removed",
     "log.awaits-space",
     "mqtt.connect-awaits-will",

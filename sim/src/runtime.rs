@@ -82,6 +82,8 @@ pub struct MachineState {
     suspends: Arc<Mutex<Vec<Range<Duration>>>>,
     /// The injected wall clock offset, in milliseconds.
     stepped_ms: Arc<AtomicI64>,
+    /// The earlier offsets, each with the time at which it ended.
+    past_steps_ms: Arc<Mutex<Vec<(Duration, i64)>>>,
     /// Set when the faults end. Disables all buggify sites.
     buggify_disabled: Arc<AtomicBool>,
 }
@@ -90,7 +92,26 @@ impl MachineState {
     /// Sets the wall clock to `to` milliseconds ahead of its original time. Returns whether
     /// that changed it.
     pub fn step_wall_ms(&self, to: i64) -> bool {
-        self.stepped_ms.swap(to, Ordering::Relaxed) != to
+        let from = self.stepped_ms.swap(to, Ordering::Relaxed);
+        let mut past = self
+            .past_steps_ms
+            .lock()
+            .expect("reading clocks never panics");
+        past.push((exec::now(), from));
+        from != to
+    }
+
+    /// The least and the greatest injected wall clock offset from `since` on, in milliseconds.
+    pub fn wall_steps_ms(&self, since: Duration) -> (i64, i64) {
+        let current = self.stepped_ms.load(Ordering::Relaxed);
+        let past = self
+            .past_steps_ms
+            .lock()
+            .expect("reading clocks never panics");
+        let past = past.iter().filter(|(until, _)| *until >= since);
+        past.fold((current, current), |(least, most), (_, ms)| {
+            (least.min(*ms), most.max(*ms))
+        })
     }
 
     /// Suspends or resumes the machine's monotonic clock.

@@ -15,11 +15,12 @@ mod write;
 
 use std::time::Duration;
 
+use highwater_metadata::settings::{SettingsLimits, effective_broker_keys};
 use highwater_sim_disk::Tear;
 use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
-use crate::plan::{ExtraClient, Plan, ProducerPlan, SecurePlan, Target, TopicPlan};
+use crate::plan::{Expiring, ExtraClient, Plan, ProducerPlan, SecurePlan, Target, TopicPlan};
 use crate::workload::CODECS;
 
 pub use document::{Document, Key, Value};
@@ -86,6 +87,9 @@ impl Scenario {
         }
         if let Some(settings) = file.table("consumer_group")? {
             consumer_group::configure(&mut plan, &settings)?;
+        }
+        if let Some(settings) = file.table("settings")? {
+            add_settings(&mut plan, &settings)?;
         }
         plan.secure = file.table("secure")?.map(|it| secure(&it)).transpose()?;
         for step in file.tables("at")? {
@@ -255,6 +259,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         }
         "consumer" => plan.consumers += count()? as u16,
         "mqtt" => mqtt::add_clients(plan, client)?,
+        "vanishing" => add_vanishing_clients(plan, client)?,
         "commits" => plan.commits = true,
         "group" => plan.members += count()? as u16,
         consumer_group::CLIENT => consumer_group::add_members(plan, client)?,
@@ -279,6 +284,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "latency",
                 "reassign",
                 "alter-min-isr",
+                "vanishing",
             ];
             let extra = ExtraClient::ALL.map(ExtraClient::kind);
             let kinds = [&kinds[..], &keyed::CLIENTS, &extra].concat();
@@ -286,6 +292,28 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
         }
     }
     client.done()
+}
+
+/// Parses the table `settings`.
+fn add_settings(plan: &mut Plan, fields: &Fields<'_>) -> Result<(), String> {
+    for key in effective_broker_keys() {
+        if let Some(value) = fields.text(key.name)? {
+            key.check(&value, SettingsLimits::TINY)
+                .map_err(|error| error.to_string())?;
+            plan.settings.insert(key.name, value);
+        }
+    }
+    fields.done()
+}
+
+fn add_vanishing_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
+    let names = Vec::from_iter(Expiring::ALL.iter().map(|kind| kind.name()));
+    for name in client.texts("leaves")? {
+        let at = names.iter().position(|known| *known == name);
+        let at = at.ok_or_else(|| fields::unknown("leaves", &name, &names))?;
+        plan.clients.vanishing.insert(Expiring::ALL[at]);
+    }
+    Ok(())
 }
 
 /// Parses the table `secure`.

@@ -31,7 +31,7 @@ use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::node::Node;
-use crate::plan::Plan;
+use crate::plan::{Expiring, Plan};
 use crate::runtime::SimRuntime;
 use crate::workload::{Phase, Workload};
 use crate::world::SimCluster;
@@ -279,7 +279,9 @@ impl Checkers {
 /// Whether the log cleaner rewrites `topic`, so that its replicas may hold different batches.
 pub fn is_compacted(plan: &Plan, topic: &str) -> bool {
     let place = plan.place(topic, 0);
-    topic.starts_with("__") || place.is_some_and(|place| plan.topic(place).compaction.is_some())
+    topic.starts_with("__")
+        || Expiring::COMPACTED.iter().any(|it| it.topic() == topic)
+        || place.is_some_and(|place| plan.topic(place).compaction.is_some())
 }
 
 /// Whether `place` must retain the records that it commits now.

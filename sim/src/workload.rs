@@ -8,6 +8,7 @@ mod consumer;
 mod consumer_group;
 mod delete_records;
 mod deposed;
+mod direct;
 mod fence;
 mod finals;
 mod group;
@@ -22,14 +23,17 @@ pub(crate) mod operator;
 mod probe;
 mod producer;
 mod reassignment;
+mod reconfigurer;
 mod records;
 mod recreate;
+pub(crate) mod repeater;
 mod route;
 mod rules;
 pub(crate) mod secure;
 mod session;
 mod single;
 mod static_members;
+mod vanishing;
 mod wire;
 
 use std::cell::{Cell, RefCell};
@@ -192,6 +196,7 @@ impl Workload {
             self.start_extra(*client);
         }
         consumer_group::start(self);
+        vanishing::start(self);
         mqtt::start(self);
         keyed::start(self);
     }
@@ -204,6 +209,8 @@ impl Workload {
             ExtraClient::IdleMember => self.spawn(name, idle_member::run(workload)),
             ExtraClient::StaticMembers => self.spawn(name, static_members::run(workload)),
             ExtraClient::Inspector => self.spawn(name, inspector::run(workload)),
+            ExtraClient::Reconfigurer => self.spawn(name, reconfigurer::run(workload)),
+            ExtraClient::Repeater => self.spawn(name, repeater::run(workload)),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod budget;
 mod changes;
+mod clocks;
 mod health;
 mod storage;
 
@@ -36,7 +37,7 @@ pub const CLIENTS: u8 = 100;
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The topic of the transaction coordinators.
-const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The topic of the MQTT session coordinators.
 pub const SESSIONS_TOPIC: &str = "__mqtt_sessions";

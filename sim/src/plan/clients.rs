@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use highwater_sim_disk::{chance, stream};
 use kafka_protocol::messages::ApiKey;
 
-use super::{Action, ConsumerGroupPlan, MessageFault, MessageKind, Plan, pick};
+use super::{Action, ConsumerGroupPlan, Expiring, MessageFault, MessageKind, Plan, pick};
 
 /// A client that has no settings and exists at most once in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,16 +20,22 @@ pub enum ExtraClient {
     StaticMembers,
     /// An admin client that sends the APIs that no other client sends.
     Inspector,
+    /// An admin client that changes settings, mapping rules and partition counts.
+    Reconfigurer,
+    /// A producer and an MQTT client that repeat their payloads.
+    Repeater,
 }
 
 impl ExtraClient {
     /// Every client.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 7] = [
         Self::AcksZero,
         Self::MinBytes,
         Self::IdleMember,
         Self::StaticMembers,
         Self::Inspector,
+        Self::Reconfigurer,
+        Self::Repeater,
     ];
 
     /// The client's `kind` in a scenario file.
@@ -40,6 +46,8 @@ impl ExtraClient {
             Self::IdleMember => "idle-member",
             Self::StaticMembers => "static-members",
             Self::Inspector => "inspector",
+            Self::Reconfigurer => "reconfigurer",
+            Self::Repeater => "repeater",
         }
     }
 
@@ -54,6 +62,8 @@ impl ExtraClient {
 pub struct ClientsPlan {
     /// The additional clients.
     pub extra: BTreeSet<ExtraClient>,
+    /// What clients that vanish for good leave behind.
+    pub vanishing: BTreeSet<Expiring>,
     /// Whether group, offset and metadata requests use the newest version that the broker serves.
     pub newest_versions: bool,
     /// Whether consumers send `last_fetched_epoch`, where the Fetch version has it (KIP-595).
@@ -69,13 +79,19 @@ impl Plan {
     /// Draws the optional behaviour of the clients. The faults must have been drawn.
     pub(super) fn add_client_behaviour(&mut self) {
         let rng = &mut stream(self.seed, "plan.clients");
-        let extra = ExtraClient::ALL.into_iter();
+        let extra = ExtraClient::ALL
+            .into_iter()
+            .filter(|it| *it != ExtraClient::Repeater);
         self.clients = ClientsPlan {
             extra: extra.filter(|_| chance(rng, EXTRA_PERMILLE)).collect(),
             newest_versions: chance(rng, 500),
             last_fetched_epoch: chance(rng, 700),
-            consumer_group: None,
+            ..ClientsPlan::default()
         };
+        // Mapping rules and partition counts change only under the repeater's load.
+        if self.clients.extra.contains(&ExtraClient::Reconfigurer) && chance(rng, 500) {
+            self.clients.extra.insert(ExtraClient::Repeater);
+        }
         if self.duplicates_requests(ApiKey::Produce) {
             // A broker cannot deduplicate the batches of a producer that is not idempotent.
             self.clients.extra.remove(&ExtraClient::AcksZero);

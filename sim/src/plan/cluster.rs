@@ -83,12 +83,6 @@ impl Plan {
             && chance(&mut stream(seed, "plan.minority"), 200);
         plan.any_segment = true;
         plan.add_rare();
-        if families.contains(&"clock") || plan.steps_clocks() {
-            // A broker whose clock jumps ahead would delete recent records under `retention.ms`.
-            plan.topics
-                .iter_mut()
-                .for_each(|topic| topic.retention_ms = None);
-        }
         plan
     }
 

@@ -87,6 +87,7 @@ impl Plan {
             ),
             (mqtt + subscribers, "MQTT client"),
             (self.secure.map_or(0, |it| it.client_count()), "SASL client"),
+            (self.clients.vanishing.len(), "vanishing client"),
             (admins.into_iter().map(usize::from).sum(), "admin client"),
         ];
         let extra = self.clients.extra.iter().map(|client| match client {
@@ -95,6 +96,8 @@ impl Plan {
             ExtraClient::IdleMember => (1, "idle group member"),
             ExtraClient::StaticMembers => (2, "static group member"),
             ExtraClient::Inspector => (1, "inspector"),
+            ExtraClient::Reconfigurer => (1, "reconfigurer"),
+            ExtraClient::Repeater => (2, "repeater"),
         });
         let counts = counts.into_iter().chain(extra);
         counts.filter(|(count, _)| *count > 0)

@@ -134,13 +134,10 @@ impl Plan {
         let count = pick(rng, 1, 2).max(2 * u64::from(subscribers)) as u16;
         let topic = |nth| match nth {
             1 if subscribers > 0 => (MQTT_TOPIC, self.draw_keyed_topic(rng)),
-            0 => (
-                KEYED_TOPIC,
-                self.draw_keyed_topic(rng).with_compaction(self, rng),
-            ),
+            0 => (KEYED_TOPIC, self.draw_keyed_topic(rng).with_compaction(rng)),
             _ => {
-                let topic = self.draw_keyed_topic(rng).with_compaction(self, rng);
-                (KEYED_TOPIC + nth, topic.with_deletion(self, rng))
+                let topic = self.draw_keyed_topic(rng).with_compaction(rng);
+                (KEYED_TOPIC + nth, topic.with_deletion(rng))
             }
         };
         let topics: Vec<_> = (0..count).map(topic).collect();
@@ -220,9 +217,8 @@ impl Plan {
 }
 
 impl TopicPlan {
-    fn with_compaction(self, plan: &Plan, rng: &mut ChaCha8Rng) -> Self {
-        // After its clock has jumped back, a broker would not compact for hours.
-        let has_lag = chance(rng, 200) && !plan.steps_clocks();
+    fn with_compaction(self, rng: &mut ChaCha8Rng) -> Self {
+        let has_lag = chance(rng, 200);
         let compaction = CompactionPlan {
             delete_retention: pick_ms(rng, 200, 4_000),
             lag_min: pick_ms(rng, 100, 2_000) * u32::from(has_lag),
@@ -234,8 +230,8 @@ impl TopicPlan {
         }
     }
 
-    fn with_deletion(self, plan: &Plan, rng: &mut ChaCha8Rng) -> Self {
-        let expires = chance(rng, 200) && !plan.steps_clocks();
+    fn with_deletion(self, rng: &mut ChaCha8Rng) -> Self {
+        let expires = chance(rng, 200);
         Self {
             durability: match chance(rng, 150) {
                 true => Durability::Replicated,

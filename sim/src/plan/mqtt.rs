@@ -120,10 +120,6 @@ impl Plan {
         if self.brokers > 1 {
             topic.replicate(self.brokers, rng);
         }
-        if self.steps_clocks() {
-            // As for the other topics: a clock that jumps ahead would delete recent records.
-            topic.retention_ms = None;
-        }
         let count = pick(rng, 2, 5);
         let client = |number| MqttClientPlan::draw(number, rng);
         let mut clients: Vec<_> = (0..count).map(client).collect();

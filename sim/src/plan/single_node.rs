@@ -47,6 +47,7 @@ impl Plan {
             mqtt: None,
             keyed: None,
             secure: None,
+            settings: Default::default(),
             compression: Default::default(),
             producers,
             consumers: pick(rng, 1, 2) as u16,

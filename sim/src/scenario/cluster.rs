@@ -52,6 +52,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
         mqtt: None,
         keyed: None,
         secure: None,
+        settings: Default::default(),
         compression: CompressionPlan {
             segments: choice("segment_compression", &CompressionPlan::SEGMENTS)?,
             delay: time("segment_compression_delay", 0)?,

@@ -106,6 +106,10 @@ impl fmt::Display for Document {
             }
             for (name, value) in entries {
                 match value {
+                    // The dots in the name of a setting do not nest tables.
+                    Value::Toml(text) if *header == "[settings]" => {
+                        writeln!(f, "{name:?} = {text}")?
+                    }
                     Value::Toml(text) => writeln!(f, "{name} = {text}")?,
                     // `Debug` is exact, but scenario files have no units below a millisecond.
                     Value::Time(time) if time.as_millis() > 0 => {

@@ -41,9 +41,21 @@ impl Document {
         }
         tables.extend(plan.keyed.iter().map(keyed_settings));
         tables.extend(plan.secure.map(secure));
+        let settings = plan.settings.iter();
+        tables.push(
+            settings.fold(Table::new("[settings]"), |table, (key, value)| {
+                table.text(key, value)
+            }),
+        );
         tables.extend(further_topics(plan));
         tables.extend(plan.producers.iter().map(producer));
         tables.extend(other_clients(plan));
+        let leaves = plan
+            .clients
+            .vanishing
+            .iter()
+            .map(|kind| format!("[{:?}]", kind.name()));
+        tables.extend(leaves.map(|kind| client("vanishing").plain("leaves", kind)));
         let group = plan.clients.consumer_group.iter();
         tables.extend(group.flat_map(consumer_group::tables));
         let mqtt_clients = plan.mqtt.iter().flat_map(|mqtt| &mqtt.clients);

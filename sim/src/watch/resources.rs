@@ -34,6 +34,7 @@ impl Limits {
             + group.map_or(0, |group| group.members.len())
             + usize::from(plan.consumers + plan.members)
             + plan.clients.extra.len()
+            + plan.clients.vanishing.len()
             + plan.mqtt.as_ref().map_or(0, |mqtt| mqtt.clients.len())
             + plan
                 .keyed

@@ -1,12 +1,14 @@
 //! No early deletion: each advance of a leader's log start offset is justified by a DeleteRecords
 //! request, by `retention.bytes` or by `retention.ms`. Source: kafka rules 92 and 93.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::Replica;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{EPOCH_MS, Failure, Outcome, TopicPartition};
+use crate::plan::Target;
 use crate::workload::Workload;
 
 /// What may be deleted from each partition.
@@ -17,6 +19,8 @@ pub struct Retention(BTreeMap<TopicPartition, Deletable>);
 struct Deletable {
     /// The highest log start offset that is justified so far.
     start_max: i64,
+    /// The brokers that have led the partition, by whose wall clocks `retention.ms` is measured.
+    leaders: BTreeSet<u8>,
     /// The highest observed high watermark.
     committed_end: i64,
     /// The greatest observed size of each segment, by start offset. Truncations and compaction only
@@ -59,6 +63,9 @@ impl Retention {
     pub fn check(&mut self, workload: &Workload, place: TopicPartition) -> Result<(), Failure> {
         let deletable = self.0.entry(place).or_default();
         let retention_bytes = workload.plan.topic(place).retention_bytes;
+        deletable
+            .leaders
+            .extend(workload.cluster.resolve(Target::Leader(place)));
         // Followers adopt their leader's log start offset.
         let mut highest = (0, 0);
         Replica::for_each(&workload.cluster, place, |replica| {
@@ -74,6 +81,7 @@ impl Retention {
                 });
             }
             if replica.leader.is_some() {
+                deletable.leaders.insert(replica.node.number());
                 highest = highest.max((replica.offsets.start as i64, replica.node.number()));
             }
         });
@@ -128,7 +136,18 @@ impl Deletable {
             return size.or(Some(format!("deletion was requested up to offset {from}")));
         };
         let now_ms = EPOCH_MS + exec::now().as_millis() as i64;
-        let (behind_ms, ahead_ms) = workload.plan.clock_errors_ms();
+        let cluster = &workload.cluster;
+        let errors = |node: u8| cluster.wall_clock_errors_ms(node, Duration::ZERO);
+        let ahead_ms = self
+            .leaders
+            .iter()
+            .map(|node| errors(*node).1)
+            .max()
+            .expect("a leader has deleted");
+        // Any broker may have given an MQTT message its timestamp.
+        let behind_ms = (1..=workload.plan.brokers)
+            .map(|node| -errors(node).0)
+            .fold(0, i64::max);
         let is_young = |timestamp: i64| timestamp + retention_ms as i64 > now_ms + ahead_ms;
         let size = size.map_or(String::new(), |size| format!(", and {size}"));
         let Some((timestamp, offset)) = newest_record(workload, place, from..start) else {
@@ -166,7 +185,7 @@ fn newest_record(
     offsets: std::ops::Range<i64>,
 ) -> Option<(i64, i64)> {
     let history = workload.history.borrow();
-    let at = |time: std::time::Duration| EPOCH_MS + time.as_millis() as i64;
+    let at = |time: Duration| EPOCH_MS + time.as_millis() as i64;
     // A failover may lose an acks=1 record, and give its offset to another.
     let sent = history.sent.get(&place).into_iter().flatten();
     let sent = sent.filter(|sent| {

@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
-use super::{Phase, Workload, is_retriable};
+use super::{Phase, Workload, is_retriable, repeater, vanishing};
 use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
@@ -19,7 +19,7 @@ use crate::history::{
     CONSUMER_GROUP_TOPIC, Failure, Outcome, TopicChange, TopicRequest, topic_name,
 };
 use crate::mutant::Mutant;
-use crate::plan::Durability;
+use crate::plan::{Durability, Plan};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -70,8 +70,12 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
         let configs = vec![("durability", "fsync".to_owned())];
         topics.push((CONSUMER_GROUP_TOPIC, shape, configs));
     }
-    for (number, shape, configs) in topics {
-        let name = topic_name(number);
+    let topics = topics
+        .into_iter()
+        .map(|(number, shape, configs)| (topic_name(number), shape, configs));
+    let own = client_topics(&workload.plan)
+        .map(|(name, configs)| (name.to_owned(), (1, workload.replication()), configs));
+    for (name, shape, configs) in topics.chain(own) {
         loop {
             let reported = create(&mut route, &name, shape, &configs).await;
             match reported {
@@ -90,6 +94,15 @@ pub(super) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// The topics of the vanishing clients and of the repeater, with their settings.
+fn client_topics(plan: &Plan) -> impl Iterator<Item = (&str, Vec<(&'static str, String)>)> {
+    let kinds = plan.clients.vanishing.iter();
+    let expiring =
+        kinds.filter_map(|kind| Some((kind.topic(), vanishing::topic_settings(plan, *kind)?)));
+    let repeated = repeater::TOPICS.into_iter().filter(|_| plan.has_repeater());
+    expiring.chain(repeated.map(|name| (name, Vec::new())))
 }
 
 /// Creates and deletes topics until the faults are over.

@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Groups without members, one for each partition of the offsets topic.
-const GROUPS: [&str; 2] = ["stale-0", "stale-1"];
+const GROUPS: [&str; 3] = ["stale-0", "stale-1", "stale-2"];
 
 /// A timestamp that no record has reached.
 const FAR_FUTURE: i64 = i64::MAX / 2;

@@ -424,7 +424,8 @@ impl Router {
         }
     }
 
-    async fn find_coordinator(&mut self, of: Coordinator) -> Result<u8, ClientError> {
+    /// Sends FindCoordinator, whether or not the coordinator `of` is known.
+    pub async fn find_coordinator(&mut self, of: Coordinator) -> Result<u8, ClientError> {
         let version = self.version::<FindCoordinatorRequest>(3);
         let key = StrBytes::from_static_str(of.key());
         let request = FindCoordinatorRequest::default()

@@ -19,7 +19,9 @@ use crate::exec;
 use crate::history::{Failure, topic_name};
 use crate::plan::Durability;
 
-const TOPIC: i8 = 2;
+/// Resource types.
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
 
 /// Changes `min.insync.replicas` until the faults end, then restores it.
 ///
@@ -84,15 +86,28 @@ pub(super) async fn alter(
     key: &'static str,
     value: String,
 ) -> Result<i16, ClientError> {
+    alter_resource(route, (TOPIC, topic), key, Some(value)).await
+}
+
+/// Sets or deletes `key` of the resource with this type and name, and returns the error code.
+pub(super) async fn alter_resource(
+    route: &mut Router,
+    (kind, name): (i8, &str),
+    key: &'static str,
+    value: Option<String>,
+) -> Result<i16, ClientError> {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))
-        .with_config_operation(0)
-        .with_value(Some(StrBytes::from_string(value)));
+        .with_config_operation(value.is_none().into())
+        .with_value(value.map(StrBytes::from_string));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC)
-        .with_resource_name(StrBytes::from_string(topic.to_owned()))
+        .with_resource_type(kind)
+        .with_resource_name(StrBytes::from_string(name.to_owned()))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = route.call_any(0, &request).await?;
+    let response = match name.parse() {
+        Ok(node) if kind == BROKER => route.call(node, 0, &request).await?,
+        _ => route.call_any(0, &request).await?,
+    };
     Ok(response.responses.first().map_or(-1, |one| one.error_code))
 }

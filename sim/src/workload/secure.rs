@@ -67,17 +67,18 @@ const BACKOFF: Duration = Duration::from_millis(200);
 pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
     let users = User::ALL.map(|user| format!("{user}={}", user.credential(0).to_text()));
     let reauthentication_ms = plan.reauthentication.unwrap_or_default().as_millis();
-    let mut settings = vec![
+    vec![
         ("authorizer.enable", "true".to_owned()),
         ("super.users", "User:ANONYMOUS".to_owned()),
         ("sasl.initial.users", users.join(",")),
         ("connections.max.reauth.ms", reauthentication_ms.to_string()),
         ("quota.window.num", metered::WINDOW_COUNT.to_string()),
-    ];
-    if plan.mqtt {
-        settings.push(("mqtt.mapping.rules", format!("$tenants/# -> {MQTT_TOPIC}")));
-    }
-    settings
+    ]
+}
+
+/// The mapping rule for the tenants' MQTT messages.
+pub(crate) fn mapping_rule() -> String {
+    format!("$tenants/# -> {MQTT_TOPIC}")
 }
 
 /// The workload of one run.

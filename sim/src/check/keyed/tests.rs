@@ -53,8 +53,7 @@ fn violated(mut history: KeyedHistory, fetches: &[(u64, &[i64])]) -> Option<Stri
         records: offsets.iter().map(|at| (*at, *at as usize)).collect(),
     });
     history.fetches = fetches.collect();
-    let failure =
-        fetches::check(&plan, &Default::default(), &Committed::of(&history), PLACE).err()?;
+    let failure = fetches::check(&plan, &Committed::of(&history), PLACE).err()?;
     failure.property.split(':').next().map(str::to_owned)
 }
 

@@ -183,7 +183,13 @@ impl<'a> RetainedTopic<'a> {
     /// Whether the only subscription that matches the topic got a message as retained and as live.
     fn is_also_live(&self, retained: &[(usize, &Delivery)]) -> bool {
         retained.iter().any(|(_, delivery)| {
-            let name = self.history.mqtt.messages[delivery.message].topic;
+            let Message {
+                topic: name, place, ..
+            } = self.history.mqtt.messages[delivery.message];
+            // The retained copy outlives a lost record, which its publisher may then send again.
+            if !is_exact(self.history, place) {
+                return false;
+            }
             let subscriptions = self.session.subscriptions.iter();
             let mut all = self.session.deliveries.iter();
             // A repeated SUBSCRIBE asks for the retained message again.

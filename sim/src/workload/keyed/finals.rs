@@ -97,7 +97,9 @@ fn uncompacted(workload: &Workload) -> Option<String> {
     let cluster = &workload.cluster;
     for place in plan_of(workload).partitions() {
         let compaction = workload.plan.topic(place).compaction;
-        if compaction.is_none_or(|compaction| compaction.dirty_percent > 0) {
+        // After its clock has stepped back, a broker waits for hours for `min.compaction.lag.ms`.
+        let may_wait = |lag: Duration| !lag.is_zero() && workload.plan.steps_clocks();
+        if compaction.is_none_or(|it| it.dirty_percent > 0 || may_wait(it.lag_min)) {
             continue;
         }
         let mut replicas = Vec::new();

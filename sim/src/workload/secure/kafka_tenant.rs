@@ -180,6 +180,10 @@ impl KafkaTenant {
             return Ok(true);
         };
         if exec::now() < since + lifetime * 3 / 4 {
+            if chance(&mut self.rng, 200) {
+                self.expect_open(connection, since..since + lifetime * 3 / 4)
+                    .await?;
+            }
             return Ok(true);
         }
         if chance(&mut self.rng, 200) {
@@ -210,6 +214,26 @@ impl KafkaTenant {
             workload.marks.add("workload.reauthenticated");
         }
         Ok(is_accepted)
+    }
+
+    /// Sends a request, for which only a fault may close the connection while the login is `valid`.
+    async fn expect_open(
+        &self,
+        connection: &mut Connection,
+        valid: std::ops::Range<Duration>,
+    ) -> Result<(), ClientError> {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let result = connection.call(&request).await.map(drop);
+        let workload = &self.checker.workload;
+        let last_fault = workload.faults.last_active(&workload.cluster, |_| true);
+        // A fault just before may have delayed the response to the login.
+        let is_healthy = last_fault.is_none_or(|at| at + (valid.end - valid.start) < valid.start);
+        if result == Err(ClientError::Closed) && is_healthy && exec::now() < valid.end {
+            let property = "no early expiry: a login is valid for connections.max.reauth.ms";
+            let detail = format!("broker {} disconnected {}", connection.node, self.name);
+            self.checker.fail(property, detail, valid.start);
+        }
+        result
     }
 
     /// Sends a request to which the broker must not respond.

@@ -1,0 +1,95 @@
+//! How the swarm varies each broker, topic and group setting that has an effect.
+
+mod table;
+
+use highwater_sim_disk::{chance, stream};
+
+use super::{Plan, pick};
+
+pub use table::{BROKER_SETTINGS, TOPIC_SETTINGS};
+
+/// How the swarm chooses the value of a setting.
+#[derive(Clone, Copy, Debug)]
+pub enum Draw {
+    /// One of these values or the default, and it changes under load if the setting is dynamic.
+    OneOf(&'static [&'static str]),
+    /// Like `OneOf`, but only on the repeater's topics: the checks of other topics depend on it.
+    ForRepeater(&'static [&'static str]),
+    /// The value follows from the topics, clients and timeouts of the plan.
+    Planned,
+    /// The value is never varied, for this reason.
+    Not(&'static str),
+}
+
+/// The names of settings, separated by whitespace, and how their values are chosen.
+pub type SettingsRow = (&'static str, Draw);
+
+/// Each setting of `table`, with how its value is chosen.
+pub fn settings_of(table: &[SettingsRow]) -> impl Iterator<Item = (&'static str, Draw)> {
+    let rows = table.iter();
+    rows.flat_map(|(names, draw)| names.split_whitespace().map(|name| (name, *draw)))
+}
+
+impl Plan {
+    /// Draws the broker settings that no other part of the plan determines.
+    pub(super) fn add_settings(&mut self) {
+        let rng = &mut stream(self.seed, "plan.settings");
+        let permille = [0, 100, 400][pick(rng, 0, 2) as usize];
+        for (name, draw) in settings_of(BROKER_SETTINGS) {
+            if let Draw::OneOf(values) = draw
+                && chance(rng, permille)
+            {
+                let value = values[pick(rng, 0, values.len() as u64 - 1) as usize];
+                self.settings.insert(name, value.to_owned());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use highwater_metadata::settings::{
+        GROUP_KEYS, Key, SettingsLimits, Support, effective_broker_keys, topic_keys,
+    };
+
+    use super::*;
+    use crate::plan::CLUSTER_SEEDS;
+
+    fn assert_lists(table: &[SettingsRow], keys: impl Iterator<Item = &'static Key>) {
+        let mut unlisted = Vec::from_iter(keys.filter(|key| key.support == Support::Full));
+        for (name, draw) in settings_of(table) {
+            let at = unlisted.iter().position(|key| key.name == name);
+            let key =
+                unlisted.remove(at.unwrap_or_else(|| panic!("{name} is unknown or repeated")));
+            if let Draw::OneOf(values) | Draw::ForRepeater(values) = draw {
+                for value in values {
+                    key.check(value, SettingsLimits::TINY).expect("it is valid");
+                }
+            }
+        }
+        let unlisted = Vec::from_iter(unlisted.iter().map(|key| key.name));
+        assert!(
+            unlisted.is_empty(),
+            "add to sim/src/plan/settings/table.rs: {unlisted:?}"
+        );
+    }
+
+    #[test]
+    fn every_setting_is_drawn_or_listed_with_a_reason() {
+        assert_lists(BROKER_SETTINGS, effective_broker_keys());
+        assert_lists(TOPIC_SETTINGS, topic_keys().chain(GROUP_KEYS));
+    }
+
+    #[test]
+    fn a_broker_setting_varies_between_seeds_unless_it_is_listed_as_not_drawn() {
+        let seeds = (0..100).chain(CLUSTER_SEEDS..CLUSTER_SEEDS + 100);
+        let all = Vec::from_iter(seeds.map(|seed| crate::process::settings(&Plan::draw(seed), 1)));
+        let constant = settings_of(BROKER_SETTINGS).filter(|(name, draw)| {
+            let values = BTreeSet::from_iter(all.iter().map(|settings| settings.get(name)));
+            values.len() == 1 && !matches!(draw, Draw::Not(_))
+        });
+        assert_eq!(Vec::from_iter(constant.map(|(name, _)| name)), [""; 0]);
+    }
+}

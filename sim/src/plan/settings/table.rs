@@ -1,0 +1,179 @@
+//! Every setting that has an effect, with the values that the swarm draws or why it draws none.
+
+use super::Draw::{self, ForRepeater, Not, OneOf, Planned};
+use super::SettingsRow;
+
+const BOOL: Draw = OneOf(&["true", "false"]);
+const INDEX_INTERVAL: Draw = OneOf(&["0", "64", "4096"]);
+const DELETE_DELAY: Draw = OneOf(&["0", "300"]);
+const SEGMENT_MS: Draw = OneOf(&["2000", "6000"]);
+const GZIP_LEVEL: Draw = OneOf(&["1", "9"]);
+const ZSTD_LEVEL: Draw = OneOf(&["-5", "1"]);
+const REJECTS: Draw = Not("it only rejects requests, and the clients treat that as a violation");
+
+/// The broker settings.
+pub const BROKER_SETTINGS: &[SettingsRow] = &[
+    ("auto.leader.rebalance.enable", BOOL),
+    (
+        "leader.imbalance.check.interval.seconds",
+        OneOf(&["2", "7"]),
+    ),
+    ("compression.gzip.level", GZIP_LEVEL),
+    ("compression.zstd.level", ZSTD_LEVEL),
+    ("connection.authentication.timeout.ms", OneOf(&["5000"])),
+    (
+        "connection.failed.authentication.delay.ms",
+        OneOf(&["0", "400"]),
+    ),
+    ("fetch.max.bytes", OneOf(&["65536", "262144"])),
+    (
+        "follower.replication.throttled.rate leader.replication.throttled.rate",
+        OneOf(&["200000", "2000000"]),
+    ),
+    ("group.consumer.assignors", OneOf(&["range,uniform"])),
+    ("group.initial.rebalance.delay.ms", OneOf(&["20", "200"])),
+    ("log.cleaner.max.compaction.lag.ms log.roll.ms", SEGMENT_MS),
+    ("log.cleaner.min.cleanable.ratio", OneOf(&["0", "0.9"])),
+    ("log.cleaner.min.compaction.lag.ms", OneOf(&["300"])),
+    (
+        "log.flush.interval.ms log.flush.offset.checkpoint.interval.ms",
+        OneOf(&["100", "3000"]),
+    ),
+    ("log.index.interval.bytes", INDEX_INTERVAL),
+    ("log.initial.task.delay.ms", OneOf(&["0", "2000"])),
+    ("log.retention.check.interval.ms", OneOf(&["1", "500"])),
+    ("log.scrub.interval.seconds", OneOf(&["1", "3"])),
+    (
+        "log.segment.compression",
+        OneOf(&["none", "producer", "zstd"]),
+    ),
+    ("log.segment.compression.delay.ms", OneOf(&["0", "1000"])),
+    ("log.segment.delete.delay.ms", DELETE_DELAY),
+    (
+        "max.incremental.fetch.session.cache.slots",
+        OneOf(&["0", "1", "3"]),
+    ),
+    ("mqtt.max.inflight.messages", OneOf(&["2", "16", "1024"])),
+    ("mqtt.max.queued.bytes", OneOf(&["1048576"])),
+    (
+        "mqtt.sessions.topic.num.partitions offsets.topic.num.partitions
+         transaction.state.log.num.partitions",
+        OneOf(&["1", "3"]),
+    ),
+    (
+        "mqtt.sessions.topic.segment.bytes log.segment.bytes",
+        OneOf(&["4096", "32768"]),
+    ),
+    ("offsets.commit.timeout.ms", OneOf(&["2000"])),
+    (
+        "peer.compression",
+        OneOf(&["none", "producer", "lz4", "zstd"]),
+    ),
+    (
+        "authorizer.enable broker.heartbeat.interval.ms broker.rack broker.session.timeout.ms
+         connections.max.idle.ms connections.max.reauth.ms default.replication.factor forward_writes
+         group.consumer.heartbeat.interval.ms group.consumer.session.timeout.ms
+         listener.security.protocol.map log.cleaner.backoff.ms log.cleaner.dedupe.buffer.size
+         log.cleaner.delete.retention.ms log.message.timestamp.after.max.ms min.insync.replicas
+         mqtt.mapping.rules offsets.retention.minutes offsets.topic.replication.factor
+         offsets.topic.segment.bytes producer.id.expiration.ms quota.window.num
+         replica.lag.time.max.ms sasl.initial.users super.users transaction.state.log.min.isr
+         transaction.state.log.replication.factor transaction.state.log.segment.bytes
+         transactional.id.expiration.ms",
+        Planned,
+    ),
+    (
+        "compression.type durability log.cleanup.policy log.flush.interval.messages
+         log.message.timestamp.type log.retention.bytes log.retention.hours log.retention.minutes
+         log.retention.ms log.roll.hours num.partitions unclean.leader.election.enable",
+        Not("it is only the default of a value that is drawn for each topic"),
+    ),
+    (
+        "delete.topic.enable group.consumer.max.heartbeat.interval.ms
+         group.consumer.max.session.timeout.ms group.consumer.max.size
+         group.consumer.migration.policy group.consumer.min.heartbeat.interval.ms
+         group.consumer.min.session.timeout.ms group.coordinator.max.bytes
+         group.coordinator.rebalance.protocols group.max.session.timeout.ms group.max.size
+         group.min.session.timeout.ms inflated.batch.bytes.max log.message.timestamp.before.max.ms
+         max.connections max.connections.per.ip max.connections.per.ip.overrides message.max.bytes
+         mqtt.max.filter.levels mqtt.max.packet.bytes mqtt.max.sessions mqtt.max.shared.groups
+         mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
+         sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
+         transaction.max.timeout.ms",
+        REJECTS,
+    ),
+    (
+        "advertised.listeners cluster.nodes cluster.secret.file data_dir insecure internal.listener
+         listeners mqtt.listeners node.id",
+        Not("the simulator assigns the ids, addresses and disks"),
+    ),
+    (
+        "console.mode http.allowed.hosts http.listeners http.metrics.anonymous metrics.detail
+         metrics.max.series mqtt.sys.interval.ms mqtt.websocket.allowed.origins
+         mqtt.websocket.listeners",
+        Not("no simulated client uses HTTP, WebSocket or $SYS"),
+    ),
+    (
+        "sasl.oauthbearer.clock.skew.seconds sasl.oauthbearer.expected.audience
+         sasl.oauthbearer.expected.issuer sasl.oauthbearer.jwks.endpoint.refresh.ms
+         sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.sub.claim.name
+         security.inter.broker.protocol ssl.client.auth ssl.key.location ssl.keystore.location
+         ssl.principal.mapping.rules ssl.truststore.location",
+        Not("TLS and OAUTHBEARER are not simulated"),
+    ),
+    (
+        "allow.everyone.if.no.acl.found auto.create.topics.enable mqtt.client.id.header
+         quota.window.size.seconds",
+        Not("the checkers' models of ACLs, topics, headers and quotas assume one value"),
+    ),
+    (
+        "authorizer.class.name",
+        Not("it is another name for authorizer.enable"),
+    ),
+    (
+        "broker.drained log.cleaner.enable",
+        Not("the checks after the faults need every broker to lead and to compact"),
+    ),
+    (
+        "mqtt.sessions.topic.replication.factor",
+        Not("fewer replicas would rule out storage faults"),
+    ),
+];
+
+/// The topic settings, and the group settings.
+pub const TOPIC_SETTINGS: &[SettingsRow] = &[
+    ("compression.gzip.level", GZIP_LEVEL),
+    ("compression.zstd.level", ZSTD_LEVEL),
+    ("file.delete.delay.ms", DELETE_DELAY),
+    ("flush.ms", OneOf(&["0", "700"])),
+    (
+        "follower.replication.throttled.replicas leader.replication.throttled.replicas",
+        OneOf(&["*", "0:1,0:2"]),
+    ),
+    ("index.interval.bytes", INDEX_INTERVAL),
+    ("max.compaction.lag.ms segment.ms", SEGMENT_MS),
+    ("segment.bytes", OneOf(&["4096", "65536"])),
+    ("segment.compression", OneOf(&["none", "producer", "zstd"])),
+    ("segment.compression.delay.ms", OneOf(&["0", "1000"])),
+    (
+        "compression.type",
+        ForRepeater(&["uncompressed", "gzip", "snappy", "lz4", "zstd"]),
+    ),
+    ("flush.messages", ForRepeater(&["1"])),
+    ("message.timestamp.type", ForRepeater(&["LogAppendTime"])),
+    (
+        "cleanup.policy delete.retention.ms durability min.cleanable.dirty.ratio
+         min.compaction.lag.ms min.insync.replicas retention.bytes retention.ms
+         unclean.leader.election.enable",
+        Planned,
+    ),
+    (
+        "inflated.batch.bytes.max max.message.bytes message.timestamp.after.max.ms
+         message.timestamp.before.max.ms",
+        REJECTS,
+    ),
+    (
+        "consumer.heartbeat.interval.ms consumer.session.timeout.ms",
+        Not("the broker's default is drawn instead"),
+    ),
+];

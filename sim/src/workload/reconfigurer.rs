@@ -1,0 +1,181 @@
+//! An admin client that changes settings, MQTT mapping rules and partition counts under load.
+//!
+//! None of its changes may affect what the other clients check.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_metadata::settings::{Update, broker_key};
+use highwater_sim_disk::{chance, stream};
+use kafka_protocol::messages::CreatePartitionsRequest;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::RngCore;
+
+use super::mqtt::one_of;
+use super::route::Router;
+use super::rules::{BROKER, TOPIC, alter_resource};
+use super::{Phase, Workload, is_retriable, repeater, wire};
+use crate::client::ClientError;
+use crate::exec;
+use crate::history::{CONSUMER_GROUP_TOPIC, Failure, topic_name};
+use crate::plan::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
+
+const NAME: &str = "reconfigurer";
+
+const INVALID_PARTITIONS: i16 = 37;
+const INVALID_REPLICATION_FACTOR: i16 = 38;
+
+/// How many partitions the client adds in a run, at most.
+const ADDED_PARTITIONS_MAX: usize = 3;
+
+struct Reconfigurer {
+    workload: Rc<Workload>,
+    route: Router,
+    rng: ChaCha8Rng,
+    added_partition_count: usize,
+}
+
+/// Makes random changes until the faults end.
+pub(super) async fn run(workload: Rc<Workload>) {
+    let mut client = Reconfigurer {
+        route: Router::new(&workload, NAME),
+        rng: stream(workload.plan.seed, NAME),
+        workload,
+        added_partition_count: 0,
+    };
+    while client.workload.phase.get() == Phase::Faults {
+        let result = match client.rng.next_u64() % 6 {
+            0 => client.add_partition().await,
+            1 => client.alter_mapping().await,
+            2 | 3 => client.alter_broker().await,
+            _ => client.alter_topic().await,
+        };
+        if let Err(error) = result {
+            client.workload.log_error(NAME, &error);
+        }
+        exec::sleep(Duration::from_millis(50 + client.rng.next_u64() % 700)).await;
+    }
+}
+
+impl Reconfigurer {
+    async fn alter_broker(&mut self) -> Result<(), ClientError> {
+        let is_dynamic = |name| broker_key(name).is_ok_and(|key| key.update == Update::Dynamic);
+        let settings = settings_of(BROKER_SETTINGS).filter_map(|(name, draw)| match draw {
+            Draw::OneOf(values) if is_dynamic(name) => Some((name, values)),
+            _ => None,
+        });
+        let setting = self.draw_setting(&Vec::from_iter(settings));
+        // The empty name stands for all brokers.
+        let node = 1 + self.rng.next_u64() % u64::from(self.workload.plan.brokers);
+        let name = chance(&mut self.rng, 500).then(|| node.to_string());
+        self.alter(
+            (BROKER, &name.unwrap_or_default()),
+            setting,
+            "workload.broker-altered",
+        )
+        .await
+    }
+
+    async fn alter_topic(&mut self) -> Result<(), ClientError> {
+        let planned = self
+            .workload
+            .plan
+            .all_topics()
+            .map(|(it, _)| topic_name(it));
+        let topic = self
+            .draw_topic(planned.collect())
+            .expect("a plan has a topic");
+        let settings = settings_of(TOPIC_SETTINGS).filter_map(|(name, draw)| match draw {
+            Draw::OneOf(values) => Some((name, values)),
+            Draw::ForRepeater(values) if repeater::TOPICS.contains(&&*topic) => {
+                Some((name, values))
+            }
+            _ => None,
+        });
+        let setting = self.draw_setting(&Vec::from_iter(settings));
+        self.alter((TOPIC, &topic), setting, "workload.topic-altered")
+            .await
+    }
+
+    async fn alter_mapping(&mut self) -> Result<(), ClientError> {
+        let plan = &self.workload.plan;
+        if !plan.has_repeater() {
+            return Ok(());
+        }
+        let rules = crate::process::mapping_rules(plan, one_of(&mut self.rng, &repeater::RULES));
+        self.alter(
+            (BROKER, ""),
+            ("mqtt.mapping.rules", Some(rules)),
+            "workload.mapping-altered",
+        )
+        .await
+    }
+
+    async fn add_partition(&mut self) -> Result<(), ClientError> {
+        let group = self.workload.plan.clients.consumer_group.iter();
+        let topic = self.draw_topic(group.map(|_| topic_name(CONSUMER_GROUP_TOPIC)).collect());
+        let Some(name) = topic.filter(|_| self.added_partition_count < ADDED_PARTITIONS_MAX) else {
+            return Ok(());
+        };
+        let count = super::direct::partition_count(&self.workload, &name) + 1;
+        let topic = CreatePartitionsTopic::default()
+            .with_name(wire::topic(&name))
+            .with_count(count)
+            .with_assignments(None);
+        let request = CreatePartitionsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(2_000);
+        let response = self.route.call_any(3, &request).await?;
+        let code = wire::only("CreatePartitions", &response.results)?.error_code;
+        self.added_partition_count += usize::from(code == 0);
+        // An earlier request took effect late, or too few brokers are up.
+        if ![INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR].contains(&code) {
+            self.check(
+                &format!("{name} to {count} partitions"),
+                code,
+                "workload.partition-added",
+            );
+        }
+        Ok(())
+    }
+
+    /// Draws one of `topics` and of the repeater's.
+    fn draw_topic(&mut self, mut topics: Vec<String>) -> Option<String> {
+        if self.workload.plan.has_repeater() {
+            topics.extend(repeater::TOPICS.map(str::to_owned));
+        }
+        let at = (self.rng.next_u64() as usize).checked_rem(topics.len())?;
+        Some(topics.swap_remove(at))
+    }
+
+    /// Draws a key and its new value; `None` removes the override.
+    fn draw_setting(&mut self, all: &[(&'static str, &[&str])]) -> (&'static str, Option<String>) {
+        let (key, values) = one_of(&mut self.rng, all);
+        let value = one_of(&mut self.rng, values).to_owned();
+        (key, chance(&mut self.rng, 800).then_some(value))
+    }
+
+    async fn alter(
+        &mut self,
+        resource: (i8, &str),
+        (key, value): (&'static str, Option<String>),
+        event: &'static str,
+    ) -> Result<(), ClientError> {
+        let what = format!("{key} of {:?} to {value:?}", resource.1);
+        let code = alter_resource(&mut self.route, resource, key, value).await?;
+        self.check(&what, code, event);
+        Ok(())
+    }
+
+    fn check(&self, what: &str, code: i16, event: &'static str) {
+        let what = format!("change of {what}: error {code}");
+        self.route.log(what.clone());
+        if code == 0 {
+            self.workload.marks.add(event);
+        } else if !is_retriable(code) {
+            let property = "error codes: a valid change gets only retriable errors";
+            self.workload.fail(Failure::safety(property, what));
+        }
+    }
+}
