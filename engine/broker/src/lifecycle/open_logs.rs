@@ -120,7 +120,9 @@ impl<R: Runtime> Broker<R> {
                 if found.no_space {
                     partition.await_space();
                 }
-                partition.record_loss(&found);
+                if !runtime.planted_bug("bug.lost-head-unreported") {
+                    partition.record_loss(&found);
+                }
                 partition.apply_partition_state(&topic.partitions[index]);
                 Some(partition)
             }
