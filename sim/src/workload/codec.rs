@@ -48,6 +48,19 @@ pub(crate) fn decompress(packed: &[u8], codec: Compression) -> Result<Vec<u8>, E
         Compression::Gzip => {
             flate2::read::GzDecoder::new(packed).read_to_end(&mut raw)?;
         }
+        // The framing of snappy-java, in which a broker compresses: a header, then blocks.
+        Compression::Snappy if packed.starts_with(b"\x82SNAPPY\0") => {
+            let truncated = || Error::other("a Snappy frame is truncated");
+            let mut blocks = packed.get(16..).ok_or_else(truncated)?;
+            while !blocks.is_empty() {
+                let (len, rest) = blocks.split_first_chunk().ok_or_else(truncated)?;
+                let (block, rest) = rest
+                    .split_at_checked(u32::from_be_bytes(*len) as usize)
+                    .ok_or_else(truncated)?;
+                raw.extend(decompress(block, codec)?);
+                blocks = rest;
+            }
+        }
         Compression::Snappy => {
             raw = snap::raw::Decoder::new()
                 .decompress_vec(packed)

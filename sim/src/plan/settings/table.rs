@@ -152,7 +152,8 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
     ),
     ("index.interval.bytes", INDEX_INTERVAL),
     ("max.compaction.lag.ms segment.ms", SEGMENT_MS),
-    ("segment.bytes", OneOf(&["4096", "65536"])),
+    // A segment must hold the largest batch of any producer.
+    ("segment.bytes", OneOf(&["65536", "262144"])),
     ("segment.compression", OneOf(&["none", "producer", "zstd"])),
     ("segment.compression.delay.ms", OneOf(&["0", "1000"])),
     (
