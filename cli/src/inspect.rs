@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use highwater_kafka_log::{Fault, FaultClass, FaultKind};
 use highwater_log::{self as log, stored_crc_seed};
+use highwater_real_runtime::disk::{OpenError, RealDisk};
 use highwater_record::{BatchKind, Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{Offset, Position};
-
-use highwater_real_runtime::disk::{OpenError, RealDisk, RealFile};
 
 /// The file name suffix of a segment.
 const SEGMENT_SUFFIX: &str = ".msg";
@@ -65,7 +64,7 @@ impl SegmentFile {
 
 /// The logs in an inspected directory.
 pub struct Logs {
-    disk: RealDisk,
+    disk: Disk,
     segments: Vec<SegmentFile>,
 }
 
@@ -93,7 +92,7 @@ impl Logs {
     /// # Errors
     /// See [`LogsError`].
     pub fn open(dir: &Path) -> Result<Self, LogsError> {
-        let disk = RealDisk::open_read_only(dir)?;
+        let disk = RealDisk::open_read_only(dir).map(Disk::new)?;
         let own = fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
         let own = own
             .file_name()
@@ -117,7 +116,7 @@ impl Logs {
 
     /// The inspected directory, read-only.
     #[must_use]
-    pub fn disk(&self) -> &RealDisk {
+    pub fn disk(&self) -> &Disk {
         &self.disk
     }
 
@@ -149,10 +148,7 @@ impl Logs {
     ///
     /// # Errors
     /// If the file cannot be opened or read.
-    pub fn open_segment(
-        &self,
-        segment: &SegmentFile,
-    ) -> Result<log::SegmentFile<RealFile>, DiskError> {
+    pub fn open_segment(&self, segment: &SegmentFile) -> Result<log::SegmentFile, DiskError> {
         log::SegmentFile::open(&self.disk, &segment.path)
     }
 
@@ -192,7 +188,7 @@ pub fn data_directory_in(dir: &Path) -> Option<PathBuf> {
 }
 
 /// The segments in one directory, by number.
-fn segments_of(disk: &RealDisk, dir: &str, partition: &str) -> Result<Vec<SegmentFile>, DiskError> {
+fn segments_of(disk: &Disk, dir: &str, partition: &str) -> Result<Vec<SegmentFile>, DiskError> {
     let mut numbers = Vec::new();
     for entry in disk.list(dir)? {
         let number = entry
@@ -227,7 +223,7 @@ fn segments_of(disk: &RealDisk, dir: &str, partition: &str) -> Result<Vec<Segmen
     Ok(numbers.into_iter().map(segment).collect())
 }
 
-fn read_header(disk: &RealDisk, path: &str) -> Option<SegmentHeader> {
+fn read_header(disk: &Disk, path: &str) -> Option<SegmentHeader> {
     let (file, mut header) = (
         log::SegmentFile::open(disk, path).ok()?,
         [0; SegmentHeader::LEN],

@@ -12,18 +12,17 @@ use highwater_log::{
     SegmentFile, SegmentVerifier, read_checkpoints, stored_is_compacted, stored_start,
 };
 use highwater_metadata::{MetadataState, read_state};
-use highwater_record::{CrcSeed, SegmentHeader};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
-use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId};
-
 use highwater_real_runtime::disk::{OpenError, RealDisk};
+use highwater_record::{CrcSeed, SegmentHeader};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend};
+use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId};
 
 /// The read buffer size.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The sealed segments that a data directory should have.
 pub struct Sealed {
-    disk: RealDisk,
+    disk: Disk,
     state: Arc<MetadataState>,
     /// The metadata of another broker: see [`Sealed::with_records_of`].
     other: Option<Arc<MetadataState>>,
@@ -34,7 +33,7 @@ pub struct Sealed {
 /// partition's first segment starts after its log start offset, the earlier segments were lost
 /// rather than deleted.
 pub struct LogStarts {
-    disk: RealDisk,
+    disk: Disk,
     checkpoints: BTreeMap<(TopicId, u32), LogCheckpoint>,
 }
 
@@ -85,14 +84,14 @@ impl Sealed {
     /// # Errors
     /// See [`SealedError`].
     pub fn open(dir: &Path) -> Result<Self, SealedError> {
-        Self::over(RealDisk::open_read_only(dir)?, dir)
+        Self::over(RealDisk::open_read_only(dir).map(Disk::new)?, dir)
     }
 
     /// Reads the metadata of the already opened data directory `disk`, whose path is `dir`.
     ///
     /// # Errors
     /// See [`SealedError`].
-    pub fn over(disk: RealDisk, dir: &Path) -> Result<Self, SealedError> {
+    pub fn over(disk: Disk, dir: &Path) -> Result<Self, SealedError> {
         let state = read_state(&disk)?;
         let state = state.ok_or_else(|| SealedError::NoMetadata(dir.to_owned()))?;
         Ok(Self {
@@ -107,7 +106,7 @@ impl Sealed {
     /// be newer. Such a record is used only to replace a corrupt segment, never to declare one
     /// corrupt.
     #[must_use]
-    pub fn with_records_of(mut self, other: &RealDisk) -> Self {
+    pub fn with_records_of(mut self, other: &Disk) -> Self {
         // A copy of a directory may lack its metadata.
         self.other = read_state(other).ok().flatten();
         self
@@ -281,7 +280,7 @@ impl Sealed {
 impl LogStarts {
     /// Reads the log start offsets from `disk`, a data directory or a partition directory.
     #[must_use]
-    pub fn read(disk: &RealDisk) -> Self {
+    pub fn read(disk: &Disk) -> Self {
         // If the checkpoints cannot be read, `partition.meta` is the only source.
         let checkpoints = read_checkpoints(disk).map(|(all, _)| all);
         Self {
@@ -292,7 +291,7 @@ impl LogStarts {
 
     /// The directory that the offsets are read from.
     #[must_use]
-    pub fn disk(&self) -> &RealDisk {
+    pub fn disk(&self) -> &Disk {
         &self.disk
     }
 
@@ -405,8 +404,8 @@ fn missing_ranges(
 /// # Errors
 /// [`ReplaceError`]; the old file is still in place.
 pub async fn copy(
-    from: &RealDisk,
-    to: &RealDisk,
+    from: &Disk,
+    to: &Disk,
     of: &Compared,
     record: SealedSegment,
 ) -> Result<(), ReplaceError> {

@@ -9,9 +9,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::harness::{Broker, highwater, run_with_input, succeeded};
-use highwater_runtime::Disk;
+use highwater_runtime::DiskBackend;
 use tempfile::TempDir;
+
+use crate::harness::{Broker, highwater, run_with_input, succeeded};
 
 /// The partitions of topic `t`.
 const PARTITIONS: usize = 40;

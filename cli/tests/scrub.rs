@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{failure_of, run, stdout_of, text};
 use highwater_log::{
     DataDir, DataDirOptions, Log, LogConfig, OpenOptions, PackStep, SegmentCompression,
     SegmentDigest,
@@ -15,10 +14,13 @@ use highwater_metadata::{
 use highwater_real_runtime::RealDisk;
 use highwater_real_runtime::runtime::{RealRuntime, on_core};
 use highwater_record::{BatchBuilder, Flags, NewRecord};
+use highwater_runtime::Disk;
 use highwater_types::{
     BrokerId, LeaderEpoch, Offset, SealedReport, SealedSegment, SegmentNo, TopicId, TopicPartition,
 };
 use tempfile::TempDir;
+
+use crate::harness::{failure_of, run, stdout_of, text};
 
 const NOW_MS: i64 = 1_000_000;
 
@@ -54,7 +56,7 @@ fn fill_padded(dir: &Path, before: Option<&Path>, padding: &[u8]) {
     let runtime = RealRuntime::new(disk).expect("random bytes");
     let filled = async {
         let (statics, options) = (StaticSettings::default(), MetadataOptions::default());
-        let opened = Metadata::open(runtime.clone(), statics, options).await;
+        let opened = Metadata::open(runtime.handle(), statics, options).await;
         let metadata = opened.expect("a good directory").0;
         for id in [1, 2] {
             let mut broker = BrokerState::started(BrokerId(id), 1);
@@ -175,9 +177,11 @@ fn publish_checkpoint(dir: &str) {
 }
 
 /// Opens the log in `dir` and runs `change` on it.
-fn with_log(dir: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log<RealRuntime>)) {
+fn with_log(dir: &str, change: impl AsyncFnOnce(&RealRuntime, TopicId, Log)) {
     let disk = RealDisk::open(Path::new(dir)).expect("it is not in use");
-    let state = read_state(&disk).expect("it reads").expect("it is there");
+    let state = read_state(&Disk::new(disk.clone()))
+        .expect("it reads")
+        .expect("it is there");
     let runtime = RealRuntime::new(disk).expect("random bytes");
     let topic = state.topics().next().expect("there is one");
     let name = TopicPartition {
@@ -413,7 +417,7 @@ fn pack(dir: &str) {
             assert_eq!(packer.step(), Ok(PackStep::Done));
             log.create_packed_file(&mut packer).expect("space");
             packer.write(runtime).await.expect("space");
-            let new = packer.finish(true).await.expect("the disk syncs");
+            let new = packer.finish().await.expect("the disk syncs");
             log.swap_packed(new).expect("nothing changed");
         }
     });

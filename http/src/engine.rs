@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
-use highwater_server::browser::{MqttBrowser, RecordBrowser};
+use highwater_server::browser::Browser;
 use highwater_server::cluster_view::ClusterView;
 use highwater_server::logins::Logins;
 use highwater_server::metrics::Metrics;
@@ -20,11 +20,9 @@ pub struct Engine {
     /// The values of `/metrics`.
     pub metrics: Box<dyn Metrics>,
     /// Passwords, tokens and sessions, which all engines of a broker share.
-    pub logins: Arc<dyn Logins>,
-    /// The records of Kafka topics.
-    pub records: Box<dyn RecordBrowser>,
-    /// MQTT publishes, sessions and the topic tree.
-    pub mqtt: Box<dyn MqttBrowser>,
+    pub logins: Arc<Logins>,
+    /// Records, MQTT publishes, sessions and the topic tree.
+    pub browser: Browser,
 }
 
 type Job = Box<dyn FnOnce(Rc<Engine>) + Send>;

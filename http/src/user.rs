@@ -93,7 +93,7 @@ impl Credentials {
     /// 401 if the credentials are not valid.
     pub(crate) async fn check(
         &self,
-        logins: &dyn Logins,
+        logins: &Logins,
         peer: SocketAddr,
     ) -> Result<Identity, ApiError> {
         match self {

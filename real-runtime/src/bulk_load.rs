@@ -14,13 +14,13 @@ use highwater_log::{
     ReplicaError, delete_partition_index,
 };
 use highwater_metadata::{MetadataRecord, MetadataState, bootstrap_journal};
-use highwater_runtime::{Disk, DiskError, Kv, KvError, Runtime};
+use highwater_runtime::{DiskError, Kv, KvError};
 use highwater_types::{
     BrokerId, CompactionState, EpochEnd, LeaderEpoch, Offset, ProducerId, SegmentNo, TopicId,
     TopicPartition,
 };
 
-use crate::{OpenError, RealDisk, RealKv, RealRuntime};
+use crate::{OpenError, RealDisk, RealRuntime};
 
 /// A log is fsynced after this many bytes or rolls, which bounds its unwritten index entries and
 /// open files.
@@ -56,15 +56,15 @@ pub enum BulkLoadError {
 pub struct BulkLoader {
     tokio: tokio::runtime::Runtime,
     runtime: RealRuntime,
-    data_dir: DataDir<RealRuntime>,
-    kv: RealKv,
+    data_dir: DataDir,
+    kv: Kv,
     checkpoints: Vec<(TopicId, u32, LogCheckpoint)>,
 }
 
 /// A log that is being written. End it with [`BulkLoader::close_log`] or
 /// [`BulkLoader::discard_log`].
 pub struct BulkLog {
-    log: Log<RealRuntime>,
+    log: Log,
     name: TopicPartition,
     topic_id: TopicId,
     segment_bytes: u64,

@@ -9,19 +9,18 @@ mod objects;
 mod write_queue;
 
 use std::ffi::{CString, c_char};
-use std::future::Future;
 use std::os::unix::ffi::OsStrExt;
 use std::ptr::{self, NonNull};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, Kv, KvError, KvOp};
+use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{DiskBackend, DiskError, DiskErrorKind, KvBackend, KvError, KvOp};
 use librocksdb_sys as ffi;
 
 use crate::blocking::Blocking;
 use crate::disk::RealDisk;
 use crate::rlimit::limit_of;
-
 use objects::{Batch, Options, Settings, non_null, take_error};
 use write_queue::WriteQueue;
 
@@ -232,7 +231,7 @@ impl RealKv {
     }
 }
 
-impl Kv for RealKv {
+impl KvBackend for RealKv {
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError> {
         self.store.location.check_writable("write")?;
         self.writes.take_error()?;
@@ -306,7 +305,7 @@ impl Kv for RealKv {
         Ok(entries)
     }
 
-    fn sync(&self) -> impl Future<Output = Result<(), KvError>> + 'static {
+    fn sync(&self) -> LocalBoxFuture<'static, Result<(), KvError>> {
         let (store, writes) = (Arc::clone(&self.store), Arc::clone(&self.writes));
         let dir = self.store.location.directory.clone();
         let done = self.pool.run(move || {
@@ -321,7 +320,7 @@ impl Kv for RealKv {
             unsafe { ffi::rocksdb_flush(db.raw.as_ptr(), db.options.flush.as_ptr(), &mut error) };
             take_error(error).map_err(|why| db.location.error("sync", why))
         });
-        async move {
+        Box::pin(async move {
             done.await.unwrap_or_else(|lost| {
                 let kind = DiskErrorKind::Failed(lost.to_string());
                 Err(KvError::Disk(DiskError {
@@ -330,7 +329,7 @@ impl Kv for RealKv {
                     kind,
                 }))
             })
-        }
+        })
     }
 }
 

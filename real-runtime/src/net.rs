@@ -13,7 +13,9 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use highwater_runtime::{Listener, Net, NetError};
+use highwater_runtime::{
+    Listener, ListenerBackend, NetBackend, NetError, NetFuture, Reader, Writer,
+};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
@@ -22,7 +24,6 @@ use crate::rlimit::limit_of;
 use crate::tls::TlsContext;
 pub(crate) use byte_stream::ByteStream;
 pub(crate) use halves::advance;
-pub use halves::{RealReader, RealWriter};
 use halves::{plain_halves, tls_halves};
 
 /// The listen backlog: connections that the kernel queues while the accepting core is busy.
@@ -46,11 +47,7 @@ impl RealNet {
     }
 
     /// The halves of the new connection to `addr`, after any handshake.
-    async fn opened(
-        &self,
-        stream: TcpStream,
-        addr: &str,
-    ) -> Result<(RealReader, RealWriter), NetError> {
+    async fn opened(&self, stream: TcpStream, addr: &str) -> Result<(Reader, Writer), NetError> {
         stream
             .set_nodelay(true)
             .map_err(|error| net_error(&error))?;
@@ -61,14 +58,23 @@ impl RealNet {
     }
 }
 
-impl Net for RealNet {
-    type Listener = RealListener;
-    type Reader = RealReader;
-    type Writer = RealWriter;
+impl NetBackend for RealNet {
+    fn listen<'a>(&'a self, addr: &'a str) -> NetFuture<'a, Listener> {
+        Box::pin(async move { Ok(Box::new(self.bind(addr).await?) as Listener) })
+    }
 
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> NetFuture<'a, (Reader, Writer)> {
+        Box::pin(self.open(addr, limit))
+    }
+}
+
+impl RealNet {
     /// Listens on every address that `addr` resolves to, such as both addresses of `localhost`.
     /// Otherwise another broker could bind one of them and receive some of the clients.
-    async fn listen(&self, addr: &str) -> Result<RealListener, NetError> {
+    ///
+    /// # Errors
+    /// As [`NetBackend::listen`].
+    pub async fn bind(&self, addr: &str) -> Result<RealListener, NetError> {
         let mut rejected = NetError::Failed(format!("{addr:?} resolves to no address"));
         let named = lookup(addr).await.map_err(|error| net_error(&error))?;
         let (mut listeners, mut first): (Vec<TcpListener>, Option<SocketAddr>) = (Vec::new(), None);
@@ -102,11 +108,7 @@ impl Net for RealNet {
         })
     }
 
-    async fn connect(
-        &self,
-        addr: &str,
-        limit: Duration,
-    ) -> Result<(RealReader, RealWriter), NetError> {
+    async fn open(&self, addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
         let began = std::time::Instant::now();
         let named = tokio::time::timeout(limit, lookup(addr)).await;
         let named = named.map_err(|_| NetError::TimedOut)?;
@@ -173,7 +175,7 @@ struct Share {
 
 impl RealListener {
     /// Shares the port over `cores` cores: one listener each, the first for the core that called
-    /// [`Net::listen`]. The others get connections only while the first one's `accept` is called.
+    /// [`RealNet::bind`]. The others get connections only while the first one's `accept` is called.
     ///
     /// # Panics
     /// When this is already a share.
@@ -208,15 +210,18 @@ impl RealListener {
     }
 }
 
-impl Listener for RealListener {
-    type Reader = RealReader;
-    type Writer = RealWriter;
-
+impl ListenerBackend for RealListener {
     fn local_addr(&self) -> SocketAddr {
         self.addr
     }
 
-    async fn accept(&mut self) -> Result<(RealReader, RealWriter, SocketAddr), NetError> {
+    fn accept(&mut self) -> NetFuture<'_, (Reader, Writer, SocketAddr)> {
+        Box::pin(self.next_connection())
+    }
+}
+
+impl RealListener {
+    async fn next_connection(&mut self) -> Result<(Reader, Writer, SocketAddr), NetError> {
         loop {
             let (stream, peer) = match &mut self.source {
                 Source::Port {
@@ -377,20 +382,18 @@ mod tests {
     #[tokio::test]
     async fn listening_on_a_name_fails_if_one_of_its_addresses_is_in_use() {
         let taken = RealNet::default()
-            .listen("127.0.0.1:0")
+            .bind("127.0.0.1:0")
             .await
             .expect("a free port");
         let port = taken.local_addr().port();
-        let rejected = RealNet::default()
-            .listen(&format!("localhost:{port}"))
-            .await;
+        let rejected = RealNet::default().bind(&format!("localhost:{port}")).await;
         assert_eq!(rejected.map(|_| ()), Err(NetError::InUse));
     }
 
     #[tokio::test]
     async fn every_address_of_a_name_accepts_connections() {
         let mut listener = RealNet::default()
-            .listen("localhost:0")
+            .bind("localhost:0")
             .await
             .expect("a free port");
         let port = listener.local_addr().port();
@@ -408,7 +411,7 @@ mod tests {
     #[tokio::test]
     async fn new_connections_go_to_the_least_loaded_core() {
         let listener = RealNet::default()
-            .listen("127.0.0.1:0")
+            .bind("127.0.0.1:0")
             .await
             .expect("a free port");
         let addr = listener.local_addr();

@@ -8,7 +8,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use highwater_runtime::{KvError, Pool, ResourceLimits, Runtime};
+use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{Disk, Kv, KvError, Net, Pool, ResourceLimits, Runtime, RuntimeBackend};
 use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
@@ -17,27 +18,28 @@ use crate::blocking::Blocking;
 use crate::budget::BUDGET;
 use crate::clock::Clock;
 use crate::disk::RealDisk;
-use crate::kv::{self, RealKv};
+use crate::kv;
 use crate::net::RealNet;
 use crate::poll::{LongestPolls, TimedTask, count_turns};
 
 /// The number of socket pairs that covers the file descriptors of an event loop, with a margin.
 const LOOP_PAIRS: usize = 4;
 
-/// The production runtime. Clones share it and may be sent to other cores.
+/// The production runtime, which dereferences to the engine's handle. Clones share it and may be
+/// sent to other cores.
 ///
 /// Tasks need an event loop: call the engine inside [`on_core`].
 #[derive(Clone)]
 pub struct RealRuntime {
-    shared: Arc<Shared>,
+    runtime: Runtime,
+    longest_polls: Arc<LongestPolls>,
 }
 
-struct Shared {
+struct Backend {
     /// The `node` field of log events.
     node: Option<BrokerId>,
     /// The number of brokers in this process, which share its descriptors.
     broker_count: u64,
-    net: RealNet,
     disk: RealDisk,
     /// Runs the jobs of [`Runtime::compute`].
     compute: Blocking,
@@ -47,7 +49,6 @@ struct Shared {
     clock: Clock,
     incarnation: u64,
     streams: Mutex<Streams>,
-    longest_polls: LongestPolls,
 }
 
 /// Random number generators, one per named stream. Seeded once at startup, because later there may
@@ -83,27 +84,40 @@ impl RealRuntime {
             seeds: ChaCha8Rng::from_seed(os_random()?),
             of: BTreeMap::new(),
         };
-        let shared = Shared {
+        let backend = Backend {
             node,
             broker_count: u64::from(broker_count.max(1)),
-            net,
-            disk,
+            disk: disk.clone(),
             compute: Blocking::named("compute", core_count().div_ceil(2)),
             replication: Blocking::named("repl", core_count().div_ceil(2)),
             idle: Blocking::named("idle", core_count().div_ceil(2)),
             clock: Clock::start(),
             incarnation,
             streams: Mutex::new(streams),
-            longest_polls: LongestPolls::default(),
         };
         Ok(Self {
-            shared: Arc::new(shared),
+            runtime: Runtime::new(backend, Disk::new(disk), Net::new(net)),
+            longest_polls: Arc::default(),
         })
+    }
+
+    /// Returns a handle for the engine.
+    #[must_use]
+    pub fn handle(&self) -> Runtime {
+        self.runtime.clone()
     }
 
     /// The longest polls of this broker's event loops.
     pub(crate) fn longest_polls(&self) -> &LongestPolls {
-        &self.shared.longest_polls
+        &self.longest_polls
+    }
+}
+
+impl std::ops::Deref for RealRuntime {
+    type Target = Runtime;
+
+    fn deref(&self) -> &Runtime {
+        &self.runtime
     }
 }
 
@@ -167,43 +181,33 @@ pub(crate) fn os_random<const N: usize>() -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-impl Runtime for RealRuntime {
-    type Net = RealNet;
-    type Disk = RealDisk;
-    type Kv = RealKv;
-
-    const LOGS_TO_TRACING: bool = true;
-
-    fn net(&self) -> &RealNet {
-        &self.shared.net
-    }
-
-    fn disk(&self) -> &RealDisk {
-        &self.shared.disk
+impl RuntimeBackend for Backend {
+    fn is_simulated(&self) -> bool {
+        false
     }
 
     fn limits(&self) -> Option<ResourceLimits> {
-        let [free_bytes, total_bytes, free_inodes] = self.shared.disk.space();
+        let [free_bytes, total_bytes, free_inodes] = self.disk.space();
         Some(ResourceLimits {
             open_files_max: BUDGET.files,
             open_files_limit: BUDGET.files_limit,
-            connections_max: BUDGET.connections / self.shared.broker_count,
+            connections_max: BUDGET.connections / self.broker_count,
             free_bytes,
             total_bytes,
             free_inodes,
         })
     }
 
-    fn open_kv(&self, dir: &str) -> Result<RealKv, KvError> {
-        kv::open(&self.shared.disk, dir)
+    fn open_kv(&self, dir: &str) -> Result<Kv, KvError> {
+        kv::open(&self.disk, dir).map(Kv::new)
     }
 
     fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
-        kv::destroy(&self.shared.disk, dir)
+        kv::destroy(&self.disk, dir)
     }
 
     fn mono(&self) -> Duration {
-        self.shared.clock.elapsed()
+        self.clock.elapsed()
     }
 
     fn wall_ms(&self) -> i64 {
@@ -214,7 +218,7 @@ impl Runtime for RealRuntime {
     }
 
     fn draw(&self, stream: &'static str) -> u64 {
-        let streams = self.shared.streams.lock();
+        let streams = self.streams.lock();
         let Streams { seeds, of } = &mut *streams.unwrap_or_else(PoisonError::into_inner);
         let stream = of
             .entry(stream)
@@ -222,51 +226,41 @@ impl Runtime for RealRuntime {
         stream.next_u64()
     }
 
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
-        tokio::time::sleep(duration)
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
     }
 
-    fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) {
-        tokio::task::spawn_local(TimedTask::new(Box::pin(task)));
+    fn spawn_boxed(&self, _name: &'static str, task: LocalBoxFuture<'static, ()>) {
+        tokio::task::spawn_local(TimedTask::new(task));
     }
 
-    fn yield_to_io(&self) -> impl Future<Output = ()> + 'static {
-        tokio::task::yield_now()
+    fn yield_to_io(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(tokio::task::yield_now())
     }
 
-    fn compute<T: Send + 'static>(
-        &self,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = T> + 'static {
-        run_on(&self.shared.compute, job)
-    }
-
-    fn compute_on<T: Send + 'static>(
-        &self,
-        pool: Pool,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = T> + 'static {
+    fn run_job(&self, pool: Pool, job: Box<dyn FnOnce() + Send>) -> LocalBoxFuture<'static, ()> {
         let core = std::thread::current().id();
         let threads = match pool {
-            Pool::Replication => &self.shared.replication,
-            Pool::Idle => &self.shared.idle,
+            Pool::Compute => &self.compute,
+            Pool::Replication => &self.replication,
+            Pool::Idle => &self.idle,
         };
-        run_on(threads, move || {
+        Box::pin(run_on(threads, move || {
             if pool == Pool::Idle && std::thread::current().id() != core {
                 // SAFETY: `sched_param` is plain data, and the call changes only this thread. If it
                 // fails, the job runs at the normal priority.
                 unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
             }
-            job()
-        })
+            job();
+        }))
     }
 
     fn incarnation(&self) -> u64 {
-        self.shared.incarnation
+        self.incarnation
     }
 
     fn node_id(&self) -> Option<BrokerId> {
-        self.shared.node
+        self.node
     }
 }
 

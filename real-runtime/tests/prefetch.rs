@@ -4,7 +4,7 @@ use std::fs;
 use std::os::fd::AsRawFd;
 
 use highwater_real_runtime::{RealDisk, runtime};
-use highwater_runtime::{Disk, File};
+use highwater_runtime::DiskBackend;
 
 const LEN: usize = 6 << 20;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{Net, NetError, Reader, Writer};
-use highwater_sim_disk::{SimNet, SimReader, SimWriter};
+use highwater_runtime::{NetBackend, NetError, Reader, Writer};
+use highwater_sim_disk::SimNet;
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{
     Decodable, HeaderVersion, Request, StrBytes, encode_request_header_into_buffer,
@@ -45,8 +45,8 @@ impl std::fmt::Display for ClientError {
 
 /// One connection to a broker. Responses arrive in request order.
 pub struct Client {
-    reader: SimReader,
-    writer: SimWriter,
+    reader: Reader,
+    writer: Writer,
     received: BytesMut,
     correlation: i32,
     name: StrBytes,

@@ -5,7 +5,7 @@ mod range;
 
 use highwater_log::{LogCheckpoint, is_packed};
 use highwater_record::{Flags, FrameView, SegmentHeader};
-use highwater_runtime::Disk;
+use highwater_runtime::DiskBackend;
 use highwater_sim_disk::SimDisk;
 use highwater_types::{Offset, Position, SegmentNo};
 

@@ -154,7 +154,7 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
 }
 
 /// Not generic, so that madsim's task code is compiled once and not for each type of task.
-fn spawn_boxed(task: Pin<Box<dyn Future<Output = ()>>>) {
+pub fn spawn_boxed(task: Pin<Box<dyn Future<Output = ()>>>) {
     if OBSERVER.with_borrow(Option::is_some) {
         drop(madsim::task::spawn_local(observed(task)));
     } else {

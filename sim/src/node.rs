@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
-use highwater_runtime::Disk;
+use highwater_runtime::DiskBackend;
 use highwater_sim_disk::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
 
 use crate::exec::{self, Machine};
@@ -15,11 +15,11 @@ use crate::latency::Device;
 use crate::mutant::Mutant;
 use crate::plan::Plan;
 use crate::process;
-use crate::runtime::{MachineState, Marks, ProcessEnv, SimRuntime, seed_of};
+use crate::runtime::{MachineState, Marks, ProcessEnv, seed_of};
 use crate::trace::{Event, Trace};
 
 /// The broker that runs in a simulated process.
-pub type SimBroker = Arc<Broker<SimRuntime>>;
+pub type SimBroker = Arc<Broker>;
 
 /// The state of the broker process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -303,7 +303,7 @@ impl Node {
             disk.clone()
         };
         let inner = &*self.inner;
-        let runtime = SimRuntime::new(ProcessEnv {
+        let runtime = ProcessEnv {
             seed: inner.plan.seed,
             node: inner.number,
             disk,
@@ -311,10 +311,11 @@ impl Node {
             clock: inner.plan.clock_of(inner.number),
             machine_state: inner.machine_state.clone(),
             buggify: inner.plan.buggify,
-            bug: inner.plan.mutant.and_then(Mutant::site),
+
             trace: inner.trace.clone(),
             marks: inner.marks.clone(),
-        });
+        }
+        .into_runtime();
         let ended = process::run(&self, &inner.plan, runtime).await;
         self.inner.net.kill();
         self.set(Status::Ended(ended));

@@ -7,13 +7,12 @@ use std::time::Duration;
 use highwater_broker::{BrokerConfig, ClusterConfig};
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Address, NamedAddress, Protocol, SettingsLimits};
-use highwater_runtime::{Net, Runtime};
+use highwater_runtime::Runtime;
 use highwater_server::Server;
 use highwater_types::{BrokerId, Endpoint};
 
 use crate::node::Node;
 use crate::plan::{Expiring, Plan, counted};
-use crate::runtime::SimRuntime;
 use crate::workload::{repeater, secure};
 
 /// The directory of the broker's index store.
@@ -43,7 +42,7 @@ pub fn sasl_host(node: i32) -> String {
 }
 
 /// Runs a broker from startup to exit and returns the reason for the exit.
-pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
+pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
     let config = config(plan, node.number());
     let settings = config.settings.clone();
     let (server, report) = match Server::start(runtime.clone(), config).await {
@@ -93,7 +92,7 @@ pub async fn run(node: &Node, plan: &Plan, runtime: SimRuntime) -> String {
                 Err(error) => return format!("cannot listen: {error}"),
             }
         }
-        runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
+        runtime.spawn("serve", server.clone().serve(listeners));
     }
     node.set_up(server.broker());
     node.stop_requested().await;

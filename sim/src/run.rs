@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use highwater_sim_disk::{DiskCounts, SimNet};
@@ -129,6 +128,9 @@ pub fn run_traced(mut plan: Plan, mutant: Option<Mutant>, trace: &Trace) -> Outc
     let builder = std::thread::Builder::new().name(format!("seed {seed}"));
     let thread = builder.spawn(move || {
         crate::panic::catch_into(message);
+        if let Some(bug) = mutant.and_then(Mutant::site) {
+            bug.plant();
+        }
         let outcome = exec::run(seed, VIRTUAL_LIMIT, simulate(plan, inner, marks));
         let _ = done.send(outcome);
     });

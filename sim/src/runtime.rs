@@ -1,13 +1,13 @@
 //! The simulator's implementation of the engine's `Runtime`.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_runtime::{KvError, LogEvent, Runtime};
+use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{Disk, Kv, KvError, LogEvent, Net, Pool, Runtime, RuntimeBackend};
 use highwater_sim_disk::{SimDisk, SimKv, SimNet, chance, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -22,12 +22,6 @@ const COMPUTE_US_MAX: u64 = 20_000;
 
 /// How many occurrences of each mark the trace of a run shows.
 const MARKS_TRACED_MAX: u64 = 20;
-
-/// The runtime of one simulated process. Clones share the same state.
-#[derive(Clone)]
-pub struct SimRuntime {
-    process: Arc<Process>,
-}
 
 /// The offset and drift of a machine's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -166,8 +160,6 @@ pub struct ProcessEnv {
     pub machine_state: MachineState,
     /// How often the engine takes unlikely paths.
     pub buggify: Buggify,
-    /// The site of a planted bug in the engine.
-    pub bug: Option<&'static str>,
     /// The trace of the run.
     pub trace: Trace,
     /// The coverage counters of the run.
@@ -217,155 +209,127 @@ pub fn seed_of(seed: u64, node: u8) -> u64 {
     seed.wrapping_add((u64::from(node) - 1).wrapping_mul(0xd6e8_feb8_6659_fd93))
 }
 
-impl SimRuntime {
+impl ProcessEnv {
     /// Creates the runtime of a process that starts now.
-    pub fn new(birth: ProcessEnv) -> Self {
-        let start = birth.disk.incarnation().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    pub fn into_runtime(self) -> Runtime {
+        let start = self.disk.incarnation().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let (disk, net) = (Disk::new(self.disk.clone()), Net::new(self.net.clone()));
         let process = Process {
-            seed: seed_of(birth.seed, birth.node).wrapping_add(start),
-            started: birth.machine_state.awake(),
-            env: birth,
+            seed: seed_of(self.seed, self.node).wrapping_add(start),
+            started: self.machine_state.awake(),
+            env: self,
             draws: Mutex::new(BTreeMap::new()),
             sites: Mutex::new(BTreeMap::new()),
         };
-        Self {
-            process: Arc::new(process),
-        }
-    }
-
-    fn env(&self) -> &ProcessEnv {
-        &self.process.env
+        Runtime::new(process, disk, net)
     }
 }
 
-impl Runtime for SimRuntime {
-    type Net = SimNet;
-    type Disk = SimDisk;
-    type Kv = SimKv;
-
-    fn net(&self) -> &SimNet {
-        &self.env().net
+impl RuntimeBackend for Process {
+    fn is_simulated(&self) -> bool {
+        true
     }
 
-    fn disk(&self) -> &SimDisk {
-        &self.env().disk
-    }
-
-    fn open_kv(&self, dir: &str) -> Result<SimKv, KvError> {
-        SimKv::open(&self.env().disk, dir)
+    fn open_kv(&self, dir: &str) -> Result<Kv, KvError> {
+        SimKv::open(&self.env.disk, dir).map(Kv::new)
     }
 
     fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
-        SimKv::destroy(&self.env().disk, dir)
+        SimKv::destroy(&self.env.disk, dir)
     }
 
     fn mono(&self) -> Duration {
         let ProcessEnv {
             clock,
-            machine_state: weather,
+            machine_state,
             ..
-        } = self.env();
-        clock.seen(weather.awake() - self.process.started)
+        } = &self.env;
+        clock.seen(machine_state.awake() - self.started)
     }
 
     fn wall_ms(&self) -> i64 {
-        let clock = self.env().clock;
-        let stepped_ms = self.env().machine_state.stepped_ms.load(Ordering::Relaxed);
+        let clock = self.env.clock;
+        let stepped_ms = self.env.machine_state.stepped_ms.load(Ordering::Relaxed);
         EPOCH_MS + clock.offset_ms + stepped_ms + clock.seen(exec::now()).as_millis() as i64
     }
 
     fn draw(&self, name: &'static str) -> u64 {
-        let mut draws = self.process.draws.lock().expect("drawing never panics");
+        let mut draws = self.draws.lock().expect("drawing never panics");
         draws
             .entry(name)
-            .or_insert_with(|| stream(self.process.seed, name))
+            .or_insert_with(|| stream(self.seed, name))
             .next_u64()
     }
 
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
-        let (real, weather) = (
-            self.env().clock.real(duration),
-            self.env().machine_state.clone(),
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        let (real, machine_state) = (
+            self.env.clock.real(duration),
+            self.env.machine_state.clone(),
         );
-        let (until, timer) = (weather.awake() + real, exec::sleep(real));
-        async move {
+        let (until, timer) = (machine_state.awake() + real, exec::sleep(real));
+        Box::pin(async move {
             timer.await;
             // Timers stop while the machine is suspended, so sleep for the remaining time.
             while let Some(left) = until
-                .checked_sub(weather.awake())
+                .checked_sub(machine_state.awake())
                 .filter(|left| !left.is_zero())
             {
                 exec::sleep(left).await;
             }
-        }
+        })
     }
 
-    fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) {
-        exec::spawn(task);
+    fn spawn_boxed(&self, _name: &'static str, task: LocalBoxFuture<'static, ()>) {
+        exec::spawn_boxed(task);
     }
 
     fn log(&self, event: LogEvent) {
-        let ProcessEnv { node, trace, .. } = self.env();
+        let ProcessEnv { node, trace, .. } = &self.env;
         let what = event.to_string().into();
         trace.add(exec::now(), Event::Broker { node: *node, what });
     }
 
-    fn compute<T: Send + 'static>(
-        &self,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = T> + 'static {
+    fn run_job(&self, _: Pool, job: Box<dyn FnOnce() + Send>) -> LocalBoxFuture<'static, ()> {
         let delay_us = 1 + self.draw("compute") % COMPUTE_US_MAX;
         let delay = self.sleep(Duration::from_micros(delay_us));
-        async move {
+        Box::pin(async move {
             delay.await;
-            job()
-        }
+            job();
+        })
     }
 
     fn incarnation(&self) -> u64 {
-        self.env().disk.incarnation()
+        self.env.disk.incarnation()
     }
 
-    fn buggify(&self, site: &'static str) -> bool {
-        let fire = self.env().buggify.fire_permille;
+    fn on_buggify(&self, site: &'static str) -> bool {
+        let fire = self.env.buggify.fire_permille;
         if fire == 0
             || self
-                .env()
+                .env
                 .machine_state
                 .buggify_disabled
                 .load(Ordering::Relaxed)
         {
             return false;
         }
-        let mut sites = self.process.sites.lock().expect("drawing never panics");
+        let mut sites = self.sites.lock().expect("drawing never panics");
         let rng = sites.entry(site).or_insert_with(|| {
-            let mut rng = stream(self.process.seed, site);
+            let mut rng = stream(self.seed, site);
             chance(&mut rng, 250).then_some(rng)
         });
         rng.as_mut().is_some_and(|rng| chance(rng, fire))
     }
 
-    fn planted_bug(&self, name: &'static str) -> bool {
-        self.env().bug == Some(name)
-    }
-
-    fn mark(&self, event: &'static str) {
+    fn on_mark(&self, event: &'static str) {
         // Some events are frequent, so the trace shows only the first occurrences of each.
         let ProcessEnv {
             node, marks, trace, ..
-        } = self.env();
+        } = &self.env;
         let nth = marks.add(event);
         if nth <= MARKS_TRACED_MAX {
             trace.add(exec::now(), Event::Mark { node: *node, event });
         }
         marks.traps.on_mark(*node, event, nth);
-    }
-}
-
-impl std::fmt::Debug for SimRuntime {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimRuntime")
-            .field("seed", &self.process.seed)
-            .finish_non_exhaustive()
     }
 }

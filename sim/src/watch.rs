@@ -32,7 +32,6 @@ use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::node::Node;
 use crate::plan::{Expiring, Plan};
-use crate::runtime::SimRuntime;
 use crate::workload::{Phase, Workload};
 use crate::world::SimCluster;
 
@@ -57,7 +56,7 @@ pub struct Replica<'a> {
     /// The replica's machine.
     pub node: &'a Node,
     /// The partition in the broker's memory.
-    pub partition: &'a Partition<SimRuntime>,
+    pub partition: &'a Partition,
     /// The topic id and partition index.
     pub key: (TopicId, u32),
     /// The partition in the plan, or `None` for other topics.
@@ -103,7 +102,7 @@ impl<'a> Replica<'a> {
         }
     }
 
-    fn of(node: &'a Node, partition: &'a Partition<SimRuntime>) -> Self {
+    fn of(node: &'a Node, partition: &'a Partition) -> Self {
         let (name, offsets) = (partition.name(), partition.offsets());
         let epoch = partition.epoch();
         let (log, began_at) = partition.with_log(|log| {

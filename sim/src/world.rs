@@ -27,7 +27,7 @@ use crate::nemesis::{FaultCounts, Scope};
 use crate::node::{Node, SimBroker};
 use crate::plan::{CONSUMER_GROUP, Durability, MessageRule, Plan, TRANSACTIONAL_IDS, Target};
 use crate::quorum::QuorumObserver;
-use crate::runtime::{Marks, SimRuntime};
+use crate::runtime::Marks;
 use crate::trace::Trace;
 
 /// The machine number of the clients. Brokers have lower numbers.
@@ -255,7 +255,7 @@ impl SimCluster {
         self.replica(node, place).is_some_and(|one| one.is_leader())
     }
 
-    fn replica(&self, node: u8, place: TopicPartition) -> Option<Arc<Partition<SimRuntime>>> {
+    fn replica(&self, node: u8, place: TopicPartition) -> Option<Arc<Partition>> {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
         catalog

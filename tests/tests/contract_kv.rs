@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-use highwater_runtime::{Kv, KvError, KvOp, Runtime};
+use highwater_runtime::{KvError, KvOp};
 use highwater_sim_disk::Tear;
 use highwater_tests::contract::{Draws, Real, Sim, World, kv};
 
@@ -59,7 +59,9 @@ fn open_damaged<W: World>(world: W, damage: impl Fn(&W)) -> Option<KvError> {
 
 #[test]
 fn a_corrupt_simulated_store_is_reported_and_can_be_recreated() {
-    let refused = open_damaged(Sim::start(1), |world| world.0.disk().corrupt_kv("index"));
+    let refused = open_damaged(Sim::start(1), |world| {
+        world.0.sim_disk().corrupt_kv("index")
+    });
     assert!(
         matches!(refused, Some(KvError::Corrupt { .. })),
         "{refused:?}"

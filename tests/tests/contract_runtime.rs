@@ -1,6 +1,5 @@
 //! The contract of `Runtime` itself on both runtimes.
 
-use highwater_runtime::Runtime;
 use highwater_tests::contract::{Real, Sim, World, runtime};
 
 #[test]

@@ -29,10 +29,10 @@ pub struct Accepted {
 impl Accepted {
     /// Completes the TLS handshake, if the listener has TLS, within `limit`. Returns `None` if the
     /// connection must be closed; the reason is logged as far as `log` allows.
-    pub async fn establish<R: Runtime>(
-        runtime: &R,
+    pub async fn establish(
+        runtime: &Runtime,
         limit: Duration,
-        reader: &mut impl Reader,
+        reader: &mut Reader,
         (peer, listener): (SocketAddr, Arc<Listener>),
         log: &LogLimiter,
     ) -> Option<Self> {
@@ -60,10 +60,10 @@ impl Accepted {
     }
 }
 
-async fn certificate_user<R: Runtime>(
-    runtime: &R,
+async fn certificate_user(
+    runtime: &Runtime,
     limit: Duration,
-    reader: &mut impl Reader,
+    reader: &mut Reader,
     listener: &Listener,
 ) -> Result<Option<String>, NetError> {
     let Some(tls) = &listener.tls else {

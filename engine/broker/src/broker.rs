@@ -8,7 +8,7 @@ use highwater_log::{BlockCache, DataDir, PageCacheTrust};
 use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::{Partition, TailBudget};
-use highwater_runtime::{LogLimiter, Runtime, error};
+use highwater_runtime::{Kv, LogLimiter, Runtime, error};
 use highwater_types::TopicId;
 
 use crate::catalog::{Catalog, PartitionLookupError};
@@ -27,15 +27,15 @@ use crate::quotas::AddressLimits;
 const LOGGED_CORRUPTIONS_MAX: usize = 1_000;
 
 /// One broker. Shared by all cores.
-pub struct Broker<R: Runtime> {
-    pub(crate) runtime: R,
-    pub(crate) kv: Option<R::Kv>,
-    pub(crate) data_dir: DataDir<R>,
-    pub(crate) metadata: Metadata<R>,
+pub struct Broker {
+    pub(crate) runtime: Runtime,
+    pub(crate) kv: Option<Kv>,
+    pub(crate) data_dir: DataDir,
+    pub(crate) metadata: Metadata,
     pub(crate) settings: Mutex<Arc<BrokerSettings>>,
-    pub(crate) catalog: Mutex<Arc<Catalog<R>>>,
+    pub(crate) catalog: Mutex<Arc<Catalog>>,
     pub(crate) frontends: Frontends,
-    pub(crate) cluster: Cluster<R>,
+    pub(crate) cluster: Cluster,
     pub(crate) endpoints: Vec<highwater_types::Endpoint>,
     pub(crate) tails: Arc<TailBudget>,
     pub(crate) blocks: BlockCache,
@@ -61,9 +61,9 @@ pub struct Broker<R: Runtime> {
     pub(crate) scheduler_busy: AtomicBool,
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// The broker's runtime: clock, disk, network and tasks.
-    pub fn runtime(&self) -> &R {
+    pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 
@@ -73,12 +73,12 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// A snapshot of the topics that this broker serves.
-    pub fn catalog(&self) -> Arc<Catalog<R>> {
+    pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog.lock().expect("the lock is not poisoned"))
     }
 
     /// The cluster's metadata, as far as this broker has applied it.
-    pub fn metadata(&self) -> &Metadata<R> {
+    pub fn metadata(&self) -> &Metadata {
         &self.metadata
     }
 
@@ -88,7 +88,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// The connections to the other brokers; `None` for a single-node broker.
-    pub fn peers(&self) -> Option<&Arc<Peers<R>>> {
+    pub fn peers(&self) -> Option<&Arc<Peers>> {
         self.cluster.peers.as_ref()
     }
 
@@ -122,7 +122,7 @@ impl<R: Runtime> Broker<R> {
         &self,
         name: &str,
         index: i32,
-    ) -> Result<Arc<Partition<R>>, PartitionLookupError> {
+    ) -> Result<Arc<Partition>, PartitionLookupError> {
         let catalog = self.catalog();
         let topic = catalog
             .named(name)
@@ -135,7 +135,7 @@ impl<R: Runtime> Broker<R> {
         &self,
         id: TopicId,
         index: i32,
-    ) -> Result<Arc<Partition<R>>, PartitionLookupError> {
+    ) -> Result<Arc<Partition>, PartitionLookupError> {
         let catalog = self.catalog();
         let topic = catalog
             .with_id(id)

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use highwater_metadata::settings::TopicSettings;
 use highwater_partition::{Partition, PartitionKey};
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 /// One topic with its local replicas. Immutable: any change replaces the whole entry.
 #[derive(Debug)]
-pub struct TopicEntry<R: Runtime> {
+pub struct TopicEntry {
     /// The topic's name.
     pub name: Arc<str>,
     /// The topic id.
@@ -20,7 +19,7 @@ pub struct TopicEntry<R: Runtime> {
     /// The effective settings.
     pub settings: TopicSettings,
     /// The partitions, by index.
-    pub partitions: Vec<HostedPartition<R>>,
+    pub partitions: Vec<HostedPartition>,
 }
 
 /// Why this broker has no usable replica of a partition. The client should refresh its metadata.
@@ -42,16 +41,16 @@ pub enum PartitionLookupError {
 
 /// The state of a partition on this broker. Kafka: HostedPartition.
 #[derive(Debug)]
-pub enum HostedPartition<R: Runtime> {
+pub enum HostedPartition {
     /// This broker has an open replica, as leader or follower.
-    Online(Arc<Partition<R>>),
+    Online(Arc<Partition>),
     /// This broker is assigned a replica but could not create or open it, and keeps retrying.
     Offline,
     /// Only other brokers have replicas.
     None,
 }
 
-impl<R: Runtime> Clone for HostedPartition<R> {
+impl Clone for HostedPartition {
     fn clone(&self) -> Self {
         match self {
             Self::Online(partition) => Self::Online(Arc::clone(partition)),
@@ -61,9 +60,9 @@ impl<R: Runtime> Clone for HostedPartition<R> {
     }
 }
 
-impl<R: Runtime> HostedPartition<R> {
+impl HostedPartition {
     /// The local replica, if it is open.
-    pub fn online(&self) -> Option<&Arc<Partition<R>>> {
+    pub fn online(&self) -> Option<&Arc<Partition>> {
         match self {
             Self::Online(partition) => Some(partition),
             Self::Offline | Self::None => None,
@@ -76,12 +75,12 @@ impl<R: Runtime> HostedPartition<R> {
     }
 }
 
-impl<R: Runtime> TopicEntry<R> {
+impl TopicEntry {
     /// Looks up the local replica of partition `index`.
     ///
     /// # Errors
     /// [`PartitionLookupError`]; the client should refresh its metadata.
-    pub fn partition(&self, index: i32) -> Result<Arc<Partition<R>>, PartitionLookupError> {
+    pub fn partition(&self, index: i32) -> Result<Arc<Partition>, PartitionLookupError> {
         let slot = usize::try_from(index)
             .ok()
             .and_then(|index| self.partitions.get(index));
@@ -93,12 +92,12 @@ impl<R: Runtime> TopicEntry<R> {
     }
 
     /// The topic's open local replicas.
-    pub fn online_partitions(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
+    pub fn online_partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.partitions.iter().filter_map(HostedPartition::online)
     }
 }
 
-impl<R: Runtime> Clone for TopicEntry<R> {
+impl Clone for TopicEntry {
     fn clone(&self) -> Self {
         Self {
             name: Arc::clone(&self.name),
@@ -112,12 +111,12 @@ impl<R: Runtime> Clone for TopicEntry<R> {
 
 /// An immutable snapshot of the topics. Cheap to clone.
 #[derive(Debug)]
-pub struct Catalog<R: Runtime> {
-    by_name: BTreeMap<Arc<str>, Arc<TopicEntry<R>>>,
-    by_id: BTreeMap<TopicId, Arc<TopicEntry<R>>>,
+pub struct Catalog {
+    by_name: BTreeMap<Arc<str>, Arc<TopicEntry>>,
+    by_id: BTreeMap<TopicId, Arc<TopicEntry>>,
 }
 
-impl<R: Runtime> Default for Catalog<R> {
+impl Default for Catalog {
     fn default() -> Self {
         Self {
             by_name: BTreeMap::new(),
@@ -126,7 +125,7 @@ impl<R: Runtime> Default for Catalog<R> {
     }
 }
 
-impl<R: Runtime> Clone for Catalog<R> {
+impl Clone for Catalog {
     fn clone(&self) -> Self {
         Self {
             by_name: self.by_name.clone(),
@@ -135,43 +134,43 @@ impl<R: Runtime> Clone for Catalog<R> {
     }
 }
 
-impl<R: Runtime> Catalog<R> {
+impl Catalog {
     /// The topic called `name`.
-    pub fn named(&self, name: &str) -> Option<&Arc<TopicEntry<R>>> {
+    pub fn named(&self, name: &str) -> Option<&Arc<TopicEntry>> {
         self.by_name.get(name)
     }
 
     /// The topic with id `id`.
-    pub fn with_id(&self, id: TopicId) -> Option<&Arc<TopicEntry<R>>> {
+    pub fn with_id(&self, id: TopicId) -> Option<&Arc<TopicEntry>> {
         self.by_id.get(&id)
     }
 
     /// All topics, ordered by name.
-    pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicEntry<R>>> {
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicEntry>> {
         self.by_name.values()
     }
 
     /// All open local replicas, ordered by topic name and partition index.
-    pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition<R>>> {
+    pub fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.by_name
             .values()
             .flat_map(|topic| topic.online_partitions())
     }
 
     /// The local replica of a partition, by topic id and partition index.
-    pub fn with_key(&self, (topic, partition): PartitionKey) -> Option<&Arc<Partition<R>>> {
+    pub fn with_key(&self, (topic, partition): PartitionKey) -> Option<&Arc<Partition>> {
         let partitions = &self.by_id.get(&topic)?.partitions;
         partitions.get(partition as usize)?.online()
     }
 
-    pub(crate) fn put(&mut self, entry: TopicEntry<R>) {
+    pub(crate) fn put(&mut self, entry: TopicEntry) {
         let entry = Arc::new(entry);
         self.by_id.insert(entry.id, Arc::clone(&entry));
         self.by_name.insert(Arc::clone(&entry.name), entry);
         self.check();
     }
 
-    pub(crate) fn take(&mut self, id: TopicId) -> Option<Arc<TopicEntry<R>>> {
+    pub(crate) fn take(&mut self, id: TopicId) -> Option<Arc<TopicEntry>> {
         let entry = self.by_id.remove(&id)?;
         self.by_name.remove(&entry.name);
         self.check();

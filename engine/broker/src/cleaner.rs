@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_log::CleanError;
 use highwater_partition::{Partition, PartitionKey, PassReport};
-use highwater_runtime::{Runtime, info, warn};
+use highwater_runtime::{info, warn};
 
 use crate::{Broker, access};
 
@@ -21,15 +21,15 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// The log cleaner of one broker.
-pub(crate) struct LogCleaner<R: Runtime> {
-    broker: Arc<Broker<R>>,
+pub(crate) struct LogCleaner {
+    broker: Arc<Broker>,
     /// For each partition whose last pass failed: when to retry, and the current backoff.
     failed: BTreeMap<PartitionKey, (Duration, Duration)>,
 }
 
-impl<R: Runtime> LogCleaner<R> {
+impl LogCleaner {
     /// Cleans the logs of `broker` until it stops.
-    pub(crate) async fn run(broker: Arc<Broker<R>>) {
+    pub(crate) async fn run(broker: Arc<Broker>) {
         let runtime = broker.runtime.clone();
         let failed = BTreeMap::new();
         let mut cleaner = Self { broker, failed };
@@ -78,7 +78,7 @@ impl<R: Runtime> LogCleaner<R> {
         due.into_iter().map(|(_, key)| key).collect()
     }
 
-    async fn clean(&mut self, partition: &Arc<Partition<R>>) -> bool {
+    async fn clean(&mut self, partition: &Arc<Partition>) -> bool {
         let (broker, name) = (&self.broker, partition.name());
         let (runtime, began) = (&broker.runtime, broker.runtime.mono());
         let keep_from = access::retention_limit(broker, partition);

@@ -11,15 +11,13 @@ use bytes::Bytes;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
-use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
-
-use crate::repair::Unrepaired;
-use crate::replication::follower_fetch::FollowerSession;
-use crate::replication::throttle::ReplicationThrottle;
 
 use crate::controller::sessions::Sessions;
 use crate::peer::Peers;
+use crate::repair::Unrepaired;
+use crate::replication::follower_fetch::FollowerSession;
+use crate::replication::throttle::ReplicationThrottle;
 
 /// Cluster settings of a broker.
 #[derive(Clone, Debug)]
@@ -34,9 +32,9 @@ pub struct ClusterConfig {
 }
 
 /// A broker's peer connections and the state of its cluster tasks.
-pub(crate) struct Cluster<R: Runtime> {
+pub(crate) struct Cluster {
     /// Connections to the other nodes; `None` for a single-node broker.
-    pub(crate) peers: Option<Arc<Peers<R>>>,
+    pub(crate) peers: Option<Arc<Peers>>,
     /// This node's peer address; empty for a single-node broker.
     pub(crate) address: String,
     /// When the leadership lease expires. Until then no other broker leads this broker's
@@ -68,9 +66,9 @@ pub(crate) struct Cluster<R: Runtime> {
     pub(crate) unrepaired: Mutex<Unrepaired>,
 }
 
-impl<R: Runtime> Cluster<R> {
+impl Cluster {
     /// Creates the state for a broker that connects through `peers` and listens at `address`.
-    pub(crate) fn new(peers: Option<Arc<Peers<R>>>, address: String) -> Self {
+    pub(crate) fn new(peers: Option<Arc<Peers>>, address: String) -> Self {
         Self {
             peers,
             address,
@@ -97,9 +95,9 @@ impl<R: Runtime> Cluster<R> {
 }
 
 /// The quorum's transport: sends Raft messages as peer notices.
-pub(crate) struct QuorumTransport<R: Runtime>(pub(crate) Arc<Peers<R>>);
+pub(crate) struct QuorumTransport(pub(crate) Arc<Peers>);
 
-impl<R: Runtime> Transport for QuorumTransport<R> {
+impl Transport for QuorumTransport {
     fn send(&self, to: BrokerId, message: Bytes) {
         self.0.notify(to, Notice::Quorum(message));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_log::CleanError;
 use highwater_partition::{Partition, PartitionKey};
-use highwater_runtime::{LogLimiter, Runtime, debug, warn};
+use highwater_runtime::{LogLimiter, debug, warn};
 
 use crate::Broker;
 
@@ -20,8 +20,8 @@ const TASKS_MAX: usize = 4;
 const RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The packer of one broker.
-pub(crate) struct Packer<R: Runtime> {
-    broker: Arc<Broker<R>>,
+pub(crate) struct Packer {
+    broker: Arc<Broker>,
     state: Mutex<State>,
     failure_log: LogLimiter,
 }
@@ -42,9 +42,9 @@ enum Turn {
     Failed { retry_at: Duration },
 }
 
-impl<R: Runtime> Packer<R> {
+impl Packer {
     /// Packs the logs of `broker` until it stops.
-    pub(crate) async fn run(broker: Arc<Broker<R>>) {
+    pub(crate) async fn run(broker: Arc<Broker>) {
         let runtime = broker.runtime.clone();
         let packer = Arc::new(Self {
             broker,
@@ -92,7 +92,7 @@ impl<R: Runtime> Packer<R> {
     }
 
     /// Packs one segment. Returns the partition's next turn, if it needs one.
-    async fn pack(&self, partition: &Arc<Partition<R>>) -> Option<Turn> {
+    async fn pack(&self, partition: &Arc<Partition>) -> Option<Turn> {
         let (runtime, name) = (&self.broker.runtime, partition.name());
         let counters = &self.broker.counters.packer;
         match partition.pack_segment().await {

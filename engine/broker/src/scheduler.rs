@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_partition::Partition;
-use highwater_runtime::Runtime;
+use highwater_types::plant;
 
 use crate::{Broker, access};
 
@@ -43,7 +43,7 @@ struct LastRun {
     index: Duration,
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Runs the scheduler until the broker stops.
     pub(crate) async fn run_scheduler(self: Arc<Self>) {
         let start = self.runtime.mono();
@@ -104,8 +104,8 @@ impl<R: Runtime> Broker<R> {
         // old topic into this one can read the copy first. The interval is shorter while the disk
         // is full.
         let full = self.disk_is_full();
-        let may_roll = self.disk_space.allows_idle_rolls()
-            && !self.runtime.planted_bug("bug.idle-log-never-rolls");
+        let may_roll = self.disk_space.allows_idle_rolls();
+        plant!(IdleLogNeverRolls => let may_roll = false);
         let retention = match done.first_retention {
             _ if full => retention.min(ROLL_INTERVAL),
             Some(first) => first.saturating_sub(done.retention),
@@ -150,7 +150,7 @@ impl<R: Runtime> Broker<R> {
             && due(&mut done.index, INDEX_INTERVAL)
         {
             // An error is ignored: lost index entries are rebuilt.
-            let _ = highwater_runtime::Kv::sync(kv).await;
+            let _ = kv.sync().await;
         }
         if due(&mut done.retry_offline, RETRY_OFFLINE_INTERVAL) {
             self.retry_offline_partitions().await;

@@ -1,8 +1,6 @@
 //! Counts of the resources that a broker holds for clients and other brokers. They grow with the
 //! number of those, never with time.
 
-use highwater_runtime::Runtime;
-
 use crate::Broker;
 
 /// Counts of the resources held for clients and other brokers.
@@ -16,7 +14,7 @@ pub struct Usage {
     pub metadata_waiters: usize,
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Returns the current counts. Visits every partition, so it is meant for checks and metrics,
     /// not for the request path.
     pub fn usage(&self) -> Usage {

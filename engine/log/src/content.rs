@@ -3,7 +3,7 @@
 //! The verifier needs no file, so it serves both local reads and bytes from another replica.
 
 use highwater_record::{Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
-use highwater_runtime::{DiskError, File};
+use highwater_runtime::DiskError;
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use crate::SegmentFile;
@@ -35,7 +35,7 @@ pub struct Corruption {
 impl Corruption {
     /// Names the cause more exactly, given that the verified bytes were read from `file`.
     #[must_use]
-    pub fn in_file<F: File>(mut self, file: &SegmentFile<F>) -> Self {
+    pub fn in_file(mut self, file: &SegmentFile) -> Self {
         if let CorruptionKind::Record(reason) = &mut self.reason {
             *reason = file.cause_of(*reason);
         }

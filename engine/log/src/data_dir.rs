@@ -27,7 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
-use highwater_types::{BrokerId, TopicId, TopicPartition};
+use highwater_types::{BrokerId, TopicId, TopicPartition, plant};
 
 use crate::LogCheckpoint;
 
@@ -123,8 +123,8 @@ pub enum DataDirError {
 
 /// An open data directory. Clones share the same state. Kafka: a log directory (`log.dirs`).
 #[derive(Clone)]
-pub struct DataDir<R: Runtime> {
-    disk: R::Disk,
+pub struct DataDir {
+    disk: Disk,
     node_id: BrokerId,
     cluster_id: Arc<str>,
     clean: bool,
@@ -138,25 +138,27 @@ pub struct DataDir<R: Runtime> {
     published: Arc<Mutex<Bytes>>,
 }
 
-impl<R: Runtime> DataDir<R> {
+impl DataDir {
     /// Opens the data directory, and initializes it if it is empty. The clean-shutdown marker is
     /// read and durably removed; only a clean shutdown of this run writes it again.
     ///
     /// # Errors
     /// See [`DataDirError`]; nothing was changed.
-    pub async fn open(rt: &R, options: DataDirOptions) -> Result<Self, DataDirError> {
+    pub async fn open(rt: &Runtime, options: DataDirOptions) -> Result<Self, DataDirError> {
         let disk = rt.disk().clone();
         let entries = disk.list("")?;
         let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
         let has = |name| entries.iter().any(|entry| entry.name == name);
         let clean = has(MARKER);
-        let page_cache_trusted = has(page_cache::FILE) || rt.planted_bug("bug.page-cache-trusted");
+        let page_cache_trusted = has(page_cache::FILE);
+        plant!(PageCacheTrusted => let page_cache_trusted = true);
         let same_boot = page_cache::same_boot(&disk);
         let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
         // A clean shutdown writes the checkpoint before the marker.
         let checkpoint_damaged = is_damaged || clean && !has(CHECKPOINT);
-        // Planted bug: the marker survives this startup (KAFKA-10471).
-        if clean && !rt.planted_bug("bug.clean-marker-kept") {
+        let has_marker = clean;
+        plant!(CleanMarkerKept => let has_marker = false);
+        if has_marker {
             remove_durably(&disk, MARKER).await?;
         }
         Ok(Self {
@@ -391,14 +393,14 @@ impl<R: Runtime> DataDir<R> {
 }
 
 /// Durably removes `file` from the data directory, if it exists. This also works on a full disk.
-async fn remove_durably<D: Disk>(disk: &D, file: &str) -> Result<(), DiskError> {
+async fn remove_durably(disk: &Disk, file: &str) -> Result<(), DiskError> {
     match disk.remove(file) {
         Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
         _ => disk.sync_dir("").await,
     }
 }
 
-fn remove_dir_if_exists<D: Disk>(disk: &D, path: &str) -> Result<(), DiskError> {
+fn remove_dir_if_exists(disk: &Disk, path: &str) -> Result<(), DiskError> {
     match disk.remove_dir(path) {
         Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -411,8 +413,8 @@ fn remove_dir_if_exists<D: Disk>(disk: &D, path: &str) -> Result<(), DiskError> 
 /// # Errors
 /// An I/O error, or a newer release wrote the file.
 #[allow(clippy::type_complexity, reason = "a map and a flag")]
-pub fn read_checkpoints<D: Disk>(
-    disk: &D,
+pub fn read_checkpoints(
+    disk: &Disk,
 ) -> Result<(BTreeMap<(TopicId, u32), LogCheckpoint>, bool), DataDirError> {
     let newest = read_checkpoint(disk, CHECKPOINT)?;
     if let Checkpoints::Good(newest) = newest {
@@ -432,7 +434,7 @@ enum Checkpoints {
     Missing,
 }
 
-fn read_checkpoint<D: Disk>(disk: &D, file: &str) -> Result<Checkpoints, DataDirError> {
+fn read_checkpoint(disk: &Disk, file: &str) -> Result<Checkpoints, DataDirError> {
     match disk.read(file) {
         Ok(content) => match checkpoint_file::decode(&content) {
             checkpoint_file::Read::Good(checkpoints) => Ok(Checkpoints::Good(checkpoints)),

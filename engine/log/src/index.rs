@@ -159,7 +159,7 @@ impl KvIndex {
     }
 
     /// The stored largest timestamp of a sealed segment, if it was stored with this `tag`.
-    pub(crate) fn summary<K: Kv>(self, kv: &K, segment: SegmentNo, tag: u64) -> Option<i64> {
+    pub(crate) fn summary(self, kv: &Kv, segment: SegmentNo, tag: u64) -> Option<i64> {
         let value = kv.get(&self.key(segment, SUMMARY)).ok()??;
         let mut take = Decoder(&value);
         (take.u64()? == tag).then_some(())?;
@@ -168,7 +168,7 @@ impl KvIndex {
 
     /// Loads the stored entries of `segment` that are plausible for a file of `len` bytes. Returns
     /// an empty index if the index store fails.
-    pub(crate) fn load<K: Kv>(self, kv: &K, segment: SegmentNo, len: u64) -> PositionIndex {
+    pub(crate) fn load(self, kv: &Kv, segment: SegmentNo, len: u64) -> PositionIndex {
         let mut index = PositionIndex::default();
         let (from, to) = (self.key(segment, 0), self.key(segment, len));
         for (key, value) in kv.scan(&from, &to, KV_ENTRIES_MAX).unwrap_or_default() {
@@ -207,11 +207,7 @@ pub(crate) fn delta(offset: Offset, start: Offset) -> u32 {
 ///
 /// # Errors
 /// [`KvError`]: stale keys remain. They contain a topic id that is never reused.
-pub fn delete_partition_index<K: Kv>(
-    kv: &K,
-    topic_id: TopicId,
-    partition: u32,
-) -> Result<(), KvError> {
+pub fn delete_partition_index(kv: &Kv, topic_id: TopicId, partition: u32) -> Result<(), KvError> {
     let index = KvIndex {
         topic_id,
         partition,

@@ -8,7 +8,7 @@ mod diff;
 use std::fmt::Write as _;
 
 use highwater_record::{BatchHead, BatchKind, Corrupt, CrcSeed};
-use highwater_runtime::{Disk, DiskError, File};
+use highwater_runtime::{Disk, DiskError, FileBackend};
 use highwater_types::{Offset, TopicId};
 
 use crate::log::Files;
@@ -61,7 +61,7 @@ pub enum Finding {
 ///
 /// # Errors
 /// An I/O error.
-pub fn dump<D: Disk>(disk: &D, dir: &str) -> Result<String, DiskError> {
+pub fn dump(disk: &Disk, dir: &str) -> Result<String, DiskError> {
     let mut out = String::new();
     walk(disk, dir, &mut out).map(|_| out)
 }
@@ -70,7 +70,7 @@ pub fn dump<D: Disk>(disk: &D, dir: &str) -> Result<String, DiskError> {
 ///
 /// # Errors
 /// An I/O error.
-pub fn verify<D: Disk>(disk: &D, dir: &str) -> Result<Vec<Finding>, DiskError> {
+pub fn verify(disk: &Disk, dir: &str) -> Result<Vec<Finding>, DiskError> {
     walk(disk, dir, &mut String::new())
 }
 
@@ -82,7 +82,7 @@ pub fn verify<D: Disk>(disk: &D, dir: &str) -> Result<Vec<Finding>, DiskError> {
 ///
 /// # Errors
 /// The directory cannot be listed. Files that cannot be read are skipped.
-pub fn stored_crc_seed<D: Disk>(disk: &D, dir: &str) -> Result<CrcSeed, DiskError> {
+pub fn stored_crc_seed(disk: &Disk, dir: &str) -> Result<CrcSeed, DiskError> {
     let content = disk.read(&path_in(dir, meta::FILE)).unwrap_or_default();
     if let MetaRead::Good(meta) = PartitionMeta::decode(&content) {
         return Ok(CrcSeed::new(meta.topic_id, meta.partition));
@@ -98,7 +98,7 @@ pub fn stored_crc_seed<D: Disk>(disk: &D, dir: &str) -> Result<CrcSeed, DiskErro
     Ok(CrcSeed::new(topic_id, partition))
 }
 
-fn walk<D: Disk>(disk: &D, dir: &str, out: &mut String) -> Result<Vec<Finding>, DiskError> {
+fn walk(disk: &Disk, dir: &str, out: &mut String) -> Result<Vec<Finding>, DiskError> {
     let files = Files::of(&disk.list(dir)?);
     let mut findings = Vec::new();
     if files.meta {
@@ -163,8 +163,8 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
 }
 
 /// Prints one segment. Returns the expected start offset of the next segment.
-fn segment_lines<F: File>(
-    file: SegmentFile<F>,
+fn segment_lines(
+    file: SegmentFile,
     file_name: &str,
     len: u64,
     seed: CrcSeed,
@@ -288,8 +288,8 @@ fn batch_line(at: u64, head: &BatchHead, out: &mut String) {
     }
 }
 
-fn tail_line<F: File>(
-    file: &F,
+fn tail_line(
+    file: &SegmentFile,
     file_name: &str,
     at: u64,
     len: u64,

@@ -43,7 +43,7 @@ mod transactions;
 mod truncate;
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{Disk, DiskError, KvOp, Runtime};
+use highwater_runtime::{Disk, DiskError, Kv, KvOp};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
 use crate::config::LogConfig;
@@ -74,17 +74,15 @@ use snapshots::Snapshots;
 use state::{Active, Leftover, LeftoverKind, PendingDelete, SyncPoint};
 
 /// The file type of a runtime's disk.
-pub(crate) type DiskFileOf<R> = <<R as Runtime>::Disk as Disk>::File;
 /// The file of a segment on that disk.
-pub(crate) type FileOf<R> = SegmentFile<DiskFileOf<R>>;
 
 /// The log of one partition. Kafka: `UnifiedLog`.
 ///
 /// The log start offset and `synced` never exceed the log end offset. Cores share the log through a
 /// lock; no method waits for the device.
-pub struct Log<R: Runtime> {
-    disk: R::Disk,
-    kv: Option<R::Kv>,
+pub struct Log {
+    disk: Disk,
+    kv: Option<Kv>,
     kv_index: KvIndex,
     name: TopicPartition,
     dir: String,
@@ -93,13 +91,13 @@ pub struct Log<R: Runtime> {
     crc_seed: CrcSeed,
     config: LogConfig,
     /// Ordered by number and by start offset. Never empty; the last one is active.
-    segments: Vec<Segment<FileOf<R>>>,
+    segments: Vec<Segment>,
     active: Active,
     next_segment: SegmentNo,
     start: Offset,
     epochs: LeaderEpochCache,
     producers: ProducerState,
-    snapshots: Snapshots<DiskFileOf<R>>,
+    snapshots: Snapshots,
     compaction: Compaction,
     /// The point up to which the log is durable.
     synced: SyncPoint,
@@ -161,12 +159,12 @@ pub struct Log<R: Runtime> {
     failed: Option<DiskError>,
 }
 
-impl<R: Runtime> Log<R> {
-    fn last(&self) -> &Segment<FileOf<R>> {
+impl Log {
+    fn last(&self) -> &Segment {
         self.segments.last().expect("a log has a segment")
     }
 
-    fn last_mut(&mut self) -> &mut Segment<FileOf<R>> {
+    fn last_mut(&mut self) -> &mut Segment {
         self.segments.last_mut().expect("a log has a segment")
     }
 
@@ -179,7 +177,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Opens the file of segment `no`, whichever format it has.
-    fn open_segment_file(&self, no: SegmentNo) -> Result<FileOf<R>, DiskError> {
+    fn open_segment_file(&self, no: SegmentNo) -> Result<SegmentFile, DiskError> {
         let path = crate::segment::path(&self.dir, no);
         SegmentFile::detect(self.disk.open(&path)?, &path, &self.config.packing.blocks)
     }

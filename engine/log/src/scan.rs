@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, StoredBatch};
-use highwater_runtime::{DiskError, File};
+use highwater_runtime::{DiskError, FileBackend};
 use highwater_types::{Offset, Position};
+
+use crate::SegmentFile;
 
 /// The number of bytes viewed at once, unless a batch header is larger.
 const WINDOW_BYTES: u64 = 4096;
@@ -28,8 +30,8 @@ impl From<Corrupt> for ScanError {
 }
 
 /// Iterates over the headers of the batches in `[at, end)` of a file.
-pub(crate) struct BatchScanner<F> {
-    file: F,
+pub(crate) struct BatchScanner {
+    file: SegmentFile,
     seed: CrcSeed,
     at: u64,
     end: u64,
@@ -44,8 +46,8 @@ pub(crate) struct BatchScanner<F> {
     ended: bool,
 }
 
-impl<F: File> BatchScanner<F> {
-    pub(crate) fn new(file: &F, at: u64, end: u64, seed: CrcSeed) -> Self {
+impl BatchScanner {
+    pub(crate) fn new(file: &SegmentFile, at: u64, end: u64, seed: CrcSeed) -> Self {
         Self {
             seed,
             file: file.clone(),
@@ -85,7 +87,7 @@ impl<F: File> BatchScanner<F> {
     }
 
     /// The file being scanned.
-    pub(crate) fn file(&self) -> &F {
+    pub(crate) fn file(&self) -> &SegmentFile {
         &self.file
     }
 
@@ -163,13 +165,13 @@ pub(crate) fn is_zero_tail(bytes: &[u8]) -> bool {
 }
 
 /// Whether a complete batch starts at `at` in a file of `len` bytes.
-pub(crate) fn has_batch_at<F: File>(file: &F, at: u64, len: u64, seed: CrcSeed) -> bool {
+pub(crate) fn has_batch_at(file: &SegmentFile, at: u64, len: u64, seed: CrcSeed) -> bool {
     matches!(BatchScanner::new(file, at, len, seed).next(), Ok(Some(_)))
 }
 
 /// Reads the batch `head` at position `at` and verifies all its frames.
-pub(crate) fn verify_batch<F: File>(
-    file: &F,
+pub(crate) fn verify_batch(
+    file: &SegmentFile,
     at: u64,
     head: &BatchHead,
     seed: CrcSeed,

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use highwater_record::{Corrupt, CorruptReason, SegmentHeader};
-use highwater_runtime::{Disk, DiskError, File};
+use highwater_runtime::{Disk, DiskError, FileBackend};
 use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
 use crate::cleaner::SegmentId;
@@ -20,7 +20,7 @@ pub(crate) const FIRST_BATCH_AT: u64 = SegmentHeader::LEN as u64;
 pub(crate) const SEGMENT_BYTES_MAX: u64 = u32::MAX as u64;
 
 /// One segment of a log. The last one of a log is active, the others are sealed.
-pub(crate) struct Segment<F> {
+pub(crate) struct Segment {
     pub(crate) no: SegmentNo,
     /// The segment's start offset; no record in it has a lower offset.
     pub(crate) start: Offset,
@@ -44,7 +44,7 @@ pub(crate) struct Segment<F> {
     pub(crate) stays_plain: bool,
     /// Replaced together with the file, so that a packed copy of the old file is not swapped in.
     pub(crate) version: Arc<()>,
-    cache: Mutex<Cache<F>>,
+    cache: Mutex<Cache>,
 }
 
 /// What is needed to open a packed file again without reading it.
@@ -55,9 +55,9 @@ pub(crate) struct Packed {
 }
 
 /// A segment's cached state. For a sealed segment it can be dropped at any time.
-pub(crate) struct Cache<F> {
+pub(crate) struct Cache {
     /// The open file; always present for the active segment.
-    pub(crate) file: Option<F>,
+    pub(crate) file: Option<SegmentFile>,
     /// The position index, complete up to the segment's length unless it `is_partial`.
     pub(crate) index: Option<PositionIndex>,
     /// The entries of the index store, once a prefetch has loaded them. Replaced whenever they
@@ -75,7 +75,7 @@ pub(crate) struct Cache<F> {
     pub(crate) used: bool,
 }
 
-impl<F> Cache<F> {
+impl Cache {
     /// Drops the index, so that the next search loads it again.
     pub(crate) fn drop_index(&mut self) {
         (self.index, self.stored_index) = (None, Arc::default());
@@ -90,14 +90,14 @@ impl<F> Cache<F> {
     }
 }
 
-impl<F: File> Segment<SegmentFile<F>> {
+impl Segment {
     /// A segment of `len` plain bytes in the open file `file`.
     pub(crate) fn new(
         no: SegmentNo,
         start: Offset,
         created_ms: i64,
         len: u64,
-        file: SegmentFile<F>,
+        file: SegmentFile,
     ) -> Self {
         let cache = Cache {
             file: None,
@@ -129,7 +129,7 @@ impl<F: File> Segment<SegmentFile<F>> {
     }
 
     /// Makes `file` the segment's file.
-    pub(crate) fn set_file(&mut self, file: SegmentFile<F>) {
+    pub(crate) fn set_file(&mut self, file: SegmentFile) {
         self.packed = file.as_packed().map(|packed| Packed {
             stored_len: packed.file.len(),
             plain_len: file.len(),
@@ -139,11 +139,7 @@ impl<F: File> Segment<SegmentFile<F>> {
     }
 
     /// Returns the segment's file, opening it if necessary.
-    pub(crate) fn file<D: Disk<File = F>>(
-        &self,
-        disk: &D,
-        dir: &str,
-    ) -> Result<SegmentFile<F>, DiskError> {
+    pub(crate) fn file(&self, disk: &Disk, dir: &str) -> Result<SegmentFile, DiskError> {
         let mut cache = self.cache();
         if let Some(file) = &cache.file {
             return Ok(file.clone());
@@ -158,7 +154,7 @@ impl<F: File> Segment<SegmentFile<F>> {
     }
 }
 
-impl<F: File> Segment<F> {
+impl Segment {
     /// The bytes that the segment takes on disk.
     pub(crate) fn stored_len(&self) -> u64 {
         self.packed.as_ref().map_or(self.len, |it| it.stored_len)
@@ -202,13 +198,13 @@ impl<F: File> Segment<F> {
         self.len <= FIRST_BATCH_AT
     }
 
-    pub(crate) fn cache(&self) -> MutexGuard<'_, Cache<F>> {
+    pub(crate) fn cache(&self) -> MutexGuard<'_, Cache> {
         let mut cache = self.cache.lock().expect("the lock is not poisoned");
         cache.used = true;
         cache
     }
 
-    pub(crate) fn cache_mut(&mut self) -> &mut Cache<F> {
+    pub(crate) fn cache_mut(&mut self) -> &mut Cache {
         self.cache.get_mut().expect("the lock is not poisoned")
     }
 
@@ -236,7 +232,10 @@ impl<F: File> Segment<F> {
 }
 
 /// Reads the header of a file of `len` bytes. Returns `None` if it is incomplete or all zeros.
-pub(crate) fn read_header<F: File>(file: &F, len: u64) -> Result<Option<SegmentHeader>, ScanError> {
+pub(crate) fn read_header(
+    file: &SegmentFile,
+    len: u64,
+) -> Result<Option<SegmentHeader>, ScanError> {
     let view = file.view(0, (SegmentHeader::LEN as u64).min(len) as usize)?;
     match SegmentHeader::decode(&view) {
         Err(Corrupt {

@@ -110,7 +110,6 @@ mod tests {
     use std::rc::Rc;
     use std::sync::Arc;
 
-    use highwater_runtime::Runtime;
     use highwater_sim_disk::TestRuntime;
 
     use super::*;

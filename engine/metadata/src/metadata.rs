@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use highwater_quorum::Quorum;
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
-use highwater_types::BrokerId;
+use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
+use highwater_types::{BrokerId, plant};
 use thiserror::Error;
 
 use crate::changes::{ChangeQueue, Changes};
@@ -79,11 +79,11 @@ pub enum CommitError<E> {
 }
 
 /// A broker's handle to the cluster metadata. Clones share the same state.
-pub struct Metadata<R: Runtime> {
-    shared: Arc<Shared<R>>,
+pub struct Metadata {
+    shared: Arc<Shared>,
 }
 
-impl<R: Runtime> Clone for Metadata<R> {
+impl Clone for Metadata {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -91,7 +91,7 @@ impl<R: Runtime> Clone for Metadata<R> {
     }
 }
 
-impl<R: Runtime> fmt::Debug for Metadata<R> {
+impl fmt::Debug for Metadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Metadata")
             .field("broker", &self.shared.broker)
@@ -99,9 +99,9 @@ impl<R: Runtime> fmt::Debug for Metadata<R> {
     }
 }
 
-struct Shared<R: Runtime> {
-    runtime: R,
-    quorum: Quorum<R, MetadataStateMachine>,
+struct Shared {
+    runtime: Runtime,
+    quorum: Quorum<MetadataStateMachine>,
     state_machine: Arc<MetadataStateMachine>,
     statics: StaticSettings,
     limits: Limits,
@@ -111,7 +111,7 @@ struct Shared<R: Runtime> {
     producer_ids: Mutex<(i64, i64)>,
 }
 
-impl<R: Runtime> Metadata<R> {
+impl Metadata {
     /// A snapshot of the committed state. Cheap to get, but do not hold it across an await: a
     /// concurrent commit would have to copy the state.
     #[must_use]
@@ -128,7 +128,7 @@ impl<R: Runtime> Metadata<R> {
 
     /// The Raft quorum that replicates the metadata.
     #[must_use]
-    pub fn quorum(&self) -> &Quorum<R, MetadataStateMachine> {
+    pub fn quorum(&self) -> &Quorum<MetadataStateMachine> {
         &self.shared.quorum
     }
 
@@ -275,14 +275,12 @@ impl<R: Runtime> Metadata<R> {
     async fn confirm_leadership(&self, term: u64, deadline: Duration) -> bool {
         let (runtime, quorum) = (&self.shared.runtime, &self.shared.quorum);
         let now = runtime.mono();
-        // Planted bug: recent contact with a majority is taken as proof, although the clock stops
-        // during a suspend.
-        if runtime.planted_bug("bug.controller-trusts-lease") {
+        plant!(ControllerTrustsLease => {
             let contact = quorum.status().majority_contact(self.broker(), now);
             if contact.is_some_and(|contact| now <= contact + CONFIRM_LIMIT) {
                 return true;
             }
-        }
+        });
         let left = deadline.saturating_sub(now);
         let is_confirmed = timeout(runtime, left, quorum.confirm_leadership(term)).await;
         if is_confirmed != Some(true) {

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, read_log};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{Disk, DiskError};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, plant};
 
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;
@@ -53,8 +53,6 @@ pub struct MetadataStateMachine {
     changes: Arc<ChangeQueue>,
     /// See [`crate::Metadata::quotas_version`]. Changed only under the lock.
     pub(crate) quotas_version: AtomicU64,
-    /// Planted bug: a snapshot lacks the ACLs.
-    pub(crate) omits_acls: bool,
     inner: Mutex<Inner>,
     /// Counts the changes of the committed state. Written under the lock.
     version: AtomicU64,
@@ -154,7 +152,7 @@ impl MetadataStateMachine {
             me,
             changes,
             quotas_version: AtomicU64::new(0),
-            omits_acls: false,
+
             inner: Mutex::new(inner),
             version: AtomicU64::new(0),
         }
@@ -190,7 +188,7 @@ impl MetadataStateMachine {
 ///
 /// # Errors
 /// [`ReadStateError`], which names the file.
-pub fn read_state<D: Disk>(disk: &D) -> Result<Option<Arc<MetadataState>>, ReadStateError> {
+pub fn read_state(disk: &Disk) -> Result<Option<Arc<MetadataState>>, ReadStateError> {
     Ok(read_state_at_end(disk)?.map(|(state, _)| state))
 }
 
@@ -199,9 +197,7 @@ pub fn read_state<D: Disk>(disk: &D) -> Result<Option<Arc<MetadataState>>, ReadS
 ///
 /// # Errors
 /// [`ReadStateError`], which names the file.
-pub fn read_state_at_end<D: Disk>(
-    disk: &D,
-) -> Result<Option<(Arc<MetadataState>, u64)>, ReadStateError> {
+pub fn read_state_at_end(disk: &Disk) -> Result<Option<(Arc<MetadataState>, u64)>, ReadStateError> {
     let state_machine = MetadataStateMachine::new(BrokerId(1), Arc::default());
     let found = read_log(disk, &state_machine)?;
     let index = state_machine.lock().applied();
@@ -432,10 +428,11 @@ impl Machine for MetadataStateMachine {
     }
 
     fn snapshot(&self) -> Bytes {
-        let mut records = self.state().records();
-        if self.omits_acls {
-            records.retain(|it| !matches!(it, MetadataRecord::AclChanged { .. }));
-        }
+        let records = self.state().records();
+        plant!(SnapshotOmitsAcls => let records = {
+            let is_acl = |it: &MetadataRecord| matches!(it, MetadataRecord::AclChanged { .. });
+            records.into_iter().filter(|it| !is_acl(it)).collect()
+        });
         Bytes::from(codec::encode_all(&records))
     }
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use highwater_log::LogError;
 use highwater_record::{BatchFacts, Producer, StagedBatch};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
-use highwater_types::Offset;
+use highwater_runtime::{DiskError, DiskErrorKind};
+use highwater_types::{Offset, plant};
 
 use crate::partition::State;
 use crate::role::Role;
@@ -55,7 +55,7 @@ pub enum Ack {
     Wait(oneshot::Receiver<Result<(), AckError>>),
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Appends a batch as the leader. Batches are appended in call order.
     ///
     /// `original` is the batch as the producer sent it, for the tail cache. Pass `None` if it
@@ -73,15 +73,13 @@ impl<R: Runtime> Partition<R> {
         let mut state = self.lock();
         state.may_append(acks)?;
         self.check_verified(&state, batch.facts())?;
-        if self.runtime.planted_bug("bug.producer-epoch-ignored")
-            && batch.facts().transactional_producer().is_none()
+        plant!(ProducerEpochIgnored => if batch.facts().transactional_producer().is_none()
             && let Some(producer) = batch.facts().producer
             && let Some(entry) = state.log.producer(producer.id)
         {
-            // Planted bug: without transactions, an older epoch is taken for the current one.
             let epoch = entry.epoch.max(producer.epoch);
-            batch.set_producer(Producer { epoch, ..producer });
-        }
+            batch.set_producer(highwater_record::Producer { epoch, ..producer });
+        });
         let appended = self.append_to_log(&mut state, batch, original, now_ms)?;
         if !appended.duplicate {
             state.append_counts.count(batch);
@@ -90,10 +88,10 @@ impl<R: Runtime> Partition<R> {
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
         // A duplicate is acknowledged only once its original is committed (kafka rule 51).
         let own = state.local_offsets().counted(state.config.fsync);
-        let alone = self.runtime.planted_bug("bug.ack-before-replicas");
+        plant!(AckBeforeReplicas => let acks = if acks == Acks::All { Acks::None } else { acks });
         let ack = match acks {
             Acks::None => Ack::Done,
-            Acks::All if alone => Ack::Done,
+
             Acks::Leader if end_offset <= own => Ack::Done,
             Acks::Leader => Ack::Wait(state.delayed_produces.own_acks.wait_for(end_offset)),
             Acks::All if end_offset <= state.offsets.high_watermark => Ack::Done,
@@ -112,7 +110,7 @@ impl<R: Runtime> Partition<R> {
     /// Appends `batch` to the log, and `original` to the tail cache.
     pub(crate) fn append_to_log(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         batch: &mut StagedBatch,
         original: Option<Bytes>,
         now_ms: i64,
@@ -201,7 +199,7 @@ impl<R: Runtime> Partition<R> {
     /// Rolls back a partial [`Partition::append_all`] by truncating to `before`. No reader has seen
     /// the batches, because the lock was held. If truncation fails, the partition goes offline and
     /// recovers from disk.
-    fn roll_back(self: &Arc<Self>, state: &mut State<R>, before: Offset, now_ms: i64) {
+    fn roll_back(self: &Arc<Self>, state: &mut State, before: Offset, now_ms: i64) {
         if state.log.failure().is_none() && state.log.end() > before {
             match state.log.truncate_to(before, now_ms) {
                 Ok(_) => {
@@ -226,12 +224,14 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Accounts for `bytes` appended, then starts a sync or advances the high watermark directly.
-    fn after_append(self: &Arc<Self>, state: &mut State<R>, bytes: u64) {
+    fn after_append(self: &Arc<Self>, state: &mut State, bytes: u64) {
         let end = state.log.end();
         state.offsets.appended(end);
         state.appended_bytes += bytes;
         state.append_sizes.push(end, state.appended_bytes);
-        if state.config.fsync && !self.runtime.planted_bug("bug.ack-waits-for-periodic-flush") {
+        let needs_sync = state.config.fsync;
+        plant!(AckWaitsForPeriodicFlush => let needs_sync = false);
+        if needs_sync {
             self.start_sync(state);
         } else {
             self.advance_high_watermark(state);
@@ -240,7 +240,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
-    pub(crate) fn commit_to(&self, state: &mut State<R>, to: Offset) {
+    pub(crate) fn commit_to(&self, state: &mut State, to: Offset) {
         let before = state.offsets;
         if !state.offsets.committed(to) {
             return;
@@ -258,11 +258,10 @@ impl<R: Runtime> Partition<R> {
         if let Some(bytes) = state.append_sizes.pop_through(to) {
             let gained = bytes.saturating_sub(state.committed_bytes);
             state.committed_bytes = bytes;
+            plant!(CommitWakesNoFetch => let gained = 0);
             let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
             let fetches = &state.delayed_fetches;
-            if !self.runtime.planted_bug("bug.commit-wakes-no-fetch") {
-                fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
-            }
+            fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
             if is_plain {
                 fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
             }
@@ -278,7 +277,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Checks that the partition can accept a produce with `acks`.
     pub(crate) fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
         match &self.status {

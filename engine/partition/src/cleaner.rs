@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use highwater_log::{
     CleanError, CleanLimits, CleanerPass, GroupRewrite, RewrittenSegment, SegmentId, Tally,
 };
-use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
-use highwater_types::Offset;
+use highwater_runtime::{DiskError, DiskErrorKind};
+use highwater_types::{Offset, plant};
 
 use crate::partition::State;
 use crate::role::Role;
@@ -28,7 +28,7 @@ pub struct PassReport {
     pub tally: Tally,
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Returns the dirty ratio in parts per million if a cleaning pass is due. Records from
     /// `keep_from` on are not cleaned, unless the leader has cleaned them.
     pub fn cleaning_priority(&self, keep_from: Offset) -> Option<u32> {
@@ -60,7 +60,7 @@ impl<R: Runtime> Partition<R> {
         result.map(Some)
     }
 
-    fn clean_limits(&self, state: &State<R>, keep_from: Offset) -> Option<CleanLimits> {
+    fn clean_limits(&self, state: &State, keep_from: Offset) -> Option<CleanLimits> {
         state.log.config().compaction?;
         state.check_writable().ok()?;
         if state.log.missing_producers().is_some() {
@@ -68,11 +68,7 @@ impl<R: Runtime> Partition<R> {
             return None;
         }
         let committed = state.offsets.high_watermark;
-        // Planted bug: records of open transactions are treated as committed.
-        let stable = match self.runtime.planted_bug("bug.cleans-past-last-stable") {
-            true => committed,
-            false => state.offsets.last_stable,
-        };
+        let stable = state.offsets.last_stable;
         let stable = match state.role {
             Role::Leading(_) => stable.min(keep_from),
             // Only the leader knows the limit, so a follower goes no further than the others.
@@ -80,11 +76,7 @@ impl<R: Runtime> Partition<R> {
             Role::Idle | Role::Resigned { .. } => return None,
         };
         let mut replicas = self.clean_offsets(state);
-        // Planted bug: tombstones are removed although a replica may not have them, and that
-        // replica keeps its log.
-        if self.runtime.planted_bug("bug.purges-without-agreement") {
-            replicas.lowest = Offset::MAX;
-        }
+        plant!(PurgesWithoutAgreement => replicas.lowest = Offset::MAX);
         if state.cleaning.is_paused() {
             replicas.lowest = Offset::ZERO;
         }
@@ -171,9 +163,7 @@ impl<R: Runtime> Partition<R> {
             output = self.rewrite(pass, *id, output).await?;
         }
         let (tally, writer) = (output.tally, output.writer.expect("it was set above"));
-        // Planted bug: the new file replaces its inputs before it is durable.
-        let syncs = !self.runtime.planted_bug("bug.swap-without-fsync");
-        let new = writer.finish(syncs).await?;
+        let new = writer.finish().await?;
         let (len, purges) = (new.file_len(), tally.purged > Offset::ZERO);
         self.swap(new, false, |state| {
             match purges && state.cleaning.is_paused() {
@@ -197,8 +187,8 @@ impl<R: Runtime> Partition<R> {
         &self,
         pass: &Arc<CleanerPass>,
         id: SegmentId,
-        mut output: GroupRewrite<R::Disk>,
-    ) -> Result<GroupRewrite<R::Disk>, CleanError> {
+        mut output: GroupRewrite,
+    ) -> Result<GroupRewrite, CleanError> {
         let mut input = self.lock().log.open_input(pass, id)?;
         loop {
             self.lock().check_writable()?;
@@ -218,9 +208,9 @@ impl<R: Runtime> Partition<R> {
     /// Swaps `new` in, under the same lock as a call of `prepare` that returns true.
     pub(crate) async fn swap(
         self: &Arc<Self>,
-        new: RewrittenSegment<R::Disk>,
+        new: RewrittenSegment,
         is_repair: bool,
-        mut prepare: impl FnMut(&mut State<R>) -> Result<bool, CleanError>,
+        mut prepare: impl FnMut(&mut State) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
         let mut new = Some(new);
         self.await_log(|state| {
@@ -240,7 +230,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Checks that the partition is neither offline, deleted nor closed.
     pub(crate) fn check_online(&self) -> Result<(), CleanError> {
         let is_online = self.status == Status::Online && !self.is_closed;

@@ -14,10 +14,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::{CleanError, ReadError, RewrittenSegment, SegmentWriter};
 use highwater_replication::{state_after_repair, state_for_fetch};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{
-    BrokerId, CleanOffsets, CompactionState, EpochEnd, Offset, ReplicaPosition, SegmentNo,
+    BrokerId, CleanOffsets, CompactionState, EpochEnd, Offset, ReplicaPosition, SegmentNo, plant,
 };
 
 use crate::follower::REFETCH_BACKOFF;
@@ -61,7 +60,7 @@ impl Cleaning {
     }
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Keeps all tombstones and markers in the local log until the guard is dropped. A reader that
     /// rebuilds state from the log needs this: it may have read a value whose tombstone lies ahead.
     /// Superseded and aborted records may still be removed.
@@ -71,7 +70,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// The progress of all replicas, as far as this one knows.
-    pub(crate) fn clean_offsets(&self, state: &State<R>) -> CleanOffsets {
+    pub(crate) fn clean_offsets(&self, state: &State) -> CleanOffsets {
         let (known, own) = (state.cleaning.replicas, state.log.compaction().clean);
         let Role::Leading(leader_state) = &state.role else {
             return known;
@@ -94,7 +93,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Recomputes the progress of all replicas on the leader, and tells the followers of a change.
-    pub(crate) fn update_clean_offsets(&self, state: &mut State<R>) {
+    pub(crate) fn update_clean_offsets(&self, state: &mut State) {
         let replicas = self.clean_offsets(state);
         if std::mem::replace(&mut state.cleaning.replicas, replicas) != replicas {
             state.subscribers.notify(self.key());
@@ -102,12 +101,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Records the `clean` offset of the follower `broker`.
-    pub(crate) fn update_follower_clean(
-        &self,
-        state: &mut State<R>,
-        broker: BrokerId,
-        clean: Offset,
-    ) {
+    pub(crate) fn update_follower_clean(&self, state: &mut State, broker: BrokerId, clean: Offset) {
         match clean {
             Offset::ZERO => state.cleaning.followers.remove(&broker),
             _ => state.cleaning.followers.insert(broker, clean),
@@ -120,7 +114,7 @@ impl<R: Runtime> Partition<R> {
     /// notified when that is due.
     pub(crate) fn prepare_for_compacted(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         leader: CompactionState,
         log_start: Offset,
     ) -> bool {
@@ -129,16 +123,11 @@ impl<R: Runtime> Partition<R> {
             return true;
         }
         let (is_empty, replicas) = (state.log.is_blank(), state.cleaning.replicas);
-        let mut next = state_for_fetch(own, is_empty, end, leader, replicas);
-        if self.runtime.planted_bug("bug.purges-without-agreement") {
-            next = next.or(Some(CompactionState {
-                basis: leader
-                    .basis
-                    .filter(|_| leader.end() > own.end())
-                    .or(own.basis),
-                ..own
-            }));
-        }
+        let next = state_for_fetch(own, is_empty, end, leader, replicas);
+        plant!(PurgesWithoutAgreement => let next = next.or(Some(CompactionState {
+            basis: leader.basis.filter(|_| leader.end() > own.end()).or(own.basis),
+            ..own
+        })));
         let Some(next) = next else {
             self.runtime.mark("replica.missed-tombstones");
             let why = "the log cannot be continued from the leader's compacted log";
@@ -181,10 +170,7 @@ impl<R: Runtime> Partition<R> {
     ///
     /// # Errors
     /// See [`CleanError`].
-    pub fn begin_compacted_repair(
-        &self,
-        no: SegmentNo,
-    ) -> Result<SegmentWriter<R::Disk>, CleanError> {
+    pub fn begin_compacted_repair(&self, no: SegmentNo) -> Result<SegmentWriter, CleanError> {
         let state = self.lock();
         state.check_online()?;
         state.log.repair_output(no)
@@ -198,7 +184,7 @@ impl<R: Runtime> Partition<R> {
     /// See [`CleanError`].
     pub async fn finish_compacted_repair(
         self: &Arc<Self>,
-        new: RewrittenSegment<R::Disk>,
+        new: RewrittenSegment,
         sources: &[CompactionState],
     ) -> Result<bool, CleanError> {
         let (start, mut fits) = (new.offsets().start, true);
@@ -226,7 +212,7 @@ impl<R: Runtime> Partition<R> {
     /// [`Partition::sync_now`], this ends while appends continue.
     pub(crate) async fn await_log(
         self: &Arc<Self>,
-        mut step: impl FnMut(&mut State<R>) -> Result<bool, CleanError>,
+        mut step: impl FnMut(&mut State) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
         let ready_set = ReadySet::new();
         self.subscribe(&ready_set);
@@ -251,7 +237,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// If the follower at `position` holds compacted batches that rely on records which an unclean
     /// election has lost, returns where this log diverges from those. Records within the follower's
     /// log are covered by the check of its last epoch.

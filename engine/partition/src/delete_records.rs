@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_types::{BrokerId, Offset};
+use highwater_types::{BrokerId, Offset, plant};
 
 use crate::partition::State;
 use crate::role::Role;
@@ -14,7 +13,7 @@ use crate::{OffsetError, Partition, ReadySet, Status};
 /// The error text for a deletion that is already visible to consumers but not durable.
 const NO_SPACE: &str = "no space on the disk to make the new log start durable";
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Deletes the records before `to` (`None`: the high watermark) and waits up to `limit` for all
     /// ISR members to do the same. Returns the low watermark, their smallest log start offset. A
     /// `to` below the log start offset succeeds and changes nothing (kafka item 24). The new log
@@ -126,7 +125,8 @@ impl<R: Runtime> Partition<R> {
             };
             // Below min ISR, a replica outside the ISR that has not applied the deletion may become
             // the next leader.
-            if lowest >= to && !is_short || self.runtime.planted_bug("bug.deletes-on-leader-only") {
+            plant!(DeletesOnLeaderOnly => return Ok(lowest));
+            if lowest >= to && !is_short {
                 return Ok(lowest);
             }
             let left = deadline.saturating_sub(self.runtime.mono());
@@ -139,7 +139,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Whether the ISR is smaller than acks=all requires.
     fn is_under_min_isr(&self) -> bool {
         let min = self.config.min_in_sync;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::{LogError, ReplicaError};
 use highwater_replication::truncation_offset;
-use highwater_runtime::{Runtime, error, warn};
-use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary};
+use highwater_runtime::{error, warn};
+use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, plant};
 
 use crate::partition::State;
 use crate::ready_set::{PartitionKey, ReadySet};
@@ -22,7 +22,7 @@ pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
 /// time.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// The topic id and partition index.
     pub fn key(&self) -> PartitionKey {
         (self.topic_id(), self.name().partition)
@@ -44,10 +44,11 @@ impl<R: Runtime> Partition<R> {
         if state.log.has_unsynced_producers() {
             return None;
         }
-        let mut reached = state.local_offsets();
-        if self.runtime.planted_bug("bug.unsynced-reported-as-synced") {
-            reached.synced = reached.end;
-        }
+        let reached = state.local_offsets();
+        plant!(UnsyncedReportedAsSynced => let reached = highwater_replication::ReplicaOffsets {
+            synced: reached.end,
+            ..reached
+        });
         // If the disk lost the head of this log, the position requests the leader's log start
         // offset; see [`ReplicaPosition::requests_log_start`].
         let asks_start = state.lost_from.is_some_and(|hole| hole < reached.start);
@@ -80,9 +81,8 @@ impl<R: Runtime> Partition<R> {
     /// and records that do not start at the local log end offset (kafka rule 37).
     pub fn apply_fetch_result(self: &Arc<Self>, epoch: LeaderEpoch, update: FetchResult) {
         let mut state = self.lock();
-        // Planted bug: a response from an earlier leader epoch is applied (KAFKA-18991).
-        let is_current =
-            state.epoch == epoch || self.runtime.planted_bug("bug.stale-fetch-accepted");
+        let is_current = state.epoch == epoch;
+        plant!(StaleFetchAccepted => let is_current = true);
         let follows = matches!(state.role, Role::Following(Some(_))) && is_current;
         if !follows || state.status != Status::Online || state.is_closed {
             if state.epoch > epoch {
@@ -123,10 +123,8 @@ impl<R: Runtime> Partition<R> {
             }
             FetchResult::Diverged(leader) => {
                 let own = state.log.end_offset_for(leader.epoch);
-                let mut to = truncation_offset(leader, own, state.log.end());
-                if self.runtime.planted_bug("bug.committed-never-truncated") {
-                    to = to.max(state.offsets.high_watermark);
-                }
+                let to = truncation_offset(leader, own, state.log.end());
+                plant!(CommittedNeverTruncated => let to = to.max(state.offsets.high_watermark));
                 self.truncate(&mut state, to);
             }
             FetchResult::OutOfRange { start, end } => {
@@ -143,7 +141,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Moves the log end into the leader's range of offsets, `[start, end]`.
-    fn handle_out_of_range(self: &Arc<Self>, state: &mut State<R>, start: Offset, end: Offset) {
+    fn handle_out_of_range(self: &Arc<Self>, state: &mut State, start: Offset, end: Offset) {
         let own = state.log.end();
         if end < own {
             self.truncate(state, end);
@@ -158,7 +156,7 @@ impl<R: Runtime> Partition<R> {
     /// Appends the leader's batches unchanged.
     fn append_as_follower(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         segment: SegmentBoundary,
         bytes: &Bytes,
     ) {
@@ -224,7 +222,7 @@ impl<R: Runtime> Partition<R> {
     /// subscribers are notified once it is, or when a retry is due.
     fn adopt_leader_offsets(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         high_watermark: Offset,
         log_start: Offset,
     ) -> bool {
@@ -258,16 +256,12 @@ impl<R: Runtime> Partition<R> {
                 self.start_sync(state);
             }
         }
-        let high_watermark = match self.runtime.planted_bug("bug.follower-commits-all") {
-            true => end,
-            false => high_watermark,
-        };
         self.commit_to(state, high_watermark.min(end));
         follows
     }
 
     /// Truncates the log to `to`, where it diverges from the leader's.
-    pub(crate) fn truncate(self: &Arc<Self>, state: &mut State<R>, to: Offset) {
+    pub(crate) fn truncate(self: &Arc<Self>, state: &mut State, to: Offset) {
         let (end, committed) = (state.log.end(), state.offsets.high_watermark);
         let now_ms = self.runtime.wall_ms();
         // After a restart the high watermark is unknown, but the metadata still records the unclean
@@ -323,18 +317,19 @@ impl<R: Runtime> Partition<R> {
     /// log end. Returns whether that succeeded. Kafka: `truncateFullyAndStartAt`.
     pub(crate) fn truncate_fully_and_start_at(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         start: Offset,
     ) -> bool {
         let now_ms = self.runtime.wall_ms();
         match state.log.reset_to(start, now_ms) {
             Ok(()) => {
                 self.runtime.mark("replica.restarted");
-                let committed = state.offsets.high_watermark;
-                state.offsets = Offsets::at(start, start);
-                if self.runtime.planted_bug("bug.restart-keeps-watermark") {
-                    state.offsets.high_watermark = committed;
-                }
+                let offsets = Offsets::at(start, start);
+                plant!(RestartKeepsWatermark => let offsets = Offsets {
+                    high_watermark: state.offsets.high_watermark,
+                    ..offsets
+                });
+                state.offsets = offsets;
                 state.offsets.check();
                 state.append_sizes.truncate(start);
                 self.start_sync(state);
@@ -348,7 +343,7 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    pub(crate) fn truncation_failed(self: &Arc<Self>, state: &mut State<R>, error: &LogError) {
+    pub(crate) fn truncation_failed(self: &Arc<Self>, state: &mut State, error: &LogError) {
         match state.log.failure().cloned() {
             Some(failure) => self.disk_failed(state, failure),
             // Retried after a sync, or once there is space.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_replication::ReplicaOffsets;
-use highwater_runtime::{Runtime, error};
-use highwater_types::{BrokerId, FetchResult, Offset, ReplicaPosition};
+use highwater_runtime::error;
+use highwater_types::{BrokerId, FetchResult, Offset, ReplicaPosition, plant};
 
 use crate::partition::State;
 use crate::role::Role;
 use crate::{Partition, Status};
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Records the fetch position of follower `broker`. Returns whether the follower may now be
     /// ready to join the ISR.
     ///
@@ -24,8 +24,7 @@ impl<R: Runtime> Partition<R> {
     ) -> bool {
         let mut state = self.lock();
         let (now, end) = (self.runtime.mono(), state.log.end());
-        let agrees =
-            state.agrees_with(position) || self.runtime.planted_bug("bug.diverged-replica-counted");
+        let agrees = state.agrees_with(position);
         if state.epoch != position.leader_epoch || !agrees || position.requests_log_start() {
             // A diverged log does not count, however long it is (kafka rule 34). Neither does a log
             // that lost its head, until the follower has learned whether the leader still has those
@@ -145,24 +144,20 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Returns the response for a follower at `position` that is out of range or has diverged.
-    fn check_position(&self, state: &State<R>, position: &ReplicaPosition) -> Option<FetchResult> {
+    fn check_position(&self, state: &State, position: &ReplicaPosition) -> Option<FetchResult> {
         let (start, end) = (state.log.start(), state.log.end());
         if position.end < start {
             return Some(FetchResult::OutOfRange { start, end });
         }
-        if let Some(last) = position.last_epoch
-            && !self.runtime.planted_bug("bug.divergence-ignored")
-        {
+        let last_epoch = position.last_epoch;
+        plant!(DivergenceIgnored => let last_epoch = None);
+        plant!(UnknownEpochPasses => let last_epoch = last_epoch.filter(|last| {
+            state.log.end_offset_for(*last).is_none_or(|it| it.epoch == *last)
+        }));
+        if let Some(last) = last_epoch {
             match state.log.end_offset_for(last) {
                 Some(ours) if ours.epoch == last && ours.end_offset >= position.end => {}
-                // Planted bug: an epoch that this log never had is taken to end at the log end
-                // (KAFKA-6857).
-                Some(ours)
-                    if ours.epoch != last
-                        && self.runtime.planted_bug("bug.unknown-epoch-passes") => {}
-                Some(ours) => {
-                    return Some(FetchResult::Diverged(ours));
-                }
+                Some(ours) => return Some(FetchResult::Diverged(ours)),
                 None => return Some(FetchResult::OutOfRange { start, end }),
             }
         }
@@ -180,7 +175,7 @@ impl<R: Runtime> Partition<R> {
     /// notifies subscribers when it completes, so that no core blocks on the disk.
     fn ensure_in_memory(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         asker: BrokerId,
         from: Offset,
         bytes_max: usize,
@@ -213,7 +208,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Whether the follower's log at `position` has not diverged: this log has the follower's
     /// latest epoch, and that epoch ends here at or after the follower's log end offset.
     fn agrees_with(&self, position: &ReplicaPosition) -> bool {

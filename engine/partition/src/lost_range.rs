@@ -11,14 +11,14 @@
 use std::sync::Arc;
 
 use highwater_log::RecoveryReport;
-use highwater_runtime::{Runtime, error, warn};
+use highwater_runtime::{error, warn};
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
 use crate::partition::State;
 use crate::role::Role;
 use crate::{Partition, Status};
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Records the synced records that log recovery found missing. They are restored from other
     /// replicas; until then this replica does not lead if another can.
     pub fn record_loss(&self, report: &RecoveryReport) {
@@ -44,7 +44,7 @@ impl<R: Runtime> Partition<R> {
     ///
     /// If no segment covers the lost records, the head of the log is gone: see
     /// [`Partition::refetch_lost_head`].
-    pub(crate) fn repair_lost_range(&self, state: &mut State<R>) {
+    pub(crate) fn repair_lost_range(&self, state: &mut State) {
         let Some(hole) = state.lost_from else {
             return;
         };
@@ -75,7 +75,7 @@ impl<R: Runtime> Partition<R> {
     /// the follower is missing nothing there that the leader has.
     pub(crate) fn refetch_lost_head(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         log_start: Offset,
     ) -> bool {
         let Some(hole) = state.lost_from.filter(|hole| *hole < state.log.start()) else {
@@ -133,7 +133,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Records the losses in `report`, keeping the known ones if it has none.
     pub(crate) fn record_loss(&mut self, report: &RecoveryReport) {
         let from = |range: Option<(Offset, Offset)>| range.map(|(from, _)| from);

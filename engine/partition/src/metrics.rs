@@ -2,7 +2,6 @@
 
 use highwater_metadata::PartitionState;
 use highwater_record::{Flags, StagedBatch};
-use highwater_runtime::Runtime;
 use highwater_runtime::metrics::{Counter, Histogram};
 use highwater_types::{BrokerId, LeaderEpoch, Offset};
 
@@ -110,11 +109,11 @@ pub struct LeaderSample {
     pub follower_lags: Vec<(BrokerId, u64)>,
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Counts the ISR change or the election that `wanted`, in which this broker leads, brings.
     pub(crate) fn count_leader_change(
         &self,
-        state: &State<R>,
+        state: &State,
         wanted: &PartitionState,
         is_same_epoch: bool,
     ) {

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use highwater_log::{CleanError, PackStep, ReadError, SegmentPacker};
-use highwater_runtime::{Disk, Pool, Runtime};
+use highwater_runtime::Pool;
+use highwater_types::plant;
 
 use crate::Partition;
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Whether [`Partition::pack_segment`] has work.
     #[must_use]
     pub fn has_segment_to_pack(&self) -> bool {
@@ -35,15 +36,12 @@ impl<R: Runtime> Partition<R> {
         let Some(packer) = self.write_blocks(packer).await? else {
             return Ok(None);
         };
-        // Planted bug: the packed file replaces the plain one before it is durable.
-        let syncs = !self.runtime.planted_bug("bug.packs-without-fsync");
-        let new = packer.finish(syncs).await?;
+        let new = packer.finish().await?;
         let (bytes, mut state) = (new.bytes, self.lock());
         state.check_online()?;
-        if self.runtime.planted_bug("bug.unlinks-before-rename") {
-            let path = format!("{}/{}.msg", self.name(), new.id.no);
-            let _ = self.runtime.disk().remove(&path);
-        }
+        plant!(UnlinksBeforeRename => {
+            let _ = self.runtime.disk().remove(&format!("{}/{}.msg", self.name(), new.id.no));
+        });
         self.runtime.mark("packed.written");
         let swapped = state.log.swap_packed(new);
         match state.log.failure().cloned() {
@@ -58,8 +56,8 @@ impl<R: Runtime> Partition<R> {
     /// Runs `packer` to the end of its segment. Returns `None` if the segment stays plain.
     async fn write_blocks(
         &self,
-        mut packer: SegmentPacker<R::Disk>,
-    ) -> Result<Option<SegmentPacker<R::Disk>>, CleanError> {
+        mut packer: SegmentPacker,
+    ) -> Result<Option<SegmentPacker>, CleanError> {
         loop {
             let step;
             let job = move || (packer.step(), packer);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_log::{Log, LogCheckpoint, LogConfig, PageCacheTrust};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{LogLimiter, Runtime};
+use highwater_runtime::{Kv, LogLimiter, Runtime};
 use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId, TopicPartition};
 
 use crate::append_sizes::AppendSizes;
@@ -60,19 +60,19 @@ pub enum Status {
 }
 
 /// This broker's replica of one topic partition. Shared by all cores.
-pub struct Partition<R: Runtime> {
+pub struct Partition {
     /// This broker's id and incarnation.
     pub(crate) me: (BrokerId, u64),
     name: TopicPartition,
     topic_id: TopicId,
-    pub(crate) runtime: R,
-    pub(crate) kv: Option<R::Kv>,
-    state: Mutex<State<R>>,
+    pub(crate) runtime: Runtime,
+    pub(crate) kv: Option<Kv>,
+    state: Mutex<State>,
 }
 
 /// The state protected by the partition lock.
-pub(crate) struct State<R: Runtime> {
-    pub(crate) log: Log<R>,
+pub(crate) struct State {
+    pub(crate) log: Log,
     pub(crate) config: PartitionConfig,
     pub(crate) status: Status,
     /// Set at shutdown. No more records are appended or replicated.
@@ -149,22 +149,22 @@ pub(crate) struct State<R: Runtime> {
     pub(crate) broken: Vec<SegmentNo>,
 }
 
-impl<R: Runtime> fmt::Debug for Partition<R> {
+impl fmt::Debug for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Partition({})", self.name)
     }
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Creates the replica of broker `me` on top of `log`. No request is served until
     /// [`Partition::apply_partition_state`] assigns a role. With `durability=fsync`, records that
     /// recovery could not prove durable are committed only after another sync: call
     /// [`Partition::sync_now`].
     pub fn new(
         me: BrokerId,
-        runtime: &R,
-        kv: Option<&R::Kv>,
-        log: Log<R>,
+        runtime: &Runtime,
+        kv: Option<&Kv>,
+        log: Log,
         config: PartitionConfig,
     ) -> Arc<Self> {
         // The high watermark is not persisted: it starts at the log start and replication advances
@@ -258,7 +258,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Runs `look` on the log under the partition lock, for example to describe or checkpoint it.
-    pub fn with_log<T>(&self, look: impl FnOnce(&Log<R>) -> T) -> T {
+    pub fn with_log<T>(&self, look: impl FnOnce(&Log) -> T) -> T {
         look(&self.lock().log)
     }
 
@@ -314,7 +314,7 @@ impl<R: Runtime> Partition<R> {
         checkpoint
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State<R>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state
             .lock()
             .expect("a panic under this lock stops the broker")
@@ -322,7 +322,7 @@ impl<R: Runtime> Partition<R> {
 }
 
 /// The segments whose header was unreadable when `log` was opened. They are not served.
-pub(crate) fn broken_segments<R: Runtime>(log: &Log<R>) -> Vec<SegmentNo> {
+pub(crate) fn broken_segments(log: &Log) -> Vec<SegmentNo> {
     let broken = log.segments().filter(|segment| segment.broken);
     broken.map(|segment| segment.no).collect()
 }

@@ -9,8 +9,8 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::{Runtime, warn};
-use highwater_types::{ProducerPage, ReplicaPosition};
+use highwater_runtime::warn;
+use highwater_types::{ProducerPage, ReplicaPosition, plant};
 
 use crate::Partition;
 use crate::follower::REFETCH_BACKOFF;
@@ -20,7 +20,7 @@ use crate::role::Role;
 /// The producers in one page, which then takes at most 4.2 MB.
 const PAGE_PRODUCERS_MAX: usize = 20_000;
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Whether this replica may lack the state of producers that have not expired.
     pub fn lacks_producers(&self) -> bool {
         self.lock().log.missing_producers().is_some()
@@ -29,7 +29,7 @@ impl<R: Runtime> Partition<R> {
     /// Returns the page that the follower at `position` requests, if the log can supply it there.
     pub(crate) fn read_producers(
         &self,
-        state: &mut State<R>,
+        state: &mut State,
         position: &ReplicaPosition,
     ) -> Option<ProducerPage> {
         let from = position
@@ -44,11 +44,12 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Applies a page from the leader, and notifies the fetcher when the next request is due.
-    pub(crate) fn install_producers(self: &Arc<Self>, state: &mut State<R>, page: &ProducerPage) {
-        // Planted bug: the follower continues without the leader's producer state, as in Kafka.
-        if self.runtime.planted_bug("bug.producers-not-copied") {
+    pub(crate) fn install_producers(self: &Arc<Self>, state: &mut State, page: &ProducerPage) {
+        plant!(ProducersNotCopied => {
             state.log.accept_producer_loss();
-        } else if !state.log.install_producers(page) {
+            return state.subscribers.notify(self.key());
+        });
+        if !state.log.install_producers(page) {
             return self.notify_after(REFETCH_BACKOFF);
         }
         self.runtime.mark("replica.producers-copied");
@@ -58,7 +59,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Continues with the producer state that is left, if this replica leads.
-    pub(crate) fn accept_producer_loss(&self, state: &mut State<R>) {
+    pub(crate) fn accept_producer_loss(&self, state: &mut State) {
         if !matches!(state.role, Role::Leading(_)) || state.log.missing_producers().is_none() {
             return;
         }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use highwater_log::{AbortedTransaction, Prefetch, ReadError, UnverifiedSlice};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_replication::LeaderState;
-use highwater_runtime::{DiskError, Runtime};
-use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position};
+use highwater_runtime::DiskError;
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position, plant};
 
 use crate::partition::State;
 use crate::role::Role;
@@ -113,7 +113,7 @@ impl fmt::Debug for Fetching {
     }
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Reads whole batches, starting with the one that contains `from`, or with the next record if
     /// compaction has removed the rest of it. Checks the leader epoch unless `fence` is `None`.
     ///
@@ -217,10 +217,8 @@ impl<R: Runtime> Partition<R> {
                 end,
             });
         }
-        let mut limit = isolation.limit(&offsets);
-        if self.runtime.planted_bug("bug.reads-uncommitted") {
-            limit = offsets.end;
-        }
+        let limit = isolation.limit(&offsets);
+        plant!(ReadsUncommitted => let limit = offsets.end);
         let seed = state.log.crc_seed();
         if from >= limit || (max_bytes == 0 && !at_least_one) {
             return Ok(Lookup::Done(Readable::Stored {
@@ -230,9 +228,9 @@ impl<R: Runtime> Partition<R> {
                 aborted: Vec::new(),
             }));
         }
-        let needs_aborts = isolation == Isolation::ReadCommitted
-            && !self.runtime.planted_bug("bug.aborts-not-listed");
-        let aborts = |state: &State<R>, end| match needs_aborts {
+        let needs_aborts = isolation == Isolation::ReadCommitted;
+        plant!(AbortsNotListed => let needs_aborts = false);
+        let aborts = |state: &State, end| match needs_aborts {
             true => state.aborted_from(from, end),
             false => Ok((Vec::new(), end)),
         };
@@ -378,7 +376,7 @@ impl<R: Runtime> Partition<R> {
         waiter: &Arc<DelayedFetch>,
         isolation: Isolation,
         seen: Offset,
-    ) -> Parked<R> {
+    ) -> Parked {
         let mut state = self.lock();
         // An offline partition keeps its delayed fetches parked and wakes them when it recovers.
         if state.status == Status::Deleted || isolation.limit(&state.offsets) != seen {
@@ -404,18 +402,18 @@ fn has_transactional(mut bytes: &[u8], seed: CrcSeed) -> bool {
 
 /// The registration of a delayed fetch with a partition. Unregisters on drop.
 #[derive(Debug)]
-pub struct Parked<R: Runtime> {
-    partition: Arc<Partition<R>>,
+pub struct Parked {
+    partition: Arc<Partition>,
     id: u64,
 }
 
-impl<R: Runtime> Drop for Parked<R> {
+impl Drop for Parked {
     fn drop(&mut self) {
         self.partition.lock().delayed_fetches.remove(self.id);
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Whether the high watermark is still below the start of this leader's epoch, so that a
     /// previous leader may have committed more (KIP-207; kafka rule 99).
     pub(crate) fn may_lack_commits(&self) -> bool {

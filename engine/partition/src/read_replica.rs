@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, Offset};
 
 use crate::role::Role;
@@ -28,7 +27,7 @@ pub(crate) struct Redirect {
     came_back: bool,
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Returns an ISR member among `near` that can serve offset `from`. Returns `None` if there is
     /// none, if this broker is not the leader, or if `reader` was redirected before and came back
     /// with the same offset, in which case the leader must serve it. Source: KIP-392.

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
 use highwater_types::{BrokerId, CompactionState, LeaderEpoch, Offset, ReplicaPosition};
 
 use crate::Partition;
@@ -16,7 +16,7 @@ use crate::follower::REFETCH_BACKOFF;
 use crate::partition::State;
 use crate::role::Role;
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Whether this replica waits to be removed from the ISR and ELR: it must discard its log, or
     /// it was elected without the producer state.
     pub fn must_leave_isr(&self) -> bool {
@@ -28,7 +28,7 @@ impl<R: Runtime> Partition<R> {
     /// Applies [`highwater_types::FetchResult::Restart`], unless it was applied before.
     pub(crate) fn restart_log(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         start: Offset,
         restart_epoch: LeaderEpoch,
     ) {
@@ -58,7 +58,7 @@ impl<R: Runtime> Partition<R> {
     /// Discards the log in order to fetch it again from `start`. Returns whether that succeeded.
     pub(crate) fn discard_log(
         self: &Arc<Self>,
-        state: &mut State<R>,
+        state: &mut State,
         start: Offset,
         why: &str,
     ) -> bool {
@@ -84,7 +84,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Whether the follower `broker` at `position` must discard its log now. A member of the ISR or
     /// ELR never does; its `restart_epoch` differs only if a `partition.meta` was lost.
     pub(crate) fn must_restart(&self, broker: BrokerId, position: &ReplicaPosition) -> bool {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use highwater_log::RetentionOutcome;
-use highwater_runtime::{Runtime, info};
-use highwater_types::Offset;
+use highwater_runtime::info;
+use highwater_types::{Offset, plant};
 
 use crate::role::Role;
 use crate::{Partition, Status};
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Frees the tail cache if it has not been used since the last call. Also forgets which bytes
     /// of the log were verified, so that reads from the file are verified again.
     pub fn release_tail(&self) {
@@ -68,13 +68,8 @@ impl<R: Runtime> Partition<R> {
         }
         // Runs even with unlimited retention, or the state of short-lived producers would grow
         // without bound.
-        let mono_ms = match self
-            .runtime
-            .planted_bug("bug.producers-expire-by-wall-clock")
-        {
-            true => now_ms.cast_unsigned(),
-            false => self.runtime.mono().as_millis() as u64,
-        };
+        let mono_ms = self.runtime.mono().as_millis() as u64;
+        plant!(ProducersExpireByWallClock => let mono_ms = now_ms.cast_unsigned());
         state.log.expire_producers(mono_ms);
         if !matches!(state.role, Role::Leading(_)) {
             // Followers delete only below the leader's log start offset, and roll where it did.
@@ -93,24 +88,21 @@ impl<R: Runtime> Partition<R> {
         if state.log.due(now_ms).is_none_or(|due_ms| due_ms > now_ms) {
             return;
         }
-        // Planted bug: retention also deletes uncommitted records (KAFKA-5634).
-        let limit = match self.runtime.planted_bug("bug.uncommitted-expires") {
-            true => state.log.end(),
-            false => state.offsets.high_watermark.min(keep_from),
-        };
+        let limit = state.offsets.high_watermark.min(keep_from);
+        plant!(UncommittedExpires => let limit = state.log.end());
         if may_roll {
             // On a full disk the segment stays active. The retention below may free space.
             let _ = state.log.roll_if_idle(now_ms);
         }
         let retained = state.log.apply_retention(limit, now_ms);
-        let is_bug = |name, count| count > 0 && self.runtime.planted_bug(name);
-        if is_bug("bug.retention-bytes-off-by-one", retained.by_size)
-            || is_bug("bug.retention-ms-off-by-one", retained.by_time)
-        {
-            // Planted bugs: the first segment that is within the limit is deleted too.
+        plant!(RetentionBytesOffByOne => if retained.by_size > 0 {
             let next = state.log.segments().nth(1).map(|segment| segment.start);
             let _ = state.log.delete_before(next.unwrap_or_default().min(limit));
-        }
+        });
+        plant!(RetentionMsOffByOne => if retained.by_time > 0 {
+            let next = state.log.segments().nth(1).map(|segment| segment.start);
+            let _ = state.log.delete_before(next.unwrap_or_default().min(limit));
+        });
         state.log.release_idle();
         let start = state.log.start();
         if let Some(what) = retention_message(&retained, start) {

@@ -15,8 +15,8 @@ use std::time::Duration;
 use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
-use highwater_runtime::{Runtime, error};
-use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId};
+use highwater_runtime::error;
+use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, plant};
 
 use crate::partition::State;
 use crate::{AckError, Partition, Status};
@@ -64,7 +64,7 @@ const HANG_PAUSE: Duration = Duration::from_millis(200);
 /// is still offline. No other replica was available, and every resignation bumps the leader epoch.
 const RESIGN_AGAIN_PAUSE: Duration = Duration::from_secs(10);
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Applies the partition state `wanted` from the metadata, becoming leader or follower as
     /// needed. A state with an older leader epoch is ignored.
     pub fn apply_partition_state(self: &Arc<Self>, wanted: &PartitionState) {
@@ -118,7 +118,7 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    fn become_leader(self: &Arc<Self>, state: &mut State<R>, wanted: &PartitionState) {
+    fn become_leader(self: &Arc<Self>, state: &mut State, wanted: &PartitionState) {
         let (epoch, end) = (wanted.leader_epoch, state.log.end());
         let lacks_committed = state.began_uncleanly();
         let is_copying = end < state.log.compaction().end();
@@ -127,10 +127,8 @@ impl<R: Runtime> Partition<R> {
             true => Log::become_sole_leader,
             false => Log::become_leader,
         };
-        // Planted bug: the new leader epoch is not recorded in the log (KAFKA-7415).
-        if !self.runtime.planted_bug("bug.epoch-not-recorded")
-            && let Err(error) = record_epoch(&mut state.log, epoch)
-        {
+        plant!(EpochNotRecorded => let record_epoch = |_: &mut Log, _| Ok(()));
+        if let Err(error) = record_epoch(&mut state.log, epoch) {
             // The log has records from a newer epoch than the metadata, so the metadata was
             // restored from a backup. This broker must not lead in this epoch. Each resignation
             // bumps the leader epoch, until it is high enough.
@@ -161,10 +159,8 @@ impl<R: Runtime> Partition<R> {
         state.start_advanced_at = self.runtime.mono();
         let had_resigned = matches!(state.role, Role::Resigned { .. });
         let now = self.runtime.mono();
-        let began_at = match self.runtime.planted_bug("bug.isr-expands-too-early") {
-            true => Offset::ZERO,
-            false => end,
-        };
+        let began_at = end;
+        plant!(IsrExpandsTooEarly => let began_at = Offset::ZERO);
         let leader_state = LeaderState::new(self.me, self.isr_state(wanted), began_at, now);
         if leader_state.is_sole_replica() {
             let committed = match state.config.fsync {
@@ -250,7 +246,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
     /// their producers continue with their next sequence number (kafka rule 77).
-    pub(crate) fn report_unsynced_loss(&self, state: &mut State<R>, end: Offset) {
+    pub(crate) fn report_unsynced_loss(&self, state: &mut State, end: Offset) {
         state.log.expect_old_producers(ProducerId(i64::MAX));
         error!(
             self.runtime,
@@ -262,7 +258,7 @@ impl<R: Runtime> Partition<R> {
         );
     }
 
-    fn become_follower(self: &Arc<Self>, state: &mut State<R>, wanted: &PartitionState) {
+    fn become_follower(self: &Arc<Self>, state: &mut State, wanted: &PartitionState) {
         if matches!(state.role, Role::Leading(_)) {
             self.runtime.mark("partition.deposed");
         }
@@ -275,16 +271,13 @@ impl<R: Runtime> Partition<R> {
         state.delayed_produces.fail_all(&AckError::NotLeader);
         state.delayed_fetches.wake();
         self.repair_lost_range(state);
-        if self.runtime.planted_bug("bug.truncates-to-high-watermark") {
-            let to = state.offsets.high_watermark;
-            self.truncate(state, to);
-        }
+        plant!(TruncatesToHighWatermark => self.truncate(state, state.offsets.high_watermark));
     }
 
     /// Resigns leadership, unless this is the only replica. Other replicas may have records that
     /// this disk lost, and the leader must not write different records at those offsets. From
     /// `ask_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
-    pub(crate) fn resign(&self, state: &mut State<R>, ask_at: Duration) {
+    pub(crate) fn resign(&self, state: &mut State, ask_at: Duration) {
         if let Role::Leading(leader_state) = &state.role
             && !leader_state.is_sole_replica()
         {
@@ -335,15 +328,11 @@ impl<R: Runtime> Partition<R> {
         let leader_epoch = state.epoch;
         let (partition_epoch, in_sync) = match &mut state.role {
             Role::Leading(leader_state) => {
-                let lag = match self.runtime.planted_bug("bug.lag-time-in-seconds") {
-                    true => (1_000 * lag_max, now),
-                    false => (lag_max, now),
-                };
+                let lag = (lag_max, now);
+                plant!(LagTimeInSeconds => let lag = (1_000 * lag_max, now));
                 let wanted =
                     leader_state.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
-                if self.runtime.planted_bug("bug.pending-isr-ignored") {
-                    leader_state.on_rejected(now);
-                }
+                plant!(PendingIsrIgnored => leader_state.on_rejected(now));
                 (leader_state.isr_state().epoch, wanted)
             }
             Role::Resigned {
@@ -378,13 +367,6 @@ impl<R: Runtime> Partition<R> {
             match response {
                 AlterIsrOutcome::AwaitMetadata => {}
                 AlterIsrOutcome::Rejected => leader_state.on_rejected(now),
-                // Planted bug: a missing response is treated as a rejection, although the
-                // controller may have committed the change.
-                AlterIsrOutcome::NoResponse
-                    if self.runtime.planted_bug("bug.timeout-means-rejected") =>
-                {
-                    leader_state.on_rejected(now);
-                }
                 AlterIsrOutcome::NoResponse => leader_state.on_no_response(now),
             }
         }
@@ -461,11 +443,8 @@ impl<R: Runtime> Partition<R> {
     }
 
     fn isr_state(&self, state: &PartitionState) -> IsrState {
-        // Planted bug: hides the ELR, which keeps the leader from committing while non-empty.
-        let eligible = match self.runtime.planted_bug("bug.min-isr-ignored") {
-            true => Vec::new(),
-            false => state.eligible.clone(),
-        };
+        let eligible = state.eligible.clone();
+        plant!(MinIsrIgnored => let eligible = Vec::new());
         IsrState {
             epoch: state.partition_epoch,
             replicas: state.replicas.clone(),
@@ -477,7 +456,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Advances the high watermark as far as the replicas allow, and completes delayed produces.
     /// Kafka: `maybeIncrementLeaderHW`.
-    pub(crate) fn advance_high_watermark(&self, state: &mut State<R>) {
+    pub(crate) fn advance_high_watermark(&self, state: &mut State) {
         let Role::Leading(leader_state) = &state.role else {
             return;
         };
@@ -487,18 +466,10 @@ impl<R: Runtime> Partition<R> {
             true => Duration::ZERO,
             false => self.runtime.mono(),
         };
-        let mut own = state.local_offsets();
-        if self.runtime.planted_bug("bug.unsynced-counted") {
-            own.synced = own.end;
-        }
-        let min = match self.runtime.planted_bug("bug.min-isr-ignored") {
-            true => 1,
-            false => min,
-        };
-        let mut committed = leader_state.committed(own, by_sync, min, (state.config.lag_max, now));
-        if self.runtime.planted_bug("bug.leader-commits-alone") {
-            committed = Some(own.counted(by_sync));
-        }
+        let own = state.local_offsets();
+        plant!(MinIsrIgnored => let min = 1);
+        let committed = leader_state.committed(own, by_sync, min, (state.config.lag_max, now));
+        plant!(LeaderCommitsAlone => let committed = Some(own.counted(by_sync)));
         let markers = &mut state.delayed_produces.markers;
         if !markers.is_empty()
             && let Some(synced) =
@@ -516,7 +487,7 @@ impl<R: Runtime> Partition<R> {
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     /// Whether the newest unclean leader election came after the newest epoch in this log.
     pub(crate) fn began_uncleanly(&self) -> bool {
         self.unclean > self.log.epoch_newest().unwrap_or_default()

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_log::{ReadError, ReplaceError, Replacement, SyncedReplacement};
-use highwater_runtime::Runtime;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
 use crate::partition::State;
@@ -26,7 +25,7 @@ pub struct UnreportedSegments {
     pub segments: Vec<SegmentNo>,
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Compares the log's sealed segments with `known`, the sorted list in the metadata, and
     /// returns what the leader must report. Returns `None` if nothing changed, this broker is not
     /// the leader, or there is no other replica. Uncommitted segments are omitted, because another
@@ -83,7 +82,7 @@ impl<R: Runtime> Partition<R> {
         self.suspect_offset(&mut self.lock(), from);
     }
 
-    pub(crate) fn suspect_offset(&self, state: &mut State<R>, at: Offset) {
+    pub(crate) fn suspect_offset(&self, state: &mut State, at: Offset) {
         let mut sealed = state.log.sealed_segments();
         let found = sealed.find(|(_, start, end)| *start <= at && at < *end);
         drop(sealed);
@@ -97,7 +96,7 @@ impl<R: Runtime> Partition<R> {
         self.suspect(&mut self.lock(), no);
     }
 
-    pub(crate) fn suspect(&self, state: &mut State<R>, no: SegmentNo) {
+    pub(crate) fn suspect(&self, state: &mut State, no: SegmentNo) {
         self.runtime.mark("segment.suspected");
         state.suspects.insert(no);
         state.config.corruption.notify(self.key());
@@ -167,7 +166,7 @@ impl<R: Runtime> Partition<R> {
     ///
     /// # Errors
     /// See [`ReplaceError`].
-    pub fn replacement(&self, wanted: SealedSegment) -> Result<Replacement<R::Disk>, ReplaceError> {
+    pub fn replacement(&self, wanted: SealedSegment) -> Result<Replacement, ReplaceError> {
         let state = self.lock();
         if state.status != Status::Online {
             return Err(ReplaceError::Changed(wanted.no));
@@ -182,7 +181,7 @@ impl<R: Runtime> Partition<R> {
     pub fn replace(
         self: &Arc<Self>,
         no: SegmentNo,
-        new: SyncedReplacement<R::Disk>,
+        new: SyncedReplacement,
     ) -> Result<(), ReplaceError> {
         let mut state = self.lock();
         if state.status != Status::Online {

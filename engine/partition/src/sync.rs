@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions, SyncDone, SyncJob};
 use highwater_runtime::task::{Either, oneshot, select_biased};
-use highwater_runtime::{DiskError, Runtime, error, info};
+use highwater_runtime::{DiskError, error, info};
 
 use crate::partition::{State, broken_segments};
 use crate::role::Role;
@@ -36,9 +36,9 @@ enum ReopenError {
     NoSpace,
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Starts the sync task unless it is running, so that everything appended so far gets synced.
-    pub(crate) fn start_sync(self: &Arc<Self>, state: &mut State<R>) {
+    pub(crate) fn start_sync(self: &Arc<Self>, state: &mut State) {
         state.sync_requested = true;
         if state.syncing {
             return;
@@ -156,9 +156,7 @@ impl<R: Runtime> Partition<R> {
                 Ok(()) if state.status == Status::Online => {
                     self.advance_high_watermark(&mut state);
                     // A follower reports its new synced offset to its leader.
-                    if !self.runtime.planted_bug("bug.synced-offset-reported-late") {
-                        state.subscribers.notify(self.key());
-                    }
+                    state.subscribers.notify(self.key());
                 }
                 Ok(()) => {}
                 Err(failure) => {
@@ -171,7 +169,7 @@ impl<R: Runtime> Partition<R> {
         }
     }
 
-    async fn run_job(&self, job: SyncJob<R>) -> Result<SyncDone, DiskError> {
+    async fn run_job(&self, job: SyncJob) -> Result<SyncDone, DiskError> {
         let mut run = pin!(job.run());
         if let Either::First(result) =
             select_biased(run.as_mut(), self.runtime.sleep(SLOW_SYNC)).await
@@ -192,7 +190,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Takes the partition offline after a failed write or sync, fails its delayed requests and
     /// starts recovery from disk. The failed operation is never retried on the same file.
-    pub(crate) fn disk_failed(self: &Arc<Self>, state: &mut State<R>, failure: DiskError) {
+    pub(crate) fn disk_failed(self: &Arc<Self>, state: &mut State, failure: DiskError) {
         let why = failure.to_string();
         // Do this first: the next incarnation must not trust the page cache.
         state.config.page_cache.sync_failed(self.runtime.disk());
@@ -219,7 +217,7 @@ impl<R: Runtime> Partition<R> {
 
     /// Logs why the partition goes offline. A retrying producer may trigger the same failure after
     /// each recovery, so only the first failure per [`FAILURE_PAUSE`] and its recovery are logged.
-    fn log_failure(&self, state: &mut State<R>, why: &str) {
+    fn log_failure(&self, state: &mut State, why: &str) {
         let now = self.runtime.mono();
         state.is_failure_suppressed = state.failure_log.try_log(now, FAILURE_PAUSE).is_none();
         if !state.is_failure_suppressed {
@@ -291,7 +289,7 @@ impl<R: Runtime> Partition<R> {
     }
 
     /// Reopens the log. Recovery starts from the last position known to be durable.
-    fn reopen(&self, state: &mut State<R>) -> Result<(), ReopenError> {
+    fn reopen(&self, state: &mut State) -> Result<(), ReopenError> {
         let options = OpenOptions {
             topic_id: self.topic_id(),
             config: state.config.log.clone(),

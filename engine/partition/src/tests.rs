@@ -12,7 +12,6 @@ use std::time::Duration;
 use highwater_log::{Log, LogCheckpoint, LogConfig, OpenOptions, RecoveryReport};
 use highwater_metadata::PartitionState;
 use highwater_record::{BatchBuilder, Flags, NewRecord, Producer, StagedBatch};
-use highwater_runtime::{Disk, File, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::{
     BrokerId, FetchResult, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
@@ -23,7 +22,7 @@ use crate::{
     ReadBudget, ReadySet, Status, TailBudget,
 };
 
-type TestPartition = Arc<Partition<TestRuntime>>;
+type TestPartition = Arc<Partition>;
 /// Brokers with their incarnations.
 type InSync = Vec<(BrokerId, u64)>;
 
@@ -116,9 +115,9 @@ fn a_batch_synced_while_offline_is_committed_after_recovery() {
     rt.advance(SYNC * 9);
     let ack = append(&partition, 0, "a").expect("space");
     rt.advance(SYNC / 2);
-    rt.disk().set_faults(|faults| faults.read_only = true);
+    rt.sim_disk().set_faults(|faults| faults.read_only = true);
     append(&partition, 1, "b").expect_err("the disk is read-only");
-    rt.disk().set_faults(|faults| faults.read_only = false);
+    rt.sim_disk().set_faults(|faults| faults.read_only = false);
     assert!(matches!(partition.status(), Status::Offline(_)));
     drop(ack);
     rt.advance(Duration::from_secs(2));
@@ -309,7 +308,7 @@ fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     follower.apply_partition_state(&state);
     append(&leader, 0, "a").expect("space");
     assert!(exchange(&leader, &follower));
-    let disk = rt.disk();
+    let disk = rt.sim_disk();
     disk.set_faults(|faults| (faults.write_back_permille, faults.cache_reverts) = (0, true));
     disk.fail_syncs(1);
     leader.flush();
@@ -330,12 +329,12 @@ fn a_clean_shutdown_does_not_hide_records_lost_by_a_failed_sync() {
     leader.apply_partition_state(&state);
     follower.apply_partition_state(&state);
     let revert = |reverts| {
-        let disk = other.disk();
+        let disk = other.sim_disk();
         disk.set_faults(|faults| (faults.write_back_permille, faults.cache_reverts) = (0, reverts));
     };
     revert(true);
     append(&leader, 0, "a").expect("space");
-    other.disk().fail_syncs(1);
+    other.sim_disk().fail_syncs(1);
     assert!(exchange(&leader, &follower));
     rt.advance(Duration::from_secs(2));
     assert_eq!(follower.status(), Status::Online, "it has recovered");
@@ -404,7 +403,7 @@ fn a_leader_keeps_its_epoch_after_rolling_back_its_first_records() {
     append(&partition, 0, "a").expect("space");
     rt.advance(SYNC);
     partition.apply_partition_state(&led_by(ONE, 2, &[ONE]));
-    rt.disk().set_free(500);
+    rt.sim_disk().set_free(500);
     let long = "b".repeat(400);
     let mut batches = [batch(1, "b"), batch(2, &long)];
     let rejected = partition.append_all(&mut batches, NOW_MS);
@@ -512,7 +511,7 @@ fn the_last_isr_member_with_a_failed_disk_does_not_keep_bumping_the_epoch() {
     let mut state = led_by(ONE, 1, &[ONE, TWO]);
     state.in_sync = vec![ONE];
     partition.apply_partition_state(&state);
-    rt.disk().set_faults(|faults| faults.read_only = true);
+    rt.sim_disk().set_faults(|faults| faults.read_only = true);
     append(&partition, 0, "a").expect_err("the disk is read-only");
     let mut pass = |seconds: u64| {
         for _ in 0..4 * seconds {
@@ -527,7 +526,7 @@ fn the_last_isr_member_with_a_failed_disk_does_not_keep_bumping_the_epoch() {
         state.leader_epoch
     };
     assert_eq!(pass(9), LeaderEpoch(2));
-    rt.disk().set_faults(|faults| faults.read_only = false);
+    rt.sim_disk().set_faults(|faults| faults.read_only = false);
     assert_eq!(pass(9), LeaderEpoch(3));
     assert!(partition.is_leader());
     append(&partition, 0, "a").expect("the disk is back");
@@ -659,7 +658,7 @@ fn delete_records_succeeds_on_retry_after_a_failed_sync() {
     append(&partition, 0, "a").expect("space");
     append(&partition, 1, "b").expect("space");
     rt.advance(SYNC * 9);
-    rt.disk().fail_syncs(1);
+    rt.sim_disk().fail_syncs(1);
     let trimmed = rt.block_on(partition.delete_records(Some(Offset(1)), Duration::ZERO));
     trimmed.expect_err("it is not durable");
     rt.advance(Duration::from_secs(2));
@@ -672,7 +671,7 @@ fn delete_records_succeeds_on_retry_after_a_failed_sync() {
 #[test]
 fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
     let (rt, _, leader, _) = replicated();
-    assert!(rt.disk().make_unreadable("orders-0/0.msg", 0, 512));
+    assert!(rt.sim_disk().make_unreadable("orders-0/0.msg", 0, 512));
     let found = leader.find_time(0, Isolation::ReadUncommitted, None, false);
     found.expect_err("it cannot be read");
     leader.roll_by_time(NOW_MS, true);
@@ -698,7 +697,7 @@ fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
     let no = |replica: &TestPartition| replica.with_log(|log| log.active_segment().no);
     assert_ne!(no(&one), no(&two), "truncation used a segment number");
     // Corruption makes the leader roll the segment.
-    assert!(other.disk().make_unreadable("orders-0/0.msg", 0, 512));
+    assert!(other.sim_disk().make_unreadable("orders-0/0.msg", 0, 512));
     let found = two.find_time(0, Isolation::ReadUncommitted, None, false);
     found.expect_err("it cannot be read");
     two.roll_by_time(NOW_MS, true);

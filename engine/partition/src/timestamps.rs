@@ -1,7 +1,6 @@
 //! Offset lookups by timestamp, which serve ListOffsets.
 
 use highwater_log::{Log, ReadError};
-use highwater_runtime::Runtime;
 use highwater_types::{LeaderEpoch, Offset};
 
 use crate::{EpochFence, Isolation, OffsetError, Partition};
@@ -17,7 +16,7 @@ pub struct FoundTime {
     pub epoch: LeaderEpoch,
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Loads what [`Partition::find_time`] reads for `timestamp`, or [`Partition::find_max_time`]
     /// without one. These block their core on whatever is not in memory, and report any error.
     pub async fn prefetch_time(&self, timestamp: Option<i64>) {
@@ -46,7 +45,7 @@ impl<R: Runtime> Partition<R> {
         fence: EpochFence,
         any_replica: bool,
     ) -> Result<Option<FoundTime>, OffsetError> {
-        let find = |log: &Log<R>, limit| log.offset_for_time(timestamp, limit);
+        let find = |log: &Log, limit| log.offset_for_time(timestamp, limit);
         let found = self.find_below(isolation, fence, any_replica, find)?;
         self.runtime.mark("offsets.by-time");
         Ok(found)
@@ -66,7 +65,7 @@ impl<R: Runtime> Partition<R> {
         self.find_below(isolation, fence, any_replica, Log::max_timestamp)
     }
 
-    fn with_readable_log<T>(&self, read: impl FnOnce(&Log<R>) -> Option<T>) -> Option<T> {
+    fn with_readable_log<T>(&self, read: impl FnOnce(&Log) -> Option<T>) -> Option<T> {
         let state = self.lock();
         state.readable(None, true).ok()?;
         read(&state.log)
@@ -77,7 +76,7 @@ impl<R: Runtime> Partition<R> {
         isolation: Isolation,
         fence: EpochFence,
         any_replica: bool,
-        find: impl FnOnce(&Log<R>, Offset) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError>,
+        find: impl FnOnce(&Log, Offset) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError>,
     ) -> Result<Option<FoundTime>, OffsetError> {
         let state = self.lock();
         let limit = isolation.limit(&state.readable(fence, any_replica)?);

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_log::{AbortedTransaction, AppendError, ReadError};
 use highwater_record::{BatchFacts, StagedBatch, TransactionMarker, TransactionOutcome};
-use highwater_runtime::Runtime;
-use highwater_types::{EndTransaction, Offset, ProducerIdAndEpoch, TransactionSequence};
+use highwater_types::{EndTransaction, Offset, ProducerIdAndEpoch, TransactionSequence, plant};
 
 use crate::partition::State;
 use crate::role::Role;
@@ -14,13 +13,13 @@ use crate::{Ack, Acks, EpochFence, Partition, ProduceError};
 
 /// A request to the transaction coordinator that is in flight. Dropping it abandons the request.
 #[derive(Debug)]
-pub struct Verification<R: Runtime> {
-    partition: Arc<Partition<R>>,
+pub struct Verification {
+    partition: Arc<Partition>,
     producer: ProducerIdAndEpoch,
     ticket: u64,
 }
 
-impl<R: Runtime> Verification<R> {
+impl Verification {
     /// Lets the producer append, because the coordinator has this partition in its transaction
     /// `sequence`. Has no effect if that transaction has ended, or the leader or the coordinator
     /// has changed meanwhile.
@@ -39,7 +38,7 @@ impl<R: Runtime> Verification<R> {
     }
 }
 
-impl<R: Runtime> Drop for Verification<R> {
+impl Drop for Verification {
     fn drop(&mut self) {
         let verifications = &mut self.partition.lock().verifications;
         verifications.cancel(self.producer.id, self.ticket);
@@ -59,14 +58,14 @@ pub fn marker_batch(end: &EndTransaction, now_ms: i64) -> StagedBatch {
     StagedBatch::transaction_marker(end.producer.id, end.producer.epoch, marker, now_ms)
 }
 
-impl<R: Runtime> Partition<R> {
+impl Partition {
     /// Call before appending a transactional batch of `producer`. If the result is `Some`, ask the
     /// transaction coordinator and complete it first. `None` means that the coordinator need not be
     /// asked: the transaction is known, or the append fails for another reason.
     pub fn begin_verification(
         self: &Arc<Self>,
         producer: ProducerIdAndEpoch,
-    ) -> Option<Verification<R>> {
+    ) -> Option<Verification> {
         let mut state = self.lock();
         if !matches!(state.role, Role::Leading(_)) || !state.needs_verification(producer) {
             return None;
@@ -103,10 +102,9 @@ impl<R: Runtime> Partition<R> {
         state.may_append(Acks::All)?;
         let (producer, sequence) = (end.producer.id, end.sequence);
         let is_from_coordinator = sequence.number != u64::MAX;
-        if is_from_coordinator
-            && state.verifications.is_superseded(producer, sequence)
-            && !self.runtime.planted_bug("bug.late-marker-accepted")
-        {
+        let is_late = is_from_coordinator && state.verifications.is_superseded(producer, sequence);
+        plant!(LateMarkerAccepted => let is_late = false);
+        if is_late {
             self.runtime.mark("txn.late-marker");
             return Err(ProduceError::LateMarker);
         }
@@ -117,9 +115,7 @@ impl<R: Runtime> Partition<R> {
             state.verifications.ended(producer, sequence);
         }
         let appended = appended?;
-        if self.runtime.planted_bug("bug.marker-acked-early") {
-            return Ok(Ack::Done);
-        }
+
         self.start_sync(&mut state);
         let markers = &mut state.delayed_produces.markers;
         Ok(Ack::Wait(markers.wait_for(appended.end)))
@@ -128,7 +124,7 @@ impl<R: Runtime> Partition<R> {
     /// Checks that a transactional batch belongs to a transaction that its coordinator knows.
     pub(crate) fn check_verified(
         &self,
-        state: &State<R>,
+        state: &State,
         facts: &BatchFacts,
     ) -> Result<(), ProduceError> {
         let Some(producer) = facts.transactional_producer() else {
@@ -143,14 +139,14 @@ impl<R: Runtime> Partition<R> {
 
     /// Recomputes the last stable offset after the high watermark or the log changed other than by
     /// an append (kafka rule 12).
-    pub(crate) fn update_last_stable(&self, state: &mut State<R>) {
+    pub(crate) fn update_last_stable(&self, state: &mut State) {
         let first = state.log.first_unstable(state.offsets.high_watermark);
-        let first = first.filter(|_| !self.runtime.planted_bug("bug.open-transaction-is-stable"));
+        plant!(OpenTransactionIsStable => let first = None);
         state.offsets.set_first_unstable(first);
     }
 }
 
-impl<R: Runtime> State<R> {
+impl State {
     fn needs_verification(&self, producer: ProducerIdAndEpoch) -> bool {
         let current = self.log.producer(producer.id).map(|entry| entry.epoch);
         let is_open =

@@ -6,8 +6,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
+use highwater_runtime::DiskError;
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Disk, DiskError};
 use highwater_types::BrokerId;
 
 use crate::error::ChangeError;
@@ -22,9 +22,9 @@ const MESSAGES_MAX: usize = 1024;
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// The events queued since the task took the previous batch.
-pub(crate) struct Batch<D: Disk> {
+pub(crate) struct Batch {
     /// The journal, handed back by a completed write, and the result of that write.
-    pub written: Option<(Journal<D>, Result<(), DiskError>)>,
+    pub written: Option<(Journal, Result<(), DiskError>)>,
     pub messages: Vec<(BrokerId, Bytes)>,
     pub proposals: VecDeque<Proposal>,
     pub changes: Vec<(Change, oneshot::Sender<Result<(), ChangeError>>)>,
@@ -43,7 +43,7 @@ pub(crate) struct Proposal {
     pub payload: Bytes,
 }
 
-impl<D: Disk> Default for Batch<D> {
+impl Default for Batch {
     fn default() -> Self {
         Self {
             written: None,
@@ -58,7 +58,7 @@ impl<D: Disk> Default for Batch<D> {
     }
 }
 
-impl<D: Disk> Batch<D> {
+impl Batch {
     fn is_empty(&self) -> bool {
         self.written.is_none()
             && self.messages.is_empty()
@@ -82,20 +82,20 @@ impl<D: Disk> Batch<D> {
 
 /// State shared between the quorum task and other tasks. Both locks are leaf locks that are held
 /// briefly, so they may be taken under any other lock.
-pub(crate) struct Shared<D: Disk> {
-    inbox: Mutex<Inbox<D>>,
+pub(crate) struct Shared {
+    inbox: Mutex<Inbox>,
     status: Mutex<Status>,
 }
 
-struct Inbox<D: Disk> {
-    batch: Batch<D>,
+struct Inbox {
+    batch: Batch,
     /// Wakes the task; set while it is waiting.
     waker: Option<Waker>,
     /// Set once the task has exited; new events are then dropped.
     is_closed: bool,
 }
 
-impl<D: Disk> Shared<D> {
+impl Shared {
     pub fn new() -> Self {
         Self {
             inbox: Mutex::new(Inbox {
@@ -107,13 +107,13 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inbox<D>> {
+    fn lock(&self) -> MutexGuard<'_, Inbox> {
         self.inbox.lock().expect("the lock is not poisoned")
     }
 
     /// Queues an event and wakes the task. If the task has exited, `add` is dropped without being
     /// called.
-    pub fn push(&self, add: impl FnOnce(&mut Batch<D>)) {
+    pub fn push(&self, add: impl FnOnce(&mut Batch)) {
         let mut inbox = self.lock();
         if inbox.is_closed {
             drop(inbox);
@@ -128,7 +128,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Waits for at least one event and returns all queued events.
-    pub async fn next(&self) -> Batch<D> {
+    pub async fn next(&self) -> Batch {
         poll_fn(|cx| {
             let mut inbox = self.lock();
             if inbox.batch.is_empty() {
@@ -141,7 +141,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Closes the queue when the task exits, and returns the unprocessed events.
-    pub fn close(&self) -> Batch<D> {
+    pub fn close(&self) -> Batch {
         let mut inbox = self.lock();
         inbox.is_closed = true;
         std::mem::take(&mut inbox.batch)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, plant};
 
 use crate::consensus::InitialState;
 use crate::entry::{Body, HardState, LogId, Snapshot};
@@ -25,12 +25,12 @@ use crate::task::{Parts, Task};
 const BOOTSTRAP_LOG_ID: LogId = LogId { index: 1, term: 1 };
 
 /// A handle to a node's quorum task. Clones refer to the same task and may be used on any core.
-pub struct Quorum<R: Runtime, M> {
-    shared: Arc<Shared<R::Disk>>,
+pub struct Quorum<M> {
+    shared: Arc<Shared>,
     machine: PhantomData<fn(M)>,
 }
 
-impl<R: Runtime, M> Clone for Quorum<R, M> {
+impl<M> Clone for Quorum<M> {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -80,12 +80,12 @@ pub struct Recovery {
     pub truncation: Option<Truncation>,
 }
 
-impl<R: Runtime, M: Machine> Quorum<R, M> {
+impl<M: Machine> Quorum<M> {
     /// Whether the data directory contains a quorum log.
     ///
     /// # Errors
     /// [`DiskError`] if the directory cannot be listed.
-    pub fn exists(runtime: &R) -> Result<bool, DiskError> {
+    pub fn exists(runtime: &Runtime) -> Result<bool, DiskError> {
         match runtime.disk().list(DIR_NAME) {
             Ok(entries) => Ok(entries.iter().any(|entry| number_of(&entry.name).is_some())),
             Err(error) if error.kind == DiskErrorKind::NotFound => Ok(false),
@@ -103,7 +103,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
     /// # Errors
     /// [`OpenError`]; no existing data is lost.
     pub async fn open(
-        runtime: R,
+        runtime: Runtime,
         me: BrokerId,
         begin: StartMode,
         post: Arc<dyn Transport>,
@@ -123,17 +123,15 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
         if is_new {
             disk.create_dir(DIR_NAME)?;
         }
-        let mut start = replay(&*machine, Some(me), log)?;
-        // Planted bug: the term is taken from the last entry instead of the hard state.
-        if runtime.planted_bug("bug.term-forgotten") {
-            let term = start
-                .entries
-                .last()
-                .map_or(start.base.term, |last| last.term);
+        let start = replay(&*machine, Some(me), log)?;
+        plant!(TermForgotten => let start = {
+            let mut start = start;
+            let term = start.entries.last().map_or(start.base.term, |it| it.term);
             if term < start.hard.term {
                 (start.hard.term, start.hard.vote) = (term, None);
             }
-        }
+            start
+        });
         let recovery = Recovery {
             fresh: is_new,
             applied: start.applied.index,
@@ -239,7 +237,7 @@ impl<R: Runtime, M: Machine> Quorum<R, M> {
 ///
 /// # Errors
 /// [`OpenError`], which names the file.
-pub fn read_log<D: Disk, M: Machine>(disk: &D, machine: &M) -> Result<bool, OpenError> {
+pub fn read_log<M: Machine>(disk: &Disk, machine: &M) -> Result<bool, OpenError> {
     let Some(found) = recover(disk)? else {
         return Ok(false);
     };

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use highwater_runtime::task::{Either, oneshot, select_biased};
 use highwater_runtime::{DiskError, LogLimiter, Runtime};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, plant};
 
 use self::abstain::OTHER_VERSION;
 use self::confirm::Confirmations;
@@ -42,33 +42,33 @@ use crate::status::{Member, Status};
 const TICK: Duration = Duration::from_millis(50);
 
 /// The arguments of [`Task::new`].
-pub(crate) struct Parts<R: Runtime, M, C> {
-    pub runtime: R,
+pub(crate) struct Parts<M, C> {
+    pub runtime: Runtime,
     pub me: BrokerId,
     pub transport: Arc<dyn Transport>,
     pub machine: Arc<M>,
     /// The last entry applied to the state machine.
     pub applied: LogId,
     pub consensus: C,
-    pub journal: Journal<R::Disk>,
+    pub journal: Journal,
     /// The number of bytes of entries kept in memory even though a durable snapshot covers them.
     pub kept_bytes_max: u64,
-    pub shared: Arc<Shared<R::Disk>>,
+    pub shared: Arc<Shared>,
     /// Whether the log is yet to be created. If creating it fails, the task exits.
     pub is_new: bool,
     /// Signalled once the recovered state is durable, or writing it has failed.
     pub started: oneshot::Sender<Result<(), DiskError>>,
 }
 
-pub(crate) struct Task<R: Runtime, M, C> {
-    runtime: R,
+pub(crate) struct Task<M, C> {
+    runtime: Runtime,
     me: BrokerId,
     transport: Arc<dyn Transport>,
     applier: Applier<M>,
     consensus: C,
-    writes: Writes<R::Disk>,
+    writes: Writes,
     kept_bytes_max: u64,
-    shared: Arc<Shared<R::Disk>>,
+    shared: Arc<Shared>,
     is_new: bool,
     started: Option<oneshot::Sender<Result<(), DiskError>>>,
     /// Proposals held back during a leadership transfer or while journal writes fail.
@@ -90,8 +90,8 @@ pub(crate) struct Task<R: Runtime, M, C> {
     stops: Vec<oneshot::Sender<()>>,
 }
 
-impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
-    pub fn new(parts: Parts<R, M, C>) -> Self {
+impl<M: Machine, C: Consensus + 'static> Task<M, C> {
+    pub fn new(parts: Parts<M, C>) -> Self {
         Self {
             runtime: parts.runtime,
             me: parts.me,
@@ -144,7 +144,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     }
 
     /// Waits for events, at most until the next tick or the next write retry.
-    async fn wait(&self) -> Batch<R::Disk> {
+    async fn wait(&self) -> Batch {
         let times = [self.next_tick, self.writes.wakes_at()];
         let Some(until) = times.into_iter().flatten().min() else {
             return self.shared.next().await;
@@ -156,7 +156,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         }
     }
 
-    fn handle_batch(&mut self, batch: Batch<R::Disk>) {
+    fn handle_batch(&mut self, batch: Batch) {
         if let Some((journal, outcome)) = batch.written {
             self.write_ended(journal, outcome);
         }
@@ -353,13 +353,11 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         self.applier.report_role(&self.consensus.raft_status());
         let mut promises = Vec::new();
         for entry in work.committed {
-            // Planted bug: a follower skips an entry that the other nodes apply.
-            if self.runtime.planted_bug("bug.metadata-change-missed")
-                && entry.index % 16 == 0
-                && !self.consensus.raft_status().is_leader
-            {
-                continue;
-            }
+            plant!(MetadataChangeMissed => {
+                if entry.index % 16 == 0 && !self.consensus.raft_status().is_leader {
+                    continue;
+                }
+            });
             match self.applier.apply(entry) {
                 Ok(promise) => promises.extend(promise),
                 Err(why) => return self.halt(why, OTHER_VERSION),
@@ -369,18 +367,13 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
             self.send(envelope);
         }
         for envelope in work.held_messages {
-            // Planted bugs: a vote or an acknowledgement of entries does not wait for the fsync.
-            let is_early = match envelope.message.content {
-                Content::VoteResponse { .. } => self.runtime.planted_bug("bug.vote-before-fsync"),
-                Content::AppendAccepted { .. } => {
-                    self.runtime.planted_bug("bug.append-acked-before-fsync")
+            plant!(AppendAckedBeforeFsync => {
+                if let crate::message::Content::AppendAccepted { .. } = envelope.message.content {
+                    self.send(envelope);
+                    continue;
                 }
-                _ => false,
-            };
-            match is_early {
-                true => self.send(envelope),
-                false => promises.push(HeldOutput::Message(envelope)),
-            }
+            });
+            promises.push(HeldOutput::Message(envelope));
         }
         let lacking = Unwritten {
             any: work.must_write,

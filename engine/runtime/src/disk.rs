@@ -3,37 +3,49 @@
 //! Reads, appends, truncations, creations, renames and removals operate on the page cache: they do
 //! not block, and later calls see their effects. The page cache survives a process crash. A power
 //! loss keeps everything that was synced, plus an arbitrary part of the rest. Two kinds of fsync
-//! provide durability: [`File::sync`] for a file's content and length, and [`Disk::sync_dir`] for
+//! provide durability: [`FileBackend::sync`] for a file's content and length, and [`DiskBackend::sync_dir`] for
 //! directory entries (a file created, renamed or removed).
 //!
-//! Data that has not been read recently may be evicted from the page cache. [`File::prefetch`]
+//! Data that has not been read recently may be evicted from the page cache. [`FileBackend::prefetch`]
 //! waits for the device, so that other calls do not block on it.
 //!
 //! Paths are relative to the data directory and separated by `/`; `""` is the data directory
 //! itself.
 
 use std::fmt;
-use std::future::Future;
 
 use bytes::Bytes;
 
-/// A handle to one data directory. Clones refer to the same directory.
-pub trait Disk: Clone + Send + Sync + 'static {
-    /// An open file.
-    type File: File;
+use crate::handle::handle;
+use crate::task::LocalBoxFuture;
 
+handle! {
+    /// One data directory. Clones refer to the same directory.
+    Disk: DiskBackend
+}
+
+handle! {
+    /// An open, append-only file. Clones refer to the same file.
+    File: FileBackend
+}
+
+/// A disk operation that waits for the device.
+pub type DiskFuture = LocalBoxFuture<'static, Result<(), DiskError>>;
+
+/// The operations of a [`Disk`].
+pub trait DiskBackend: Send + Sync + 'static {
     /// Opens the file at `path` for reading and appending.
     ///
     /// # Errors
     /// `NotFound` if the file does not exist; otherwise see [`DiskErrorKind`].
-    fn open(&self, path: &str) -> Result<Self::File, DiskError>;
+    fn open(&self, path: &str) -> Result<File, DiskError>;
 
-    /// Creates and opens an empty file at `path`. The file is durable after [`Disk::sync_dir`] on
+    /// Creates and opens an empty file at `path`. The file is durable after [`DiskBackend::sync_dir`] on
     /// its parent directory.
     ///
     /// # Errors
     /// `Exists` if the path already exists; otherwise see [`DiskErrorKind`].
-    fn create(&self, path: &str) -> Result<Self::File, DiskError>;
+    fn create(&self, path: &str) -> Result<File, DiskError>;
 
     /// Creates the directory `path`, whose parent must exist. Succeeds if it already exists.
     ///
@@ -77,7 +89,7 @@ pub trait Disk: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`DiskErrorKind`]. After a failure it is unknown which entries are durable.
-    fn sync_dir(&self, path: &str) -> impl Future<Output = Result<(), DiskError>> + 'static;
+    fn sync_dir(&self, path: &str) -> DiskFuture;
 
     /// Atomically and durably replaces the file at `path` with `content`: after a crash, the file
     /// has either the complete old or the complete new content. Writes a temporary file, fsyncs it,
@@ -85,11 +97,7 @@ pub trait Disk: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`DiskErrorKind`]. The file has either the old or the new content.
-    fn publish(
-        &self,
-        path: &str,
-        content: Bytes,
-    ) -> impl Future<Output = Result<(), DiskError>> + 'static;
+    fn publish(&self, path: &str, content: Bytes) -> DiskFuture;
 
     /// Returns the free space in bytes. A disk on which no new file can be created counts as full.
     ///
@@ -102,10 +110,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn boot(&self) -> Option<u64>;
 }
 
-/// An open, append-only file. Clones refer to the same file.
+/// The operations of a [`File`].
 ///
 /// Only one writer at a time may append or truncate; readers may run concurrently with it.
-pub trait File: Clone + Send + Sync + 'static {
+pub trait FileBackend: Send + Sync + 'static {
     /// Returns the file's length in bytes.
     fn len(&self) -> u64;
 
@@ -125,7 +133,7 @@ pub trait File: Clone + Send + Sync + 'static {
     /// next fsync then makes it durable, even if an earlier failed fsync, in this or a previous
     /// process, lost it.
     ///
-    /// The range must be below [`File::len`] and contain exactly these bytes. Views of it therefore
+    /// The range must be below [`FileBackend::len`] and contain exactly these bytes. Views of it therefore
     /// stay valid, and a crash leaves either these bytes or the previous on-disk content.
     ///
     /// # Errors
@@ -143,7 +151,7 @@ pub trait File: Clone + Send + Sync + 'static {
     /// Returns the bytes in `[position, position + len)`, zero-copy where the implementation
     /// allows.
     ///
-    /// The range must be below [`File::len`] and must not be truncated while the view is alive:
+    /// The range must be below [`FileBackend::len`] and must not be truncated while the view is alive:
     /// production memory-maps the file, and reading a truncated range would kill the process.
     /// Removing the file is safe.
     ///
@@ -156,16 +164,12 @@ pub trait File: Clone + Send + Sync + 'static {
     /// takes about a microsecond and never blocks. It also starts readahead after the range, which
     /// the future does not wait for.
     ///
-    /// The range must be below [`File::len`]. Pages may be evicted again at any time.
+    /// The range must be below [`FileBackend::len`]. Pages may be evicted again at any time.
     ///
     /// # Errors
     /// See [`DiskErrorKind`]. The device cannot read the range, and accessing a view of it may kill
     /// the process.
-    fn prefetch(
-        &self,
-        position: u64,
-        len: usize,
-    ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<Self>>;
+    fn prefetch(&self, position: u64, len: usize) -> Option<DiskFuture>;
 
     /// Truncates the file to `len` bytes. No view may overlap the truncated range.
     ///
@@ -179,7 +183,7 @@ pub trait File: Clone + Send + Sync + 'static {
     /// # Errors
     /// After a failure the page cache and the device may differ permanently, and a later successful
     /// fsync proves nothing: the caller must stop using the file and recover it from disk.
-    fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static;
+    fn sync(&self) -> DiskFuture;
 
     /// Declares that nothing more will be appended.
     ///

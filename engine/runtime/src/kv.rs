@@ -1,16 +1,21 @@
 //! The index store: an ordered key-value store for indexes that can be rebuilt from the log.
 //!
-//! The store never holds the only copy of any data. Without [`Kv::sync`], any crash keeps a prefix
+//! The store never holds the only copy of any data. Without [`KvBackend::sync`], any crash keeps a prefix
 //! of the writes, possibly empty. Each batch is atomic.
-
-use std::future::Future;
 
 use bytes::Bytes;
 
 use crate::DiskError;
+use crate::handle::handle;
+use crate::task::LocalBoxFuture;
 
-/// An open index store. Clones refer to the same store.
-pub trait Kv: Clone + Send + Sync + 'static {
+handle! {
+    /// An open index store. Clones refer to the same store.
+    Kv: KvBackend
+}
+
+/// The operations of a [`Kv`].
+pub trait KvBackend: Send + Sync + 'static {
     /// Applies the operations in order, as one atomic batch. Later reads see them.
     ///
     /// # Errors
@@ -40,7 +45,7 @@ pub trait Kv: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`KvError::Disk`]: only a prefix of the writes is durable.
-    fn sync(&self) -> impl Future<Output = Result<(), KvError>> + 'static;
+    fn sync(&self) -> LocalBoxFuture<'static, Result<(), KvError>>;
 }
 
 /// One operation in a write batch.

@@ -1,25 +1,32 @@
 //! The engine's runtime abstraction: clocks, randomness, tasks, network, disk and index store.
 //!
-//! One trait, [`Runtime`], is passed as a type parameter through the whole engine. It has three
-//! implementations: `real-runtime` (tokio, files, RocksDB), `sim` (madsim and modelled devices),
-//! and a small one for unit tests in `sim/disk`. A contract suite in `tests/` checks the first and
-//! the last; the last two share the modelled disk.
+//! The engine holds handles ([`Runtime`], [`Disk`], [`File`], [`Net`], [`Kv`]) to object-safe traits,
+//! so it is compiled once for all their implementations: `real-runtime` (tokio, files, RocksDB),
+//! `sim` (madsim and modelled devices), and a small one for unit tests. A contract suite in `tests/`
+//! checks the first and the last; the last two share the modelled devices.
 //!
 //! Threading: a broker runs on several cores, each with its own single-threaded executor. Tasks are
 //! not `Send` and stay on the core that spawned them; all state they share is `Send + Sync`.
 
-mod bundle;
 mod disk;
+mod handle;
 mod kv;
 mod limits;
+mod lock;
 pub mod log;
 pub mod metrics;
 mod net;
+mod runtime;
+mod socket;
 pub mod task;
 
-pub use bundle::{Pool, Runtime};
-pub use disk::{DirEntry, Disk, DiskError, DiskErrorKind, File};
-pub use kv::{Kv, KvError, KvOp};
+pub use disk::{
+    DirEntry, Disk, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend,
+};
+pub use kv::{Kv, KvBackend, KvError, KvOp};
 pub use limits::{ProcessLimit, ResourceLimits};
+pub use lock::Lock;
 pub use log::{LogEvent, LogLimiter};
-pub use net::{Listener, Net, NetError, Reader, Writer};
+pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
+pub use runtime::{Pool, Runtime, RuntimeBackend};
+pub use socket::{Reader, ReaderBackend, Writer, WriterBackend};

@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-/// The resources available to a broker, as [`Runtime::limits`](crate::Runtime::limits) reports
-/// them.
+/// The resources available to a broker, as [`crate::RuntimeBackend::limits`] reports them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResourceLimits {
     /// How many files of the data directory stay open at once. More can be used, but each access

@@ -4,7 +4,7 @@
 //! warn!(self.runtime, topic = %name.topic, partition = name.partition, "cannot open {name}: {error}");
 //! ```
 //!
-//! The arguments are a [`Runtime`], any number of fields, and a message as for `format!`. A field
+//! The arguments are a `Runtime`, any number of fields, and a message as for `format!`. A field
 //! is `name = value` for numbers, booleans and strings, or `name = %value` for any `Display` type.
 //! Pass text from a client as a string, without `%`, so that it is quoted. The message must be
 //! complete without the fields, which exist for filtering. `docs/logging.md` lists the field names;
@@ -25,9 +25,7 @@ use std::fmt;
 pub use limiter::LogLimiter;
 pub use tracing::Level;
 
-use crate::Runtime;
-
-/// A log event, as [`Runtime::log`] receives it.
+/// A log event, as [`crate::RuntimeBackend::log`] receives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEvent {
     /// The severity.
@@ -96,22 +94,21 @@ macro_rules! log_event {
         $crate::log_event!($level, $runtime, [$($done)* ($name, $value)] $($rest)+)
     };
     ($level:ident, $runtime:expr, [$(($name:ident, $value:expr))*] $($message:tt)+) => {{
-        use $crate::log::private::AsRuntime as _;
-        let runtime = $runtime.as_runtime();
-        if $crate::log::private::logs_to_tracing(runtime) {
+        let runtime: &$crate::Runtime = &$runtime;
+        if runtime.is_simulated() {
+            $crate::log::private::emit(
+                runtime,
+                ($crate::log::Level::$level, module_path!()),
+                format_args!($($message)+),
+                &[$((stringify!($name), &$value)),*],
+            );
+        } else {
             $crate::log::private::tracing::event!(
                 $crate::log::Level::$level,
-                node = $crate::Runtime::node_id(runtime).map(|id| id.0),
+                node = runtime.node_id().map(|id| id.0),
                 $($name = $value,)*
                 $($message)+
             );
-        } else {
-            $crate::Runtime::log(runtime, $crate::LogEvent {
-                level: $crate::log::Level::$level,
-                target: module_path!(),
-                message: ::std::fmt::format(format_args!($($message)+)),
-                fields: vec![$((stringify!($name), ToString::to_string(&$value))),*],
-            });
         }
     }};
 }
@@ -119,20 +116,27 @@ macro_rules! log_event {
 /// Used by the macros only.
 #[doc(hidden)]
 pub mod private {
+    use std::fmt::{Arguments, Display};
+
     pub use tracing;
 
-    use super::Runtime;
+    use super::{Level, LogEvent};
+    use crate::Runtime;
 
-    /// Lets the macros accept a runtime or a reference to one, through auto-dereferencing.
-    pub trait AsRuntime: Runtime {
-        fn as_runtime(&self) -> &Self {
-            self
-        }
-    }
-
-    impl<R: Runtime> AsRuntime for R {}
-
-    pub const fn logs_to_tracing<R: Runtime>(_: &R) -> bool {
-        R::LOGS_TO_TRACING
+    pub fn emit(
+        runtime: &Runtime,
+        (level, target): (Level, &'static str),
+        message: Arguments<'_>,
+        fields: &[(&'static str, &dyn Display)],
+    ) {
+        let fields = fields
+            .iter()
+            .map(|(name, value)| (*name, value.to_string()));
+        runtime.log(LogEvent {
+            level,
+            target,
+            message: message.to_string(),
+            fields: fields.collect(),
+        });
     }
 }

@@ -12,6 +12,9 @@ use crate::Runtime;
 pub use futures_channel::oneshot;
 pub use semaphore::{Permit, Semaphore};
 
+/// A future that stays on its core.
+pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
 /// The output of whichever of two futures completed first.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Either<A, B> {
@@ -35,16 +38,22 @@ pub async fn select_biased<A: Future, B: Future>(a: A, b: B) -> Either<A::Output
     .await
 }
 
-/// Waits for `future` for at most `limit`; returns `None` on timeout.
-pub async fn timeout<R: Runtime, F: Future>(
-    runtime: &R,
+/// Waits for `future` for at most `limit`; returns `None` on timeout. The timer is created only if
+/// `future` is not ready at once.
+pub async fn timeout<F: Future>(
+    runtime: &Runtime,
     limit: Duration,
     future: F,
 ) -> Option<F::Output> {
-    match select_biased(future, runtime.sleep(limit)).await {
-        Either::First(value) => Some(value),
-        Either::Second(()) => None,
-    }
+    let (mut future, mut timer) = (pin!(future), None);
+    std::future::poll_fn(|cx| {
+        if let Poll::Ready(value) = future.as_mut().poll(cx) {
+            return Poll::Ready(Some(value));
+        }
+        let timer = timer.get_or_insert_with(|| runtime.sleep(limit));
+        timer.as_mut().poll(cx).map(|()| None)
+    })
+    .await
 }
 
 /// Yields once to the other tasks on this core.

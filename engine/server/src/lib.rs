@@ -10,7 +10,6 @@ pub mod logins;
 pub mod metrics;
 
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
@@ -21,45 +20,52 @@ use highwater_broker::{
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
 use highwater_metadata::settings::{self, Protocol};
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{DiskError, Listener, Runtime};
 
 use crate::cluster_view::Reporter;
 use crate::metrics::TopicAppends;
 
+/// A startup in progress. The entry points of [`Server`] return boxed futures, because an async body
+/// is compiled in the crate that polls it.
+pub type Starting<'a> = LocalBoxFuture<'a, Result<(Server, StartReport), StartError>>;
+
 /// A running broker. Clones share it and may be sent to other cores.
 ///
 /// The core holds its front ends weakly: keep a clone for as long as the broker runs.
 #[derive(Clone)]
-pub struct Server<R: Runtime> {
-    broker: Arc<Broker<R>>,
-    security: Arc<Security<R>>,
-    quotas: Arc<ClientQuotas<R>>,
-    kafka: Arc<KafkaFrontend<R>>,
-    mqtt: Arc<MqttFrontend<R>>,
-    reporter: Arc<Reporter<R>>,
+pub struct Server {
+    broker: Arc<Broker>,
+    security: Arc<Security>,
+    quotas: Arc<ClientQuotas>,
+    kafka: Arc<KafkaFrontend>,
+    mqtt: Arc<MqttFrontend>,
+    reporter: Arc<Reporter>,
     topic_appends: Arc<TopicAppends>,
 }
 
-impl<R: Runtime> Server<R> {
+impl Server {
     /// Opens and recovers the data directory of `runtime`, and joins the cluster. No client is
     /// served yet: bind the listeners, then call [`Server::serve`] on every core.
     ///
     /// # Errors
     /// [`StartError`]; the operator must act. The data directory has lost nothing.
-    pub async fn start(
-        runtime: R,
-        config: BrokerConfig,
-    ) -> Result<(Self, StartReport), StartError> {
-        Self::start_with_progress(runtime, config, &|| ()).await
+    pub fn start(runtime: Runtime, config: BrokerConfig) -> Starting<'static> {
+        Self::start_with_progress(runtime, config, &|| ())
     }
 
     /// Like [`Server::start`], and calls `on_registered` when the wait for the quorum is over and
     /// log recovery begins.
-    ///
-    /// # Errors
-    /// As [`Server::start`].
-    pub async fn start_with_progress(
-        runtime: R,
+    pub fn start_with_progress(
+        runtime: Runtime,
+        config: BrokerConfig,
+        on_registered: &dyn Fn(),
+    ) -> Starting<'_> {
+        Box::pin(Self::run_startup(runtime, config, on_registered))
+    }
+
+    async fn run_startup(
+        runtime: Runtime,
         config: BrokerConfig,
         on_registered: &dyn Fn(),
     ) -> Result<(Self, StartReport), StartError> {
@@ -96,12 +102,12 @@ impl<R: Runtime> Server<R> {
     }
 
     /// The protocol-neutral core.
-    pub fn broker(&self) -> &Arc<Broker<R>> {
+    pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
     /// Logins and authorization.
-    pub fn security(&self) -> &Arc<Security<R>> {
+    pub fn security(&self) -> &Arc<Security> {
         &self.security
     }
 
@@ -110,25 +116,32 @@ impl<R: Runtime> Server<R> {
         self.mqtt.stats()
     }
 
-    /// Serves the clients of `listeners` on the calling core, to which `runtime` must belong, until
-    /// the broker stops. Call it once per core. Dropping the future only stops accepting.
+    /// Serves the clients of `listeners` on the calling core until the broker stops.
+    /// Call it once per core. Dropping the future only stops accepting.
     ///
     /// # Panics
     /// If one of them is an HTTP listener.
-    pub async fn serve<L: Listener>(
+    pub fn serve(
         self,
-        runtime: R,
-        listeners: Vec<(Arc<settings::Listener>, L)>,
-    ) {
+        listeners: Vec<(Arc<settings::Listener>, Listener)>,
+    ) -> LocalBoxFuture<'static, ()> {
+        Box::pin(self.accept(listeners))
+    }
+
+    async fn accept(self, listeners: Vec<(Arc<settings::Listener>, Listener)>) {
+        let runtime = self.broker.runtime();
         let hub = Hub::new(&self.mqtt);
-        let accept = |listener: (Arc<settings::Listener>, L)| -> Pin<Box<dyn Future<Output = ()>>> {
-            match listener.0.protocol {
-                Protocol::Kafka => Box::pin(self.kafka.clone().serve(runtime.clone(), listener)),
-                Protocol::Mqtt => Box::pin(Rc::clone(&hub).serve::<L>(listener)),
-                Protocol::MqttWebSocket => Box::pin(Rc::clone(&hub).serve_websocket::<L>(listener)),
-                Protocol::Http => panic!("the engine does not serve HTTP"),
-            }
-        };
+        let accept =
+            |listener: (Arc<settings::Listener>, Listener)| -> LocalBoxFuture<'static, ()> {
+                match listener.0.protocol {
+                    Protocol::Kafka => {
+                        Box::pin(self.kafka.clone().serve(runtime.clone(), listener))
+                    }
+                    Protocol::Mqtt => Box::pin(Rc::clone(&hub).serve(listener)),
+                    Protocol::MqttWebSocket => Box::pin(Rc::clone(&hub).serve_websocket(listener)),
+                    Protocol::Http => panic!("the engine does not serve HTTP"),
+                }
+            };
         let mut loops: Vec<_> = listeners.into_iter().map(accept).collect();
         poll_fn(|context| {
             loops.retain_mut(|it| it.as_mut().poll(context).is_pending());
@@ -142,8 +155,8 @@ impl<R: Runtime> Server<R> {
 
     /// Disconnects the MQTT clients and publishes their wills. The broker keeps running. Before
     /// stopping a whole cluster, drain every broker: a will needs the others to be committed.
-    pub async fn drain(&self) {
-        self.mqtt.drain().await;
+    pub fn drain(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(self.mqtt.drain())
     }
 
     /// Drains, then shuts down cleanly: see
@@ -152,8 +165,10 @@ impl<R: Runtime> Server<R> {
     /// # Errors
     /// The clean-shutdown marker was not written. Nothing acknowledged is lost; the next startup
     /// runs log recovery.
-    pub async fn stop(&self) -> Result<(), DiskError> {
-        self.drain().await;
-        self.broker.stop().await
+    pub fn stop(&self) -> LocalBoxFuture<'_, Result<(), DiskError>> {
+        Box::pin(async {
+            self.drain().await;
+            self.broker.stop().await
+        })
     }
 }

@@ -10,7 +10,6 @@ mod kafka_settings;
 
 use std::time::Duration;
 
-use crate::support::{self, Client, batch_of, name, start, start_with};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::alter_configs_request as replace;
 use highwater_protocol_kafka::message::messages::create_partitions_request::{
@@ -30,6 +29,8 @@ use highwater_protocol_kafka::message::messages::incremental_alter_configs_reque
 use highwater_protocol_kafka::message::messages::metadata_request::MetadataRequestTopic;
 use highwater_protocol_kafka::message::messages::*;
 use highwater_sim_disk::{Tear, TestRuntime};
+
+use crate::support::{self, Client, batch_of, name, start, start_with};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -630,13 +631,13 @@ fn topic_creation_fails_on_a_full_disk_and_succeeds_later() {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
-        highwater_runtime::Runtime::disk(&world).set_free(0);
+        world.sim_disk().set_free(0);
         assert_eq!(create(&mut client, 5, vec![topic("u", 1)]).await[0].1, 56);
         assert_eq!(
             metadata(&mut client, 5, Some(&["t"])).await.topics[0].error_code,
             0
         );
-        highwater_runtime::Runtime::disk(&world).set_free(64 << 20);
+        world.sim_disk().set_free(64 << 20);
         assert_eq!(create(&mut client, 5, vec![topic("u", 1)]).await[0].1, 0);
         assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
     });
@@ -648,7 +649,7 @@ fn a_partition_that_hit_a_full_disk_is_created_once_space_is_free() {
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
-        let disk = highwater_runtime::Runtime::disk(&world);
+        let disk = world.sim_disk();
         let mut missing = Vec::new();
         for free in (50..1500).step_by(50) {
             // Enough space for the metadata record, but not always for the partition's segment.
@@ -664,7 +665,7 @@ fn a_partition_that_hit_a_full_disk_is_created_once_space_is_free() {
             !missing.is_empty(),
             "no run had space for the metadata record but not for the segment"
         );
-        highwater_runtime::Runtime::sleep(&world, std::time::Duration::from_secs(6)).await;
+        world.sleep(std::time::Duration::from_secs(6)).await;
         for name in &missing {
             let code = client.produce(name, &batch_of(&["a"])).await.error_code;
             assert_eq!(code, 0, "{name}");

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::support::{Client, batch_of, name, start};
 use highwater_protocol_kafka::message::messages::create_partitions_request::CreatePartitionsTopic;
 use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
 use highwater_protocol_kafka::message::messages::*;
-use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime};
+
+use crate::support::{Client, batch_of, name, start};
 
 const TOPICS: u64 = 4;
 const CLIENTS: usize = 5;
@@ -146,7 +146,6 @@ fn acknowledged_topic_changes_survive_power_losses() {
 #[test]
 fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
     use highwater_broker::{BrokerConfig, StartError};
-    use highwater_runtime::Disk;
 
     let world = TestRuntime::new(1);
     world.block_on(async {
@@ -166,7 +165,7 @@ fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
         )],
         tail_bytes: 0,
     };
-    let rejected = world.block_on(highwater_server::Server::start(world.clone(), config));
+    let rejected = world.block_on(highwater_server::Server::start(world.handle(), config));
     let error = rejected.err().expect("the metadata is missing");
     assert!(
         matches!(&error, StartError::MetadataMissing { dir } if dir == "t-0"),

@@ -18,11 +18,9 @@ use highwater_metadata::state::NewTopic;
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch, WireRecord};
 use highwater_protocol_mqtt::{Connect, Packet};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Net, Runtime};
 use highwater_server::Server;
 use highwater_server::browser::{
-    BrowseError, BytesView, MqttBrowser, RecordBrowser, RecordPage, RecordQuery, Seek,
-    SingleMessage, SingleRecord,
+    BrowseError, Browser, BytesView, RecordPage, RecordQuery, Seek, SingleMessage, SingleRecord,
 };
 use highwater_sim_disk::TestRuntime;
 use highwater_types::{BrokerId, Endpoint};
@@ -36,10 +34,10 @@ const CORE_PORTS: [u16; 2] = [1883, 1884];
 /// Brokers with the authorizer, on which the anonymous user is a super user.
 struct World {
     runtime: TestRuntime,
-    servers: Vec<Server<TestRuntime>>,
-    /// The browsers of the first broker.
-    records: Box<dyn RecordBrowser>,
-    mqtt: Box<dyn MqttBrowser>,
+    machines: Vec<TestRuntime>,
+    servers: Vec<Server>,
+    /// The browser of the first broker.
+    browser: Browser,
     admin: Identity,
     /// A user to whom the ACLs apply.
     alice: Identity,
@@ -85,8 +83,8 @@ fn config(node: u8, nodes: u8) -> BrokerConfig {
     }
 }
 
-fn start(world: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server<TestRuntime>> {
-    let (runtime, (sender, started)) = (world.machine(node), oneshot::channel());
+fn start(machine: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server> {
+    let (runtime, (sender, started)) = (machine.clone(), oneshot::channel());
     runtime.clone().spawn("start", async move {
         let (config, mut cores) = (config(node, nodes), [Vec::new(), Vec::new()]);
         let settings = config.settings.listener_settings();
@@ -96,10 +94,10 @@ fn start(world: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server<T
             let core = &mut cores[usize::from(port == CORE_PORTS[1])];
             core.push((Arc::new(listener), socket.expect("the port is free")));
         }
-        let started = Server::start(runtime.clone(), config).await;
+        let started = Server::start(runtime.handle(), config).await;
         let (server, _) = started.expect("it starts");
         for listeners in cores {
-            runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
+            runtime.spawn("serve", server.clone().serve(listeners));
         }
         assert!(sender.send(server).is_ok(), "the test waits");
     });
@@ -108,7 +106,11 @@ fn start(world: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server<T
 
 impl World {
     async fn start(runtime: &TestRuntime, nodes: u8) -> Self {
-        let starting: Vec<_> = (1..=nodes).map(|it| start(runtime, it, nodes)).collect();
+        let machines: Vec<_> = (1..=nodes).map(|it| runtime.machine(it)).collect();
+        let starting: Vec<_> = (1..)
+            .zip(&machines)
+            .map(|(node, it)| start(it, node, nodes))
+            .collect();
         let mut servers = Vec::new();
         for started in starting {
             servers.push(started.await.expect("it starts"));
@@ -116,8 +118,8 @@ impl World {
         let identity = |user| servers[0].security().identity(user, [10, 0, 0, 9].into());
         let world = Self {
             runtime: runtime.clone(),
-            records: servers[0].record_browser(),
-            mqtt: servers[0].mqtt_browser(),
+            machines,
+            browser: servers[0].browser(),
             admin: identity(Identity::ANONYMOUS),
             alice: identity("alice"),
             servers,
@@ -130,7 +132,7 @@ impl World {
         self.runtime.sleep(Duration::from_millis(ms)).await;
     }
 
-    fn controller(&self) -> &Metadata<TestRuntime> {
+    fn controller(&self) -> &Metadata {
         let mut all = self.servers.iter().map(|it| it.broker().metadata());
         all.find(|it| it.is_controller()).expect("there is one")
     }
@@ -183,8 +185,8 @@ impl World {
         let others = (1..=3).filter(|it| *it != node);
         for (from, to) in others.flat_map(|it| [(node, it), (it, node)]) {
             match is_isolated {
-                true => self.runtime.net().block(from, to),
-                false => self.runtime.net().unblock(from, to),
+                true => self.runtime.sim_net().block(from, to),
+                false => self.runtime.sim_net().unblock(from, to),
             }
         }
     }
@@ -226,7 +228,7 @@ impl World {
     }
 
     async fn read(&self, query: RecordQuery) -> RecordPage {
-        let page = self.records.read(&self.admin, query).await;
+        let page = self.browser.read(&self.admin, query).await;
         page.expect("the query is valid")
     }
 
@@ -235,7 +237,7 @@ impl World {
             retain,
             ..message(topic)
         };
-        let published = self.mqtt.publish(&self.admin, message).await;
+        let published = self.browser.publish(&self.admin, message).await;
         published.expect("the message is valid");
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::support::{self, Client, TestBroker, batch_of, start, start_with};
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::messages::{ApiKey, ProduceResponse};
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_runtime::{Net, Runtime, Writer};
 use highwater_sim_disk::TestRuntime;
+
+use crate::support::{self, Client, TestBroker, batch_of, start, start_with};
 
 const INVALID_REQUEST: i16 = 42;
 
@@ -19,7 +19,7 @@ fn written(broker: &TestBroker) -> usize {
     let catalog = broker.catalog();
     let partitions = &catalog.named("t").expect("it is served").partitions;
     let is_written = |place: &&_| {
-        let place: &highwater_broker::HostedPartition<TestRuntime> = place;
+        let place: &highwater_broker::HostedPartition = place;
         place
             .online()
             .expect("it is here")

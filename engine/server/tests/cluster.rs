@@ -39,7 +39,6 @@ use highwater_protocol_kafka::message::messages::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
 };
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Disk, File, Net, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
@@ -94,14 +93,14 @@ fn begin_as(runtime: &TestRuntime, config: BrokerConfig) -> oneshot::Receiver<Te
     runtime.spawn("start", async move {
         let listeners = config.settings.listener_settings();
         let kafka = listeners.expect("they are consistent").listeners.remove(0);
-        let (broker, _) = highwater_server::Server::start(on.clone(), config)
+        let (broker, _) = highwater_server::Server::start(on.handle(), config)
             .await
             .expect("it starts");
         let listener = on.net().listen("0.0.0.0:9092").await.expect("a free port");
         let server = broker.clone();
-        let serves = on.clone();
+
         let listeners = vec![(std::sync::Arc::new(kafka), listener)];
-        on.spawn("serve", server.serve(serves, listeners));
+        on.spawn("serve", server.serve(listeners));
         assert!(sender.send(TestBroker(broker)).is_ok(), "the test waits");
     });
     started
@@ -446,13 +445,13 @@ fn a_new_cluster_at_the_address_of_a_former_member_stays_separate() {
         let runtime = lost.runtime.kill();
         wipe(&runtime);
         for member in [2, 3] {
-            world.net().block(member, 1);
+            world.sim_net().block(member, 1);
         }
         let broker = begin(&runtime, 1, 1)
             .await
             .expect("it starts while isolated");
         for member in [2, 3] {
-            world.net().unblock(member, 1);
+            world.sim_net().unblock(member, 1);
         }
         let other = Node { runtime, broker };
         let (first, second) = (id(&nodes[0]), id(&other));
@@ -474,10 +473,10 @@ fn a_wiped_member_of_a_running_cluster_does_not_bootstrap_another() {
         drop(lost.broker);
         let runtime = lost.runtime.kill();
         wipe(&runtime);
-        let started = highwater_server::Server::start(runtime.clone(), config(1, 1)).await;
+        let started = highwater_server::Server::start(runtime.handle(), config(1, 1)).await;
         let rejected = started.map(drop).expect_err("no peers are configured");
         assert!(matches!(rejected, StartError::EmptyMember), "{rejected}");
-        let node = highwater_server::Server::start(runtime.kill(), config(1, 3)).await;
+        let node = highwater_server::Server::start(runtime.kill().handle(), config(1, 3)).await;
         node.expect("it joins once its peers are configured");
     });
 }
@@ -506,7 +505,7 @@ fn wiped_nodes_bootstrap_no_second_cluster_in_any_startup_order() {
                     runtime.spawn("start", async move {
                         on.sleep(pause).await;
                         let started =
-                            highwater_server::Server::start(on.clone(), config(node, 2)).await;
+                            highwater_server::Server::start(on.handle(), config(node, 2)).await;
                         let _ = sender.send(started.map(drop));
                     });
                     started

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, batch_of, start, values};
-use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
+
+use crate::support::{Client, batch_of, start, values};
 
 const DEVICE: Duration = Duration::from_millis(100);
 
@@ -19,7 +19,7 @@ fn world(seed: u64) -> TestRuntime {
 
 fn cold(world: &TestRuntime, permille: u32) {
     world
-        .disk()
+        .sim_disk()
         .set_faults(|faults| faults.cold_permille = permille);
 }
 
@@ -35,7 +35,7 @@ fn a_page_cache_miss_does_not_block_other_clients() {
             0
         );
         cold(&world, 1_000);
-        let fetches = world.disk().counts().fetches;
+        let fetches = world.sim_disk().counts().fetches;
         let mut other = Client::connect(&world, &address).await;
         let before = world.mono();
         reader.send_fetch("t", 0, 0).await;
@@ -48,7 +48,7 @@ fn a_page_cache_miss_does_not_block_other_clients() {
         let own = world.mono() - before;
         assert!(own >= DEVICE, "the reader got its response after {own:?}");
         assert_eq!(
-            world.disk().counts().fetches - fetches,
+            world.sim_disk().counts().fetches - fetches,
             1,
             "the fetch reads from the device only once"
         );
@@ -64,7 +64,7 @@ fn a_device_read_error_fails_only_that_fetch() {
         client.make("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         cold(&world, 1_000);
-        world.disk().fail_reads(1);
+        world.sim_disk().fail_reads(1);
         client.send_fetch("t", 0, 0).await;
         assert_eq!(client.fetched().await.error_code, 56, "KAFKA_STORAGE_ERROR");
         client.send_fetch("t", 0, 0).await;

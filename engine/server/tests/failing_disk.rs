@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::support::{self, Client, batch_of, name, start};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
 use highwater_protocol_kafka::message::messages::delete_records_request::{
@@ -12,8 +11,9 @@ use highwater_protocol_kafka::message::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use highwater_protocol_kafka::message::messages::*;
-use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime};
+
+use crate::support::{self, Client, batch_of, name, start};
 
 const NONE: i16 = 0;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -94,12 +94,12 @@ fn a_topic_partly_created_on_a_full_disk_works_once_space_is_free() {
             let (_broker, _, address) = start(&world).await;
             let mut client = Client::connect(&world, &address).await;
             assert_eq!(create(&mut client, "t").await, NONE);
-            world.disk().set_free(free);
+            world.sim_disk().set_free(free);
             let created = create(&mut client, "u").await;
             let committed = commit(&mut client, 1).await;
             let exists = exists(&mut client, "u").await;
             assert_eq!(created == NONE, exists, "{free} bytes free");
-            world.disk().set_free(1 << 30);
+            world.sim_disk().set_free(1 << 30);
             world.sleep(Duration::from_secs(6)).await;
             if exists {
                 let produced = client.produce("u", &batch_of(&["a"])).await;
@@ -120,7 +120,7 @@ fn a_topic_reported_as_unknown_does_not_reappear() {
         let reported = world.block_on(async {
             let (_broker, _, address) = start(&world).await;
             let mut client = Client::connect(&world, &address).await;
-            world.disk().fail_syncs(failures);
+            world.sim_disk().fail_syncs(failures);
             let created = create(&mut client, "t").await;
             assert!([NONE, KAFKA_STORAGE_ERROR].contains(&created), "{created}");
             delete(&mut client, "t").await
@@ -129,7 +129,7 @@ fn a_topic_reported_as_unknown_does_not_reappear() {
             unit: 1,
             keep_percent: 100,
         });
-        world.disk().fail_syncs(0);
+        world.sim_disk().fail_syncs(0);
         world.block_on(async {
             let (_broker, _, address) = start(&world).await;
             let mut client = Client::connect(&world, &address).await;
@@ -149,7 +149,7 @@ fn a_topic_whose_creation_commits_late_accepts_writes() {
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
-        world.disk().fail_syncs(2);
+        world.sim_disk().fail_syncs(2);
         assert_eq!(create(&mut client, "t").await, KAFKA_STORAGE_ERROR);
         world.sleep(Duration::from_secs(1)).await;
         assert!(exists(&mut client, "t").await, "it was appended");
@@ -173,12 +173,12 @@ fn a_deletion_of_records_is_acknowledged_when_it_is_durable() {
                 NONE
             );
         }
-        world.disk().set_free(0);
+        world.sim_disk().set_free(0);
         for _ in 0..3 {
             let (code, _) = trim(&mut client, "t", 2).await;
             assert_eq!(code, KAFKA_STORAGE_ERROR);
         }
-        world.disk().set_free(1 << 30);
+        world.sim_disk().set_free(1 << 30);
         assert_eq!(trim(&mut client, "t", 2).await, (NONE, 2));
     });
     let world = world.power_loss(Tear {
@@ -203,12 +203,12 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
         client.make("t").await;
         let acked = client.produce("t", &batch_of(&["a"])).await;
         assert_eq!(acked.error_code, NONE);
-        world.disk().fail_syncs(1);
+        world.sim_disk().fail_syncs(1);
         let rejected = client.produce("t", &batch_of(&["b"])).await;
         assert_eq!(rejected.error_code, REQUEST_TIMED_OUT);
     });
     let world = world.kill();
-    world.disk().set_free(0);
+    world.sim_disk().set_free(0);
     let read = world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
@@ -220,7 +220,7 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
         unit: 1,
         keep_percent: 0,
     });
-    world.disk().set_free(1 << 30);
+    world.sim_disk().set_free(1 << 30);
     let again = world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
@@ -246,10 +246,10 @@ fn a_corrupt_record_returns_corrupt_message_and_the_others_are_served() {
         broker.stop().await.expect("a healthy disk");
     });
     let world = world.kill();
-    let content = highwater_runtime::Disk::read(world.disk(), "t-0/0.msg").expect("the segment");
+    let content = world.disk().read("t-0/0.msg").expect("the segment");
     let at = content.windows(7).position(|bytes| bytes == b"damaged");
     let at = at.expect("the value") as u64;
-    assert!(world.disk().corrupt("t-0/0.msg", at, 3));
+    assert!(world.sim_disk().corrupt("t-0/0.msg", at, 3));
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
         let mut client = Client::connect(&world, &address).await;
@@ -289,7 +289,7 @@ fn a_partition_that_lost_its_directory_resumes_after_the_acknowledged_offsets() 
             }
         });
         let world = world.kill();
-        highwater_runtime::Disk::remove_dir(world.disk(), "t-0").expect("it is there");
+        world.disk().remove_dir("t-0").expect("it is there");
         world.block_on(async {
             let (_broker, report, address) = start(&world).await;
             assert_eq!(report.notable.len(), 1, "stopped: {stops}");
@@ -309,7 +309,7 @@ fn a_failure_is_logged_with_its_reason_and_its_repetition_is_not() {
         client.make("t").await;
         let mut reported = Vec::new();
         for _ in 0..5 {
-            world.disk().fail_appends(1);
+            world.sim_disk().fail_appends(1);
             let rejected = client.produce("t", &batch_of(&["a"])).await;
             assert_eq!(rejected.error_code, REQUEST_TIMED_OUT);
             world.sleep(Duration::from_secs(2)).await;

@@ -7,7 +7,6 @@ pub mod transactions;
 
 use std::time::Duration;
 
-use crate::support::{self, Client, name, start, start_with};
 use bytes::Bytes;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
@@ -27,8 +26,9 @@ use highwater_protocol_kafka::message::messages::{
     ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
     OffsetFetchResponse, ProducerId, SyncGroupRequest, SyncGroupResponse,
 };
-use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime};
+
+use crate::support::{self, Client, name, start, start_with};
 
 const SYNC: Duration = Duration::from_millis(5);
 
@@ -379,7 +379,7 @@ fn a_failed_fsync_rejects_the_commit_and_the_groups_are_reloaded() {
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
         assert_eq!(commit(&mut client, 2, "t", 1, None).await, 0);
-        world.disk().fail_syncs(1);
+        world.sim_disk().fail_syncs(1);
         assert_eq!(commit(&mut client, 2, "t", 2, None).await, 16);
         world.sleep(Duration::from_secs(3)).await;
         assert!(committed_when_loaded(&world, &mut client, "t").await >= 1);
@@ -507,7 +507,7 @@ fn groups_and_producer_ids_work_while_a_nearly_full_disk_rejects_produce() {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
-        world.disk().set_free(66 << 20);
+        world.sim_disk().set_free(66 << 20);
         // A burst that would fill the disk before the scheduler's next check.
         let batch = support::batch_of(&[&"x".repeat(1_000_000)]);
         let mut accepted = 0;
@@ -544,11 +544,11 @@ fn a_large_commit_on_a_full_disk_is_atomic() {
             let mut client = Client::connect(&world, &address).await;
             make(&mut client, "t", PARTITIONS).await;
             assert_eq!(commit(&mut client, 5, "t", 7, None).await, 0);
-            world.disk().set_free(step * 160_000 + 5_000);
+            world.sim_disk().set_free(step * 160_000 + 5_000);
             commit_many(&mut client, "t", PARTITIONS, 8).await
         });
         let world = world.kill();
-        world.disk().set_free(u64::MAX / 2);
+        world.sim_disk().set_free(u64::MAX / 2);
         world.block_on(async {
             let (_broker, _, address) = start_with(&world, LARGE).await;
             let mut client = Client::connect(&world, &address).await;

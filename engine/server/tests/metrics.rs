@@ -29,12 +29,12 @@ impl Scraped {
     }
 }
 
-pub async fn scrape(server: &Server<TestRuntime>) -> Scraped {
+pub async fn scrape(server: &Server) -> Scraped {
     Scraped(server.metrics().scrape().await)
 }
 
 /// Adds up `metric` over `servers`, as `sum()` in a query does.
-pub async fn cluster_sum(servers: &[Server<TestRuntime>], metric: Metric, labels: &[&str]) -> u64 {
+pub async fn cluster_sum(servers: &[Server], metric: Metric, labels: &[&str]) -> u64 {
     let mut sum = 0.0;
     for server in servers {
         sum += scrape(server).await.0.sum(metric, labels).unwrap_or(0.0);

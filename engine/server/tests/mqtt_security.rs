@@ -9,6 +9,7 @@ mod shared;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -16,7 +17,9 @@ use highwater_broker::{BrokerConfig, ClusterConfig};
 use highwater_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use highwater_metadata::settings::{SettingsLimits, StaticSettings};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Listener, Net, NetError, Reader, Runtime};
+use highwater_runtime::{
+    Listener, ListenerBackend, NetError, NetFuture, Reader, ReaderBackend, Writer,
+};
 use highwater_sasl::{Credential, ScramHash};
 use highwater_server::Server;
 use highwater_sim_disk::TestRuntime;
@@ -42,7 +45,8 @@ static USERS: LazyLock<String> = LazyLock::new(|| {
 /// Brokers with the authorizer, on which `admin` is a super user.
 struct World {
     runtime: TestRuntime,
-    servers: Vec<Server<TestRuntime>>,
+    machines: Vec<TestRuntime>,
+    servers: Vec<Server>,
 }
 
 /// Runs `test` on a single node and on a cluster of three.
@@ -54,13 +58,21 @@ fn on_both(test: impl AsyncFn(&World)) {
 fn on(nodes: u8, test: impl AsyncFn(&World)) {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let starting: Vec<_> = (1..=nodes).map(|it| start(&runtime, it, nodes)).collect();
+        let machines: Vec<_> = (1..=nodes).map(|it| runtime.machine(it)).collect();
+        let starting: Vec<_> = (1..)
+            .zip(&machines)
+            .map(|(node, it)| start(it, node, nodes))
+            .collect();
         let mut servers = Vec::new();
         for started in starting {
             servers.push(started.await.expect("it starts"));
         }
         let runtime = runtime.clone();
-        let world = World { runtime, servers };
+        let world = World {
+            runtime,
+            machines,
+            servers,
+        };
         world.pass(3).await;
         test(&world).await;
     });
@@ -111,8 +123,8 @@ fn config(node: u8, nodes: u8) -> BrokerConfig {
     }
 }
 
-fn start(world: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server<TestRuntime>> {
-    let (runtime, (sender, started)) = (world.machine(node), oneshot::channel());
+fn start(machine: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server> {
+    let (runtime, (sender, started)) = (machine.clone(), oneshot::channel());
     runtime.clone().spawn("start", async move {
         let (config, mut listeners) = (config(node, nodes), Vec::new());
         let settings = config.settings.listener_settings();
@@ -122,12 +134,12 @@ fn start(world: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server<T
                 .listen(&format!("0.0.0.0:{}", listener.address.port))
                 .await;
             let socket = WithCertificate(socket.expect("the port is free"));
-            listeners.push((Arc::new(listener), socket));
+            listeners.push((Arc::new(listener), Box::new(socket) as Listener));
         }
-        let (server, _) = Server::start(runtime.clone(), config)
+        let (server, _) = Server::start(runtime.handle(), config)
             .await
             .expect("it starts");
-        runtime.spawn("serve", server.clone().serve(runtime.clone(), listeners));
+        runtime.spawn("serve", server.clone().serve(listeners));
         assert!(sender.send(server).is_ok(), "the test waits");
     });
     started
@@ -140,10 +152,7 @@ impl World {
 
     /// The log lines since the last call.
     fn log(&self) -> String {
-        let lines = self
-            .servers
-            .iter()
-            .flat_map(|it| it.broker().runtime().take_log());
+        let lines = self.machines.iter().flat_map(TestRuntime::take_log);
         lines.collect::<Vec<_>>().join("\n")
     }
 
@@ -185,30 +194,33 @@ impl World {
 /// A listener, or one of its readers, whose TLS handshakes find the certificate subject `alice`.
 struct WithCertificate<T>(T);
 
-impl<L: Listener> Listener for WithCertificate<L> {
-    type Reader = WithCertificate<L::Reader>;
-    type Writer = L::Writer;
-
+impl ListenerBackend for WithCertificate<Listener> {
     fn local_addr(&self) -> SocketAddr {
         self.0.local_addr()
     }
 
-    async fn accept(&mut self) -> Result<(Self::Reader, Self::Writer, SocketAddr), NetError> {
-        let (reader, writer, peer) = self.0.accept().await?;
-        Ok((WithCertificate(reader), writer, peer))
+    fn accept(&mut self) -> NetFuture<'_, (Reader, Writer, SocketAddr)> {
+        Box::pin(async {
+            let (reader, writer, peer) = self.0.accept().await?;
+            Ok((Reader::new(WithCertificate(reader)), writer, peer))
+        })
     }
 }
 
-impl<I: Reader> Reader for WithCertificate<I> {
-    async fn handshake(&mut self) -> Result<Option<String>, NetError> {
-        Ok(Some("alice".to_owned()))
+impl ReaderBackend for WithCertificate<Reader> {
+    fn handshake(&mut self) -> NetFuture<'_, Option<String>> {
+        Box::pin(async { Ok(Some("alice".to_owned())) })
     }
 
-    async fn readable(&mut self) -> Result<(), NetError> {
-        self.0.readable().await
+    fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        self.0.poll_readable(cx)
     }
 
-    async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
-        self.0.read(into).await
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
+        self.0.poll_read(cx, into)
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};

@@ -6,16 +6,16 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::support::quotas::{alter_quotas, entry, set_quota};
-use crate::support::{Client, TestBroker, batch_of, name, start_with, values};
 use highwater_protocol_kafka::batch::WireBatch;
 use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
 use highwater_protocol_kafka::message::messages::{
     ApiKey, FetchRequest, FetchResponse, ProduceResponse,
 };
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_sim_disk::TestRuntime;
+
+use crate::support::quotas::{alter_quotas, entry, set_quota};
+use crate::support::{Client, TestBroker, batch_of, name, start_with, values};
 
 const PRODUCE: &str = "producer_byte_rate";
 const CONSUME: &str = "consumer_byte_rate";

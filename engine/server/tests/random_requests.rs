@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, batch_of, start_with};
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::batch::{self, Codec};
 use highwater_protocol_kafka::message::guard::sample::{Sample, put_header};
@@ -14,10 +13,11 @@ use highwater_protocol_kafka::message::messages::{
     SyncGroupResponse,
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes, api};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_sim_disk::{Tear, TestRuntime};
 use kafka_protocol::protocol::{Decodable, Encodable};
+
+use crate::support::{Client, batch_of, start_with};
 
 /// The number of seeds. Each sends `REQUESTS` requests before a restart and again after it.
 const SEEDS: u64 = 10;

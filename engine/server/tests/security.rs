@@ -9,15 +9,15 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{self, Client, TestBroker, batch_of, start_with};
 use highwater_metadata::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use highwater_protocol_kafka::message::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes};
-use highwater_runtime::Runtime;
 use highwater_sasl::{Credential, ScramHash, plain_message};
 use highwater_sim_disk::TestRuntime;
+
+use crate::support::{self, Client, TestBroker, batch_of, start_with};
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const PASSWORD: &[u8] = b"correct horse";

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::support::{self, Client, batch_of, start, start_with, values};
 use bytes::Bytes;
 use highwater_protocol_kafka::message::messages::{
     ApiKey, InitProducerIdRequest, InitProducerIdResponse,
 };
-use highwater_runtime::{Disk, File, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
+
+use crate::support::{self, Client, batch_of, start, start_with, values};
 
 const SYNC: Duration = Duration::from_millis(5);
 
@@ -128,7 +128,7 @@ fn a_failed_fsync_has_an_unknown_outcome_and_the_partition_recovers() {
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
-        world.disk().fail_syncs(1);
+        world.sim_disk().fail_syncs(1);
         assert_eq!(
             client.produce("t", &batch_of(&["b"])).await.error_code,
             7,
@@ -262,9 +262,9 @@ fn a_delayed_fetch_of_a_disconnected_client_releases_its_connection() {
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
         client.send_fetch("t", 0, i32::MAX).await;
-        highwater_runtime::Runtime::sleep(&world, Duration::from_millis(100)).await;
+        world.sleep(Duration::from_millis(100)).await;
         drop(client);
-        highwater_runtime::Runtime::sleep(&world, Duration::from_millis(100)).await;
+        world.sleep(Duration::from_millis(100)).await;
         let mut client = Client::connect(&world, &address).await;
         let code = client.produce("t", &batch_of(&["a"])).await.error_code;
         assert_eq!(code, 0);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use highwater_protocol_kafka::batch::{self, Codec};
-use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
 
 use crate::support::{Client, batch_of, start, start_with, values};
@@ -43,7 +42,9 @@ fn one_response_has_every_window_whichever_pages_are_cached() {
         let (_broker, _, address) = start(&world).await;
         let (mut client, _) = fill(&world, &address).await;
         for permille in [0, 500, 1_000] {
-            world.disk().set_faults(|it| it.cold_permille = permille);
+            world
+                .sim_disk()
+                .set_faults(|it| it.cold_permille = permille);
             client.send_fetch("t", 0, 0).await;
             let got = values(&client.fetched().await);
             assert!(got == first_records(RECORD_COUNT), "{} records", got.len());
@@ -64,8 +65,8 @@ fn a_response_ends_before_a_corrupt_batch_and_the_next_fetch_reports_it() {
                 file.windows(text.len())
                     .position(|it| it == text.as_bytes())
             };
-            let at = world.disk().peek("t-0/0.msg", find).flatten();
-            assert!((world.disk()).corrupt("t-0/0.msg", at.expect("the value") as u64, 3));
+            let at = world.sim_disk().peek("t-0/0.msg", find).flatten();
+            assert!((world.sim_disk()).corrupt("t-0/0.msg", at.expect("the value") as u64, 3));
 
             client.send_fetch("t", 0, 0).await;
             let got = values(&client.fetched().await);
@@ -83,13 +84,13 @@ fn a_stalled_response_holds_no_view_and_survives_a_read_error() {
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let (mut client, _) = fill(&world, &address).await;
-        world.disk().set_faults(|it| it.cold_permille = 1_000);
+        world.sim_disk().set_faults(|it| it.cold_permille = 1_000);
         client.send_fetch("t", 0, 0).await;
         // The first read has completed, and a window waits for the device or the client.
         world.sleep(device * 3 / 2).await;
-        assert_eq!(world.disk().usage().views, 0);
+        assert_eq!(world.sim_disk().usage().views, 0);
 
-        world.disk().fail_reads(1);
+        world.sim_disk().fail_reads(1);
         let got = values(&client.fetched().await);
         assert!((RECORDS_PER_BATCH..RECORD_COUNT).contains(&got.len()));
         assert!(got == first_records(got.len()));

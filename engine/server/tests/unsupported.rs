@@ -1,7 +1,6 @@
 //! What the broker rejects because it lacks a feature is logged with the client's name, within a
 //! rate limit.
 
-use crate::support::{Client, batch_of, name, packed, start};
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_topics_request::{
@@ -16,9 +15,11 @@ use highwater_protocol_kafka::message::messages::{
     incremental_alter_configs_request,
 };
 use highwater_runtime::log::Level;
-use highwater_runtime::{LogEvent, LogLimiter, Runtime};
+use highwater_runtime::{LogEvent, LogLimiter};
 use highwater_sim_disk::TestRuntime;
 use kafka_protocol::protocol::Encodable;
+
+use crate::support::{Client, batch_of, name, packed, start};
 
 const SHARE_FETCH: i16 = ApiKey::ShareFetch as i16;
 

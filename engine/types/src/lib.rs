@@ -1,5 +1,7 @@
 //! The engine's basic types: newtypes for all numbers that could be confused with each other.
 
+#[cfg(feature = "planted-bugs")]
+mod bug;
 mod compaction;
 mod endpoint;
 mod fetch_result;
@@ -8,10 +10,13 @@ mod isr_change;
 mod log_end;
 mod mqtt_session;
 mod offset;
+mod plant;
 mod replica;
 mod sealed;
 mod transaction;
 
+#[cfg(feature = "planted-bugs")]
+pub use bug::Bug;
 pub use compaction::{CleanOffsets, CompactionState};
 pub use endpoint::Endpoint;
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};

@@ -78,7 +78,7 @@ async fn publish(
         user_properties: properties.map(|it| (it.key, it.value)).collect(),
     };
     let call =
-        (state.engine).call(|engine| async move { engine.mqtt.publish(&who, message).await });
+        (state.engine).call(|engine| async move { engine.browser.publish(&who, message).await });
     Ok(Json(call.await??))
 }
 
@@ -90,8 +90,9 @@ async fn sessions(
     let Query(it) = parameters.map_err(invalid_query)?;
     let (after, filter) = (it.after.unwrap_or_default(), it.filter.unwrap_or_default());
     let limit = it.limit.unwrap_or(DEFAULT_LIMIT);
-    let call = (state.engine)
-        .call(move |engine| async move { engine.mqtt.sessions(&who, after, filter, limit).await });
+    let call = (state.engine).call(move |engine| async move {
+        engine.browser.sessions(&who, after, filter, limit).await
+    });
     Ok(Json(call.await??))
 }
 
@@ -102,7 +103,7 @@ async fn session(
 ) -> Result<Json<SessionView>, ApiError> {
     let Query(SessionParameters { client_id }) = parameters.map_err(invalid_query)?;
     let call =
-        (state.engine).call(|engine| async move { engine.mqtt.session(&who, client_id).await });
+        (state.engine).call(|engine| async move { engine.browser.session(&who, client_id).await });
     Ok(Json(call.await??))
 }
 
@@ -114,6 +115,6 @@ async fn tree(
     let Query(TreeParameters { path, after, limit }) = parameters.map_err(invalid_query)?;
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
     let call = (state.engine)
-        .call(move |engine| async move { engine.mqtt.tree(&who, path, after, limit).await });
+        .call(move |engine| async move { engine.browser.tree(&who, path, after, limit).await });
     Ok(Json(call.await??))
 }

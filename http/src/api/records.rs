@@ -89,7 +89,7 @@ async fn read(
         is_tail: it.tail.unwrap_or(false),
         is_full: it.full.unwrap_or(false),
     };
-    let call = (state.engine).call(|engine| async move { engine.records.read(&who, query).await });
+    let call = (state.engine).call(|engine| async move { engine.browser.read(&who, query).await });
     Ok(Json(call.await??))
 }
 
@@ -111,7 +111,7 @@ async fn produce(
     let (topic, partition) = (body.topic, body.partition);
     let call = state.engine.call(move |engine| async move {
         engine
-            .records
+            .browser
             .produce(&who, &topic, partition, record)
             .await
     });

@@ -5,7 +5,6 @@
 //! holds the lock that appends need.
 
 use std::fs;
-use std::future::Future;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
@@ -14,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use highwater_runtime::{DiskError, DiskErrorKind, File};
+use highwater_runtime::{DiskError, DiskErrorKind, DiskFuture, FileBackend};
 
 use super::descriptor::Descriptor;
 use super::error::disk_error;
@@ -183,7 +182,7 @@ impl RealFile {
     }
 }
 
-impl File for RealFile {
+impl FileBackend for RealFile {
     fn len(&self) -> u64 {
         self.inner.len.load(Ordering::Acquire)
     }
@@ -269,11 +268,7 @@ impl File for RealFile {
         Ok(map.view(position, len))
     }
 
-    fn prefetch(
-        &self,
-        position: u64,
-        len: usize,
-    ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<>> {
+    fn prefetch(&self, position: u64, len: usize) -> Option<DiskFuture> {
         if len == 0 {
             return None;
         }
@@ -309,10 +304,10 @@ impl File for RealFile {
             map.populate(position, len)
                 .map_err(|error| inner.error("prefetch", &error))
         });
-        Some(async move {
+        Some(Box::pin(async move {
             done.await
                 .unwrap_or_else(|lost| Err(lost_job("prefetch", lost)))
-        })
+        }))
     }
 
     fn truncate(&self, len: u64) -> Result<(), DiskError> {
@@ -331,7 +326,7 @@ impl File for RealFile {
             .map_err(|error| inner.error("truncate", &error))
     }
 
-    fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static {
+    fn sync(&self) -> DiskFuture {
         // The clone of the disk keeps the data directory locked until the job has run.
         let file = self.clone();
         let done = self.disk.sync_pool_for(&self.inner.path).run(move || {
@@ -339,10 +334,10 @@ impl File for RealFile {
             let synced = file.inner.descriptor.sync();
             synced.map_err(|error| file.inner.error("sync", &error))
         });
-        async move {
+        Box::pin(async move {
             done.await
                 .unwrap_or_else(|lost| Err(lost_job("sync", lost)))
-        }
+        })
     }
 
     fn seal(&self) -> Result<(), DiskError> {
@@ -389,7 +384,7 @@ fn write_vectored_at(file: &fs::File, slices: &[IoSlice<'_>], at: u64) -> io::Re
 
 #[cfg(test)]
 mod tests {
-    use highwater_runtime::Disk;
+    use highwater_runtime::DiskBackend;
 
     use super::*;
 
@@ -397,7 +392,7 @@ mod tests {
     fn reopening_after_a_torn_append_exposes_the_torn_bytes() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = RealDisk::open(dir.path()).expect("the directory is not locked");
-        let file = disk.create("log").expect("an empty directory");
+        let file = disk.create_file("log").expect("an empty directory");
         file.append(&[b"whole"]).expect("the disk has space");
         // Simulate a device that fails after a partial write.
         let torn = file
@@ -417,7 +412,7 @@ mod tests {
     fn an_unreadable_page_is_an_error_not_a_sigbus() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = RealDisk::open(dir.path()).expect("the directory is not locked");
-        let file = disk.create("log").expect("an empty directory");
+        let file = disk.create_file("log").expect("an empty directory");
         file.append(&[&[1; 100_000]]).expect("the disk has space");
         // A mapped page past the end of the file fails like a page on a bad sector.
         file.inner.set_len(10).expect("it is open");

@@ -12,16 +12,14 @@ mod map;
 mod publish;
 mod writeback;
 
-use std::fs;
-use std::future::Future;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use bytes::Bytes;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
-use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind};
+use highwater_runtime::{DirEntry, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File};
 
 use crate::blocking::{Blocking, JobLost};
 
@@ -156,6 +154,16 @@ impl RealDisk {
         Ok(())
     }
 
+    fn create_file(&self, path: &str) -> Result<RealFile, DiskError> {
+        self.check_writable("create", path)?;
+        let created = fs::OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(self.absolute(path));
+        self.opened("create", path, created)
+    }
+
     fn opened(
         &self,
         op: &'static str,
@@ -223,22 +231,14 @@ impl RealDisk {
     }
 }
 
-impl Disk for RealDisk {
-    type File = RealFile;
-
-    fn open(&self, path: &str) -> Result<RealFile, DiskError> {
+impl DiskBackend for RealDisk {
+    fn open(&self, path: &str) -> Result<File, DiskError> {
         let opened = descriptor::open_existing(&self.absolute(path), self.is_read_only());
-        self.opened("open", path, opened)
+        self.opened("open", path, opened).map(File::new)
     }
 
-    fn create(&self, path: &str) -> Result<RealFile, DiskError> {
-        self.check_writable("create", path)?;
-        let created = fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .open(self.absolute(path));
-        self.opened("create", path, created)
+    fn create(&self, path: &str) -> Result<File, DiskError> {
+        self.create_file(path).map(File::new)
     }
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
@@ -339,7 +339,7 @@ impl Disk for RealDisk {
         Ok(())
     }
 
-    fn sync_dir(&self, path: &str) -> impl Future<Output = Result<(), DiskError>> + 'static {
+    fn sync_dir(&self, path: &str) -> DiskFuture {
         let (absolute, path) = (self.absolute(path), path.to_owned());
         let trust = self.absolute(PAGE_CACHE_TRUST_FILE);
         let done = self.sync_pool_for(&format!("{path}/")).run(move || {
@@ -350,22 +350,18 @@ impl Disk for RealDisk {
                 disk_error("sync_dir", &path, &error)
             })
         });
-        async move {
+        Box::pin(async move {
             done.await
                 .unwrap_or_else(|lost| Err(lost_job("sync_dir", lost)))
-        }
+        })
     }
 
-    fn publish(
-        &self,
-        path: &str,
-        content: Bytes,
-    ) -> impl Future<Output = Result<(), DiskError>> + 'static {
+    fn publish(&self, path: &str, content: Bytes) -> DiskFuture {
         let rejected = self.check_writable("publish", path);
         let (absolute, path) = (self.absolute(path), path.to_owned());
         let publishing = Arc::clone(&self.inner.publishing);
         let pool = self.sync_pool_for(&path).clone();
-        async move {
+        Box::pin(async move {
             rejected?;
             let done = pool.run(move || {
                 let published = files::check_inode_reserve(&absolute)
@@ -374,7 +370,7 @@ impl Disk for RealDisk {
             });
             done.await
                 .unwrap_or_else(|lost| Err(lost_job("publish", lost)))
-        }
+        })
     }
 
     fn free_bytes(&self) -> Result<u64, DiskError> {

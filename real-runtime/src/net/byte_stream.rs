@@ -5,25 +5,24 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use highwater_runtime::{Reader, Writer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::halves::{Half, RealReader, RealWriter};
-
-/// The most plaintext that is buffered in each direction of a TLS connection: one record.
+/// The most bytes that are buffered in each direction: one TLS record.
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// Both halves of a connection whose TLS handshake, if any, is complete.
 pub(crate) struct ByteStream {
-    reader: RealReader,
-    writer: RealWriter,
-    /// Decrypted bytes that the caller has not read.
+    reader: Reader,
+    writer: Writer,
+    /// Received bytes that the caller has not read.
     received: BytesMut,
-    /// Bytes that the caller has written and that are not encrypted yet.
+    /// Bytes that the caller has written and that are not sent yet.
     unsent: Vec<Bytes>,
 }
 
 impl ByteStream {
-    pub(crate) fn new(reader: RealReader, writer: RealWriter) -> Self {
+    pub(crate) fn new(reader: Reader, writer: Writer) -> Self {
         Self {
             reader,
             writer,
@@ -40,13 +39,9 @@ impl AsyncRead for ByteStream {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let tls = match &mut this.reader.half {
-            Half::Plain { stream, .. } => return Pin::new(stream).poll_read(cx, into),
-            Half::Tls(tls) => tls,
-        };
         if this.received.is_empty() {
             this.received.reserve(BUFFER_BYTES);
-            ready!(tls.poll_read(cx, &mut this.received)).map_err(io::Error::other)?;
+            ready!(this.reader.poll_read(cx, &mut this.received)).map_err(io::Error::other)?;
         }
         let len = this.received.len().min(into.remaining());
         into.put_slice(&this.received[..len]);
@@ -61,9 +56,6 @@ impl AsyncWrite for ByteStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if let Half::Plain { stream, .. } = &mut self.writer.0 {
-            return Pin::new(stream).poll_write(cx, bytes);
-        }
         ready!(self.as_mut().poll_flush(cx))?;
         let len = bytes.len().min(BUFFER_BYTES);
         self.unsent.push(Bytes::copy_from_slice(&bytes[..len]));
@@ -72,20 +64,12 @@ impl AsyncWrite for ByteStream {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        match &this.writer.0 {
-            Half::Plain { .. } => Poll::Ready(Ok(())),
-            Half::Tls(tls) => {
-                let written = tls.poll_write_all(cx, &mut this.unsent, &mut 0);
-                written.map_err(io::Error::other)
-            }
-        }
+        let written = this.writer.poll_write_all(cx, &mut this.unsent);
+        written.map_err(io::Error::other)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
-        match &mut self.writer.0 {
-            Half::Plain { stream, .. } => Pin::new(stream).poll_shutdown(cx),
-            Half::Tls(tls) => tls.poll_shutdown(cx).map_err(io::Error::other),
-        }
+        self.writer.poll_shutdown(cx).map_err(io::Error::other)
     }
 }

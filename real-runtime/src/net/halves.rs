@@ -1,13 +1,14 @@
-//! The two halves of a connection. One type covers TCP and TLS, so the engine is compiled once.
+//! The two halves of a connection, over TCP or TLS.
 
-use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use highwater_runtime::{NetError, Reader, Writer};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use highwater_runtime::{NetError, NetFuture, Reader, ReaderBackend, Writer, WriterBackend};
+use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -18,18 +19,14 @@ use crate::tls::TlsStream;
 /// Maximum buffers in one vectored write. The kernel allows 1,024, but more than 64 gain nothing.
 const PARTS_MAX: usize = 64;
 
-/// The receiving half of a connection.
-pub struct RealReader {
-    pub(super) half: Half<OwnedReadHalf>,
-    /// Whether the task has yielded since the last read. A caller that cancels and repeats its read
-    /// must not yield forever.
+struct RealReader {
+    half: Half<OwnedReadHalf>,
+    /// Whether the task has yielded for the current read. A caller that cancels and repeats its
+    /// read must not yield forever.
     has_yielded: bool,
 }
 
-/// The sending half of a connection.
-pub struct RealWriter(pub(super) Half<OwnedWriteHalf>);
-
-pub(super) enum Half<T> {
+enum Half<T> {
     Plain {
         stream: T,
         _counted: Option<Arc<Counted>>,
@@ -37,10 +34,7 @@ pub(super) enum Half<T> {
     Tls(Rc<TlsStream>),
 }
 
-pub(super) fn plain_halves(
-    stream: TcpStream,
-    counted: Option<Arc<Counted>>,
-) -> (RealReader, RealWriter) {
+pub(super) fn plain_halves(stream: TcpStream, counted: Option<Arc<Counted>>) -> (Reader, Writer) {
     let (reader, writer) = stream.into_split();
     let reader = Half::Plain {
         stream: reader,
@@ -50,95 +44,102 @@ pub(super) fn plain_halves(
         stream: writer,
         _counted: counted,
     };
-    (RealReader::new(reader), RealWriter(writer))
+    halves(reader, writer)
 }
 
-pub(super) fn tls_halves(stream: TlsStream) -> (RealReader, RealWriter) {
+pub(super) fn tls_halves(stream: TlsStream) -> (Reader, Writer) {
     let stream = Rc::new(stream);
+    halves(Half::Tls(Rc::clone(&stream)), Half::Tls(stream))
+}
+
+fn halves(half: Half<OwnedReadHalf>, writer: Half<OwnedWriteHalf>) -> (Reader, Writer) {
+    let has_yielded = false;
     (
-        RealReader::new(Half::Tls(Rc::clone(&stream))),
-        RealWriter(Half::Tls(stream)),
+        Reader::new(RealReader { half, has_yielded }),
+        Writer::new(writer),
     )
 }
 
-impl RealReader {
-    fn new(half: Half<OwnedReadHalf>) -> Self {
-        Self {
-            half,
-            has_yielded: false,
-        }
-    }
-}
-
-impl Reader for RealReader {
-    async fn handshake(&mut self) -> Result<Option<String>, NetError> {
+impl ReaderBackend for RealReader {
+    fn handshake(&mut self) -> NetFuture<'_, Option<String>> {
         match &self.half {
-            Half::Plain { .. } => Ok(None),
-            Half::Tls(stream) => stream.handshake().await,
+            Half::Plain { .. } => Box::pin(std::future::ready(Ok(None))),
+            Half::Tls(stream) => Box::pin(stream.handshake()),
         }
     }
 
-    async fn readable(&mut self) -> Result<(), NetError> {
+    fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
         match &self.half {
             Half::Plain { stream, .. } => {
-                stream.readable().await.map_err(|error| net_error(&error))
+                let readable = stream.as_ref().poll_read_ready(cx);
+                readable.map_err(|error| net_error(&error))
             }
-            Half::Tls(stream) => poll_fn(move |cx| stream.poll_readable(cx)).await,
+            Half::Tls(stream) => stream.poll_readable(cx),
         }
     }
 
-    async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
         assert!(into.capacity() > into.len(), "a read needs room");
         // A client that sends faster than it is served never lets a read block.
         if !self.has_yielded && is_slice_used() {
             self.has_yielded = true;
-            tokio::task::yield_now().await;
+            // Tokio wakes a task that yields after the next check for I/O.
+            let _ = pin!(tokio::task::yield_now()).poll(cx);
+            return Poll::Pending;
         }
         self.has_yielded = false;
         match &mut self.half {
-            Half::Plain { stream, .. } => stream
-                .read_buf(into)
-                .await
-                .map_err(|error| net_error(&error)),
-            Half::Tls(stream) => poll_fn(move |cx| stream.poll_read(cx, into)).await,
+            Half::Plain { stream, .. } => {
+                let read = pin!(stream.read_buf(into)).poll(cx);
+                read.map_err(|error| net_error(&error))
+            }
+            Half::Tls(stream) => stream.poll_read(cx, into),
         }
     }
 }
 
-impl Writer for RealWriter {
-    async fn write_all(&mut self, parts: &mut Vec<Bytes>) -> Result<(), NetError> {
-        let mut first = 0;
-        let stream = match &self.0 {
+impl WriterBackend for Half<OwnedWriteHalf> {
+    fn poll_write_all(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Vec<Bytes>,
+    ) -> Poll<Result<(), NetError>> {
+        let stream = match self {
             Half::Plain { stream, .. } => stream,
-            Half::Tls(stream) => {
-                return poll_fn(move |cx| stream.poll_write_all(cx, parts, &mut first)).await;
-            }
+            Half::Tls(stream) => return stream.poll_write_all(cx, parts),
         };
+        let mut first = 0;
         loop {
             while parts.get(first).is_some_and(Bytes::is_empty) {
                 first += 1;
             }
             if first == parts.len() {
                 parts.clear();
-                return Ok(());
+                return Poll::Ready(Ok(()));
             }
             match try_write(stream, &parts[first..]) {
-                Ok(0) => return Err(NetError::Closed),
+                Ok(0) => return Poll::Ready(Err(NetError::Closed)),
                 Ok(written) => first += advance(&mut parts[first..], written),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    stream.writable().await.map_err(|error| net_error(&error))?;
+                    let writable = ready!(stream.as_ref().poll_write_ready(cx));
+                    writable.map_err(|error| net_error(&error))?;
                 }
-                Err(error) => return Err(net_error(&error)),
+                Err(error) => return Poll::Ready(Err(net_error(&error))),
             }
         }
     }
 
-    async fn shutdown(&mut self) -> Result<(), NetError> {
-        match &mut self.0 {
+    fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        match self {
             Half::Plain { stream, .. } => {
-                stream.shutdown().await.map_err(|error| net_error(&error))
+                let done = Pin::new(stream).poll_shutdown(cx);
+                done.map_err(|error| net_error(&error))
             }
-            Half::Tls(stream) => poll_fn(move |cx| stream.poll_shutdown(cx)).await,
+            Half::Tls(stream) => stream.poll_shutdown(cx),
         }
     }
 }

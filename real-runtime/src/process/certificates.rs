@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use highwater_metadata::settings::{Listener, TlsSettings};
-use highwater_runtime::{Runtime, error, info, warn};
+use highwater_runtime::{error, info, warn};
 
 use super::ProcessError;
 use super::signals::Hangups;

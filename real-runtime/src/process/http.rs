@@ -13,7 +13,7 @@ use highwater_broker::Accepted;
 use highwater_http::{Engine, Engines, HttpConfig, HttpServer, Lifecycle, Phase, Stream};
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::Layers;
-use highwater_runtime::{Listener as _, LogLimiter, Runtime};
+use highwater_runtime::{ListenerBackend, LogLimiter};
 use highwater_server::Server;
 use highwater_server::logins::Logins;
 use highwater_types::BrokerId;
@@ -36,16 +36,16 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Builds the parts of `server` that handlers call. Runs in the event loop that calls them.
 fn engine(
-    server: &Server<RealRuntime>,
+    server: &Server,
+    runtime: RealRuntime,
     certificates: Certificates,
-    logins: Arc<dyn Logins>,
+    logins: Arc<Logins>,
 ) -> Engine {
     Engine {
         cluster: server.cluster_view(),
-        metrics: Box::new(ProcessMetrics::new(server, certificates)),
+        metrics: Box::new(ProcessMetrics::new(server, runtime, certificates)),
         logins,
-        records: server.record_browser(),
-        mqtt: server.mqtt_browser(),
+        browser: server.browser(),
     }
 }
 
@@ -102,7 +102,11 @@ impl Http {
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub(super) async fn serve(&mut self, server: &Server<RealRuntime>) -> Result<(), ProcessError> {
+    pub(super) async fn serve(
+        &mut self,
+        server: &Server,
+        runtime: &RealRuntime,
+    ) -> Result<(), ProcessError> {
         if self.threads.is_empty() {
             return Ok(());
         }
@@ -110,10 +114,10 @@ impl Http {
         let logins = server.logins();
         for (name, handle) in [("highwater-api", api), ("highwater-scrape", scrapes)] {
             let (own, certificates) = (server.clone(), self.certificates.clone());
-            let logins = Arc::clone(&logins);
+            let (logins, runtime) = (Arc::clone(&logins), runtime.clone());
             let (sender, attached) = oneshot::channel();
             self.spawn(name, async move || {
-                handle.attach(engine(&own, certificates, logins));
+                handle.attach(engine(&own, runtime, certificates, logins));
                 let _ = sender.send(());
             })?;
             attached.await.expect("the thread runs until it is stopped");

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use highwater_broker::Security;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Layers, Listener};
-use highwater_runtime::{Runtime, error, info};
+use highwater_runtime::{error, info};
 use highwater_sasl::Jwks;
 use ureq::http::{StatusCode, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
@@ -95,7 +95,7 @@ impl JwksSource {
         &self,
         runtime: &RealRuntime,
         settings: &StaticSettings,
-        security: &Arc<Security<RealRuntime>>,
+        security: &Arc<Security>,
     ) -> Result<(), ProcessError> {
         let known = Layers::of_statics(settings).broker_settings().security;
         let hangups = Hangups::new()?;
@@ -170,7 +170,7 @@ fn get(url: &Uri, truststore: Option<&str>) -> Result<impl Read + use<>, String>
 
 struct Refresher {
     runtime: RealRuntime,
-    security: Arc<Security<RealRuntime>>,
+    security: Arc<Security>,
     source: JwksSource,
     pool: Blocking,
     interval: Duration,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Address, Listener, ListenerSettings, NamedAddress, Protocol};
-use highwater_runtime::{Listener as _, Net};
+use highwater_runtime::ListenerBackend;
 use highwater_types::Endpoint;
 
 use super::certificates::Certificates;
@@ -174,7 +174,7 @@ impl ListenerPlan {
         for (listener, is_named) in all.filter(|(it, _)| (it.protocol == Protocol::Http) == is_http)
         {
             let addr = listener.address.addr();
-            match self.certificates.net_of(listener).listen(&addr).await {
+            match self.certificates.net_of(listener).bind(&addr).await {
                 Ok(socket) => {
                     let (listener, address) = (Arc::new(listener.clone()), socket.local_addr());
                     sockets.push((Arc::clone(&listener), socket));

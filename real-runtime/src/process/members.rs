@@ -6,10 +6,10 @@ use std::net::{IpAddr, ToSocketAddrs};
 use highwater_broker::ClusterConfig;
 use highwater_metadata::settings::{Address, ClusterNode, Layers};
 use highwater_metadata::{StaticSettings, read_state};
+use highwater_runtime::Disk;
 use highwater_types::BrokerId;
 
 use super::{ProcessError, limits};
-use crate::disk::RealDisk;
 
 /// Minimum length of the secret. A recorded handshake allows offline guessing.
 const SECRET_BYTES_MIN: usize = 16;
@@ -124,7 +124,7 @@ impl Members {
 ///
 /// # Errors
 /// A failure that explains how to start the node.
-pub(super) fn reject_member_as_single_node(disk: &RealDisk, dir: &str) -> Result<(), ProcessError> {
+pub(super) fn reject_member_as_single_node(disk: &Disk, dir: &str) -> Result<(), ProcessError> {
     // If the metadata is unreadable, startup reports that later.
     let Ok(Some(state)) = read_state(disk) else {
         return Ok(());

@@ -4,7 +4,6 @@ use std::fs;
 use std::pin::Pin;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use highwater_runtime::Runtime;
 use highwater_server::Server;
 use highwater_server::metrics::{Metric, Metrics, Scrape};
 
@@ -22,10 +21,10 @@ pub(super) struct ProcessMetrics {
 }
 
 impl ProcessMetrics {
-    pub(super) fn new(server: &Server<RealRuntime>, certificates: Certificates) -> Self {
+    pub(super) fn new(server: &Server, runtime: RealRuntime, certificates: Certificates) -> Self {
         Self {
             broker: server.metrics(),
-            runtime: server.broker().runtime().clone(),
+            runtime,
             certificates,
             started: SystemTime::now() - server.broker().runtime().mono(),
         }

@@ -30,7 +30,6 @@ use std::time::Instant;
 
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::Layers;
-use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 
 use crate::disk::RealDisk;

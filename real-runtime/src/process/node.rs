@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_broker::{Broker, BrokerConfig, ClusterConfig, StartReport};
 use highwater_http::Phase;
 use highwater_metadata::StaticSettings;
-use highwater_runtime::Listener;
+use highwater_runtime::ListenerBackend;
 use highwater_server::Server;
 
 use super::http::Http;
@@ -43,7 +43,7 @@ pub(super) struct NodeConfig {
 
 /// A running broker.
 pub(super) struct Node {
-    pub server: Server<RealRuntime>,
+    pub server: Server,
     pub report: StartReport,
     /// The bound addresses of the client listeners.
     pub bound: Bound,
@@ -79,7 +79,7 @@ impl Node {
             tail_bytes: plan.tail_bytes,
         };
         let on_registered = || lifecycle.enter(Phase::Recovering);
-        let starting = Server::start_with_progress(runtime.clone(), config, &on_registered);
+        let starting = Server::start_with_progress(runtime.handle(), config, &on_registered);
         let started = match plan.cluster {
             // A single-node broker starts in milliseconds, so clients that connect during startup
             // just wait.
@@ -108,7 +108,7 @@ impl Node {
         )?;
         lifecycle.watch_event_loop("main".to_owned());
         runtime.longest_polls().watch("main".to_owned());
-        http.serve(&server).await?;
+        http.serve(&server, runtime).await?;
         if let Some(cluster) = &plan.cluster {
             let broker = server.broker();
             await_unfenced(broker).await;
@@ -182,7 +182,7 @@ async fn reject_connections(listener: &mut RealListener) -> std::convert::Infall
 }
 
 /// Waits until the broker is registered and unfenced, from when on clients are directed to it.
-async fn await_unfenced(broker: &Broker<RealRuntime>) {
+async fn await_unfenced(broker: &Broker) {
     let metadata = broker.metadata();
     let is_fenced = || {
         let state = metadata.state();
@@ -195,7 +195,7 @@ async fn await_unfenced(broker: &Broker<RealRuntime>) {
 }
 
 /// Waits until the broker is a voter, from when on the quorum tolerates the loss of another node.
-async fn await_voter(broker: &Broker<RealRuntime>) {
+async fn await_voter(broker: &Broker) {
     let metadata = broker.metadata();
     let votes = || {
         let members = metadata.quorum().status().members;

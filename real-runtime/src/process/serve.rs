@@ -5,6 +5,7 @@ use std::io;
 use std::thread::{self, JoinHandle};
 
 use highwater_http::Lifecycle;
+use highwater_runtime::Listener;
 use highwater_server::Server;
 use tokio::sync::watch;
 
@@ -39,7 +40,7 @@ impl Cores {
     /// If a thread or an event loop cannot be created. Threads that had already started are
     /// stopped.
     pub(super) fn start(
-        server: &Server<RealRuntime>,
+        server: &Server,
         runtime: &RealRuntime,
         listeners: Vec<Socket>,
         (count, is_alone): (usize, bool),
@@ -109,16 +110,18 @@ impl Drop for Cores {
 
 /// Spawns the accept loops of this core for `listeners`.
 fn serve_all(
-    server: &Server<RealRuntime>,
+    server: &Server,
     runtime: &RealRuntime,
     listeners: Vec<Socket>,
     seen: &watch::Receiver<Phase>,
 ) {
-    use highwater_runtime::Runtime;
-    let (server, own, mut seen) = (server.clone(), runtime.clone(), seen.clone());
+    let (server, mut seen) = (server.clone(), seen.clone());
+    let listeners = listeners
+        .into_iter()
+        .map(|(listener, socket)| (listener, Box::new(socket) as Listener));
     runtime.spawn("accept", async move {
         tokio::select! {
-            () = server.serve(own, listeners) => {}
+            () = server.serve(listeners.collect()) => {}
             _ = seen.wait_for(|phase| *phase >= Phase::Draining) => {}
         }
     });

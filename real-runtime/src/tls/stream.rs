@@ -96,19 +96,18 @@ impl TlsStream {
         Poll::Ready(self.session.borrow_mut().read(into))
     }
 
-    /// `first` is the number of leading `parts` that are known to be empty.
     pub(crate) fn poll_write_all(
         &self,
         cx: &mut Context<'_>,
         parts: &mut Vec<Bytes>,
-        first: &mut usize,
     ) -> Poll<Result<(), NetError>> {
+        let mut first = 0;
         loop {
             ready!(self.poll_flush(cx))?;
-            while parts.get(*first).is_some_and(Bytes::is_empty) {
-                *first += 1;
+            while parts.get(first).is_some_and(Bytes::is_empty) {
+                first += 1;
             }
-            if *first == parts.len() {
+            if first == parts.len() {
                 parts.clear();
                 return Poll::Ready(Ok(()));
             }
@@ -116,7 +115,7 @@ impl TlsStream {
             ready!(self.socket.borrow().poll_write_ready(cx)).map_err(|error| net_error(&error))?;
             BUFFER.with_borrow_mut(|buffer| {
                 let mut session = self.session.borrow_mut();
-                let len = session.encrypt(&mut parts[*first..], buffer)?;
+                let len = session.encrypt(&mut parts[first..], buffer)?;
                 let sent = match self.poll_send(cx, &buffer[..len])? {
                     Poll::Ready(sent) => sent,
                     Poll::Pending => 0,

@@ -1,10 +1,11 @@
 //! The simulated data directory, as seen by one incarnation of a process.
 
-use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, File};
+use highwater_runtime::{
+    DirEntry, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend,
+};
 
 use crate::faults::{DiskOp, Latency};
 use crate::inode::Inode;
@@ -24,7 +25,7 @@ pub struct SimDisk {
 
 /// An open file of a [`SimDisk`].
 #[derive(Clone)]
-pub struct SimFile {
+struct SimFile {
     open: Arc<OpenFile>,
 }
 
@@ -111,20 +112,18 @@ impl SimDisk {
     }
 }
 
-impl Disk for SimDisk {
-    type File = SimFile;
-
-    fn open(&self, path: &str) -> Result<SimFile, DiskError> {
+impl DiskBackend for SimDisk {
+    fn open(&self, path: &str) -> Result<File, DiskError> {
         let mut state = self.enter("open", path)?;
         let ino = state
             .names
             .find(path)
             .filter(|ino| state.files.contains_key(ino));
         let ino = ino.ok_or_else(|| error("open", path, DiskErrorKind::NotFound))?;
-        Ok(self.handle(&mut state, path, ino))
+        Ok(File::new(self.handle(&mut state, path, ino)))
     }
 
-    fn create(&self, path: &str) -> Result<SimFile, DiskError> {
+    fn create(&self, path: &str) -> Result<File, DiskError> {
         let mut state = self.enter_to_write("create", path)?;
         let (dir, name) = state
             .names
@@ -137,7 +136,7 @@ impl Disk for SimDisk {
         state.files.insert(ino, Inode::linked());
         state.names.link(dir, name, ino);
         state.report("create", path, 0, 0, true);
-        Ok(self.handle(&mut state, path, ino))
+        Ok(File::new(self.handle(&mut state, path, ino)))
     }
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
@@ -265,7 +264,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn sync_dir(&self, path: &str) -> impl Future<Output = Result<(), DiskError>> + 'static {
+    fn sync_dir(&self, path: &str) -> DiskFuture {
         let (disk, path) = (self.clone(), path.to_owned());
         let called = self.enter("sync_dir", &path).and_then(|mut state| {
             let ticket = state
@@ -278,7 +277,7 @@ impl Disk for SimDisk {
             state.sync_dir_fails_next = state.sync_dir_fails_next.saturating_sub(1);
             Ok((ticket, fails))
         });
-        async move {
+        Box::pin(async move {
             let (ticket, fails) = called?;
             disk.wait(DiskOp::SyncDir).await;
             let mut state = disk.enter("sync_dir", &path)?;
@@ -294,15 +293,11 @@ impl Disk for SimDisk {
                 state.dir_synced();
             }
             Ok(())
-        }
+        })
     }
 
-    fn publish(
-        &self,
-        path: &str,
-        content: Bytes,
-    ) -> impl Future<Output = Result<(), DiskError>> + 'static {
-        self.clone().publish_at(path.to_owned(), content)
+    fn publish(&self, path: &str, content: Bytes) -> DiskFuture {
+        Box::pin(self.clone().publish_at(path.to_owned(), content))
     }
 
     fn free_bytes(&self) -> Result<u64, DiskError> {
@@ -315,11 +310,6 @@ impl Disk for SimDisk {
 }
 
 impl SimFile {
-    /// The path under which the file was opened.
-    pub(crate) fn path(&self) -> &str {
-        &self.open.path
-    }
-
     fn enter(&self, op: &'static str) -> Result<MutexGuard<'_, State>, DiskError> {
         self.open.disk.enter(op, &self.open.path)
     }
@@ -352,7 +342,7 @@ fn inode(state: &mut State, ino: Ino) -> &mut Inode {
         .expect("an open file is never collected")
 }
 
-impl File for SimFile {
+impl FileBackend for SimFile {
     fn len(&self) -> u64 {
         self.enter("len")
             .map_or(0, |mut state| inode(&mut state, self.open.ino).len())
@@ -467,11 +457,7 @@ impl File for SimFile {
         Ok(())
     }
 
-    fn prefetch(
-        &self,
-        position: u64,
-        len: usize,
-    ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<>> {
+    fn prefetch(&self, position: u64, len: usize) -> Option<DiskFuture> {
         let open = self.open.clone();
         // A dead process need not wait: its next read fails.
         let mut guard = self.enter("prefetch").ok()?;
@@ -493,7 +479,7 @@ impl File for SimFile {
             .next()
             .is_some();
         let fails = Self::read_fails(state) || is_unreadable;
-        Some(async move {
+        Some(Box::pin(async move {
             let bytes = len as u64;
             open.disk.wait(DiskOp::Fetch { bytes }).await;
             let state = open.disk.enter("prefetch", &open.path)?;
@@ -503,7 +489,7 @@ impl File for SimFile {
                 return Err(failed("prefetch", &open.path, why));
             }
             Ok(())
-        })
+        }))
     }
 
     fn truncate(&self, len: u64) -> Result<(), DiskError> {
@@ -531,7 +517,7 @@ impl File for SimFile {
         Ok(())
     }
 
-    fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static {
+    fn sync(&self) -> DiskFuture {
         let open = self.open.clone();
         let called = self.enter("sync").map(|mut guard| {
             let state = &mut *guard;
@@ -543,7 +529,7 @@ impl File for SimFile {
             state.sync_fulls_next = state.sync_fulls_next.saturating_sub(1);
             (inode(state, open.ino).ticket(), fails, is_full)
         });
-        async move {
+        Box::pin(async move {
             let (ticket, fails, is_full) = called?;
             let fails = fails || is_full;
             open.disk
@@ -573,7 +559,7 @@ impl File for SimFile {
                 file.synced(&ticket);
             }
             Ok(())
-        }
+        })
     }
 
     fn seal(&self) -> Result<(), DiskError> {

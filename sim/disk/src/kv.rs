@@ -18,14 +18,14 @@
 //! file is synced.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use highwater_runtime::{Disk, DiskErrorKind, File, Kv, KvError, KvOp};
+use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{DiskBackend, DiskErrorKind, File, KvBackend, KvError, KvOp};
 
-use crate::disk::{SimDisk, SimFile};
+use crate::disk::SimDisk;
 use crate::rng::chance;
 
 const MAGIC: &[u8; 8] = b"HWSIMKV2";
@@ -35,7 +35,8 @@ const FRAME_BYTES: usize = 12;
 #[derive(Clone)]
 pub struct SimKv {
     disk: SimDisk,
-    file: SimFile,
+    file: File,
+    dir: String,
     store: Arc<Mutex<Store>>,
 }
 
@@ -96,6 +97,7 @@ impl SimKv {
         Ok(Self {
             disk: disk.clone(),
             file,
+            dir: dir.to_owned(),
             store: Arc::new(Mutex::new(store)),
         })
     }
@@ -126,7 +128,7 @@ impl SimKv {
 
 impl Store {
     /// Appends the pending frames to the file. After a failure the store rejects all writes.
-    fn flush(&mut self, file: &SimFile) -> Result<(), KvError> {
+    fn flush(&mut self, file: &File) -> Result<(), KvError> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
         }
@@ -141,7 +143,7 @@ impl Store {
     }
 }
 
-impl Kv for SimKv {
+impl KvBackend for SimKv {
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError> {
         let flush = {
             let mut state = self.disk.enter("kv write", "").map_err(KvError::Disk)?;
@@ -192,17 +194,12 @@ impl Kv for SimKv {
         Ok(entries.map(|(k, v)| (k.clone(), v.clone())).collect())
     }
 
-    fn sync(&self) -> impl Future<Output = Result<(), KvError>> + 'static {
+    fn sync(&self) -> LocalBoxFuture<'static, Result<(), KvError>> {
         let kv = self.clone();
         let flushed = self.lock().flush(&self.file);
         let synced = self.file.sync();
-        let dir = kv
-            .file
-            .path()
-            .rsplit_once('/')
-            .map_or("", |(dir, _)| dir)
-            .to_owned();
-        async move {
+        let dir = self.dir.clone();
+        Box::pin(async move {
             let parent = dir.rsplit_once('/').map_or("", |(parent, _)| parent);
             let durable = async {
                 flushed?;
@@ -218,7 +215,7 @@ impl Kv for SimKv {
                 }
             }
             done.inspect_err(|error| kv.lock().broken = Some(error.clone()))
-        }
+        })
     }
 }
 

@@ -23,15 +23,12 @@ mod test_runtime;
 mod tests;
 
 pub use control::Image;
-pub use disk::{SimDisk, SimFile};
+pub use disk::SimDisk;
 pub use faults::{
     CrashPoint, DiskCounts, DiskEvent, DiskOp, DiskUsage, Faults, Latency, Observer,
     PendingFailures, Tear,
 };
 pub use kv::SimKv;
-pub use net::{
-    Delivery, Framing, InFlightMessage, Interceptor, NetFaults, SimListener, SimNet, VirtualClock,
-};
-pub use pipe::{SimReader, SimWriter};
+pub use net::{Delivery, Framing, InFlightMessage, Interceptor, NetFaults, SimNet, VirtualClock};
 pub use rng::{chance, stream};
 pub use test_runtime::TestRuntime;

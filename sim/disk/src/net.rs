@@ -13,10 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use highwater_runtime::{Listener, Net, NetError};
+use highwater_runtime::{
+    Listener, ListenerBackend, NetBackend, NetError, NetFuture, Reader, Writer,
+};
 use rand_chacha::ChaCha8Rng;
 
-use crate::pipe::{End, SharedPipe, SimReader, SimWriter};
+use crate::pipe::{End, SharedPipe, split};
 use crate::rng::{between, chance, stream};
 
 pub(crate) use frames::Tap;
@@ -149,7 +151,7 @@ impl FabricState {
 struct Port {
     /// The bind generation. Dropping an old listener must not unbind a newer one.
     bind: u64,
-    waiting: VecDeque<(SimReader, SimWriter, SocketAddr)>,
+    waiting: VecDeque<(Arc<End>, Option<Box<Tap>>, SocketAddr)>,
     acceptor: Option<Waker>,
 }
 
@@ -350,18 +352,24 @@ fn address(machine: u8, port: u16) -> SocketAddr {
 }
 
 /// A bound port of a [`SimNet`].
-pub struct SimListener {
+struct SimListener {
     fabric: Fabric,
     key: (u8, u16),
     bind: u64,
 }
 
-impl Net for SimNet {
-    type Listener = SimListener;
-    type Reader = SimReader;
-    type Writer = SimWriter;
+impl NetBackend for SimNet {
+    fn listen<'a>(&'a self, addr: &'a str) -> NetFuture<'a, Listener> {
+        Box::pin(async move { Ok(Box::new(self.bind(addr)?) as Listener) })
+    }
 
-    async fn listen(&self, addr: &str) -> Result<SimListener, NetError> {
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> NetFuture<'a, (Reader, Writer)> {
+        Box::pin(self.open(addr, limit))
+    }
+}
+
+impl SimNet {
+    fn bind(&self, addr: &str) -> Result<SimListener, NetError> {
         let (_, asked) = self.resolve(addr)?;
         let mut state = self.fabric.lock();
         state.next_bind += 1;
@@ -389,11 +397,7 @@ impl Net for SimNet {
         })
     }
 
-    async fn connect(
-        &self,
-        addr: &str,
-        limit: Duration,
-    ) -> Result<(SimReader, SimWriter), NetError> {
+    async fn open(&self, addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
         let key = self.resolve(addr)?;
         let delay = self.fabric.delay(self.machine, key.0);
         if delay >= limit {
@@ -432,8 +436,7 @@ impl Net for SimNet {
             let framing = framing.as_ref()?;
             Some(Box::new(Tap::new(framing, own.port(), is_caller)))
         };
-        port.waiting
-            .push_back((SimReader(far.clone()), SimWriter::new(far, tap(false)), own));
+        port.waiting.push_back((far, tap(false), own));
         let acceptor = port.acceptor.take();
         state.connections.retain(|one| !one.is_closed());
         state.connections.push(Connection {
@@ -446,20 +449,17 @@ impl Net for SimNet {
         if let Some(acceptor) = acceptor {
             acceptor.wake();
         }
-        Ok((SimReader(near.clone()), SimWriter::new(near, tap(true))))
+        Ok(split(near, tap(true)))
     }
 }
 
-impl Listener for SimListener {
-    type Reader = SimReader;
-    type Writer = SimWriter;
-
+impl ListenerBackend for SimListener {
     fn local_addr(&self) -> SocketAddr {
         address(self.key.0, self.key.1)
     }
 
-    async fn accept(&mut self) -> Result<(SimReader, SimWriter, SocketAddr), NetError> {
-        poll_fn(|cx| {
+    fn accept(&mut self) -> NetFuture<'_, (Reader, Writer, SocketAddr)> {
+        Box::pin(poll_fn(|cx| {
             let mut state = self.fabric.lock();
             let port = state
                 .ports
@@ -468,13 +468,13 @@ impl Listener for SimListener {
             let Some(port) = port else {
                 return Poll::Ready(Err(NetError::Closed));
             };
-            if let Some(connection) = port.waiting.pop_front() {
-                return Poll::Ready(Ok(connection));
+            if let Some((end, tap, peer)) = port.waiting.pop_front() {
+                let (reader, writer) = split(end, tap);
+                return Poll::Ready(Ok((reader, writer, peer)));
             }
             port.acceptor = Some(cx.waker().clone());
             Poll::Pending
-        })
-        .await
+        }))
     }
 }
 
@@ -499,14 +499,6 @@ impl std::fmt::Debug for SimNet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SimNet")
             .field("machine", &self.machine)
-            .finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for SimListener {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimListener")
-            .field("address", &self.local_addr())
             .finish_non_exhaustive()
     }
 }

@@ -1,14 +1,13 @@
 //! One direction of a simulated TCP connection: in-flight segments, window, FIN and reset.
 
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_runtime::{NetError, Reader, Writer};
+use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{NetError, Reader, ReaderBackend, Writer, WriterBackend};
 
 use crate::net::{Delivery, Fabric, Tap};
 
@@ -175,73 +174,94 @@ impl Drop for End {
     }
 }
 
-/// The receiving half of a simulated connection.
-pub struct SimReader(pub(crate) Arc<End>);
-
-/// The sending half of a simulated connection.
-pub struct SimWriter {
-    end: Arc<End>,
-    /// Splits the stream into messages, if per-message faults are enabled.
-    tap: Option<Box<Tap>>,
+/// Returns the two halves of `end`. `tap` splits the stream into messages, if per-message faults are
+/// enabled.
+pub(crate) fn split(end: Arc<End>, tap: Option<Box<Tap>>) -> (Reader, Writer) {
+    let reader = SimReader {
+        end: Arc::clone(&end),
+        sleep: None,
+    };
+    let frames = VecDeque::new();
+    (
+        Reader::new(reader),
+        Writer::new(SimWriter { end, tap, frames }),
+    )
 }
 
-type Sleep = Pin<Box<dyn Future<Output = ()>>>;
+struct SimReader {
+    end: Arc<End>,
+    /// The arrival time of the next segment and its timer, while a read waits for it.
+    sleep: Option<(Duration, LocalBoxFuture<'static, ()>)>,
+}
+
+struct SimWriter {
+    end: Arc<End>,
+    tap: Option<Box<Tap>>,
+    /// Messages from `tap` that wait for room in the window.
+    frames: VecDeque<(Bytes, Delivery)>,
+}
 
 impl SimReader {
     /// Waits for data, the end of the stream or a reset.
-    async fn arrived(&mut self) -> Result<(), NetError> {
-        let end = &self.0;
-        let mut sleep: Option<(Duration, Sleep)> = None;
-        poll_fn(|cx| {
-            loop {
-                let mut pipe = end.into.lock();
-                if pipe.reset {
-                    return Poll::Ready(Err(NetError::Closed));
-                }
-                let now = end.fabric.now();
-                let next = pipe
-                    .segments
-                    .front()
-                    .map(|(at, _)| *at)
-                    .filter(|_| !pipe.blackholed && !pipe.held);
-                match next {
-                    Some(at) if at <= now => return Poll::Ready(Ok(())),
-                    None if pipe.fin && !pipe.blackholed && !pipe.held => {
-                        return Poll::Ready(Ok(()));
-                    }
-                    _ => match &mut pipe.reader {
-                        Some(reader) => reader.clone_from(cx.waker()),
-                        none => *none = Some(cx.waker().clone()),
-                    },
-                }
-                drop(pipe);
-                let Some(at) = next else { return Poll::Pending };
-                if sleep.as_ref().is_none_or(|(until, _)| *until != at) {
-                    sleep = Some((at, end.fabric.sleep(at - now)));
-                }
-                let (_, sleeping) = sleep.as_mut().expect("just created");
-                match sleeping.as_mut().poll(cx) {
-                    Poll::Ready(()) => sleep = None,
-                    Poll::Pending => return Poll::Pending,
-                }
+    fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        let Self { end, sleep } = self;
+        loop {
+            let mut pipe = end.into.lock();
+            if pipe.reset {
+                return Poll::Ready(Err(NetError::Closed));
             }
-        })
-        .await
+            let now = end.fabric.now();
+            let next = pipe
+                .segments
+                .front()
+                .map(|(at, _)| *at)
+                .filter(|_| !pipe.blackholed && !pipe.held);
+            match next {
+                Some(at) if at <= now => return Poll::Ready(Ok(())),
+                None if pipe.fin && !pipe.blackholed && !pipe.held => {
+                    return Poll::Ready(Ok(()));
+                }
+                _ => match &mut pipe.reader {
+                    Some(reader) => reader.clone_from(cx.waker()),
+                    none => *none = Some(cx.waker().clone()),
+                },
+            }
+            drop(pipe);
+            let Some(at) = next else { return Poll::Pending };
+            if sleep.as_ref().is_none_or(|(until, _)| *until != at) {
+                *sleep = Some((at, end.fabric.sleep(at - now)));
+            }
+            let (_, sleeping) = sleep.as_mut().expect("just created");
+            match sleeping.as_mut().poll(cx) {
+                Poll::Ready(()) => *sleep = None,
+                Poll::Pending => return Poll::Pending,
+            }
+        }
     }
 }
 
-impl Reader for SimReader {
-    async fn readable(&mut self) -> Result<(), NetError> {
-        self.arrived().await
+impl ReaderBackend for SimReader {
+    fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        let arrived = ready!(self.poll_arrival(cx));
+        self.cancel();
+        Poll::Ready(arrived)
     }
 
-    async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
+    fn cancel(&mut self) {
+        self.sleep = None;
+    }
+
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
         let spare = into.capacity() - into.len();
         assert!(spare > 0, "the read buffer has no spare capacity");
-        self.arrived().await?;
-        let limit = spare.min(self.0.fabric.chunk());
-        let now = self.0.fabric.now();
-        let mut pipe = self.0.into.lock();
+        ready!(self.poll_readable(cx))?;
+        let limit = spare.min(self.end.fabric.chunk());
+        let now = self.end.fabric.now();
+        let mut pipe = self.end.into.lock();
         let mut taken = 0;
         while taken < limit {
             let Some((at, segment)) = pipe.segments.front_mut() else {
@@ -259,36 +279,29 @@ impl Reader for SimReader {
         }
         if pipe.acks_held {
             pipe.unacked += taken;
-            return Ok(taken);
+            return Poll::Ready(Ok(taken));
         }
         pipe.buffered -= taken;
         if let Some(writer) = pipe.writer.take() {
             writer.wake();
         }
-        Ok(taken)
+        Poll::Ready(Ok(taken))
     }
 }
 
 impl SimWriter {
-    pub(crate) fn new(end: Arc<End>, tap: Option<Box<Tap>>) -> Self {
-        Self { end, tap }
-    }
-
     /// Waits for room in the window; returns how many bytes fit.
-    async fn room(&self) -> Result<usize, NetError> {
-        poll_fn(|cx| {
-            let mut pipe = self.end.out.lock();
-            let is_unread = pipe.reader_closed && !pipe.acks_held;
-            if pipe.reset || pipe.fin || is_unread {
-                return Poll::Ready(Err(NetError::Closed));
-            }
-            if pipe.buffered < WINDOW_BYTES {
-                return Poll::Ready(Ok(WINDOW_BYTES - pipe.buffered));
-            }
-            pipe.writer = Some(cx.waker().clone());
-            Poll::Pending
-        })
-        .await
+    fn poll_room(&self, cx: &mut Context<'_>) -> Poll<Result<usize, NetError>> {
+        let mut pipe = self.end.out.lock();
+        let is_unread = pipe.reader_closed && !pipe.acks_held;
+        if pipe.reset || pipe.fin || is_unread {
+            return Poll::Ready(Err(NetError::Closed));
+        }
+        if pipe.buffered < WINDOW_BYTES {
+            return Poll::Ready(Ok(WINDOW_BYTES - pipe.buffered));
+        }
+        pipe.writer = Some(cx.waker().clone());
+        Poll::Pending
     }
 
     /// Sends `segment` with the given delivery outcome.
@@ -316,44 +329,37 @@ impl SimWriter {
     }
 }
 
-impl Writer for SimWriter {
-    async fn write_all(&mut self, parts: &mut Vec<Bytes>) -> Result<(), NetError> {
+impl WriterBackend for SimWriter {
+    fn poll_write_all(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Vec<Bytes>,
+    ) -> Poll<Result<(), NetError>> {
         if let Some(tap) = &mut self.tap {
-            for (frame, fate) in tap.take(self.end.direction, parts) {
-                self.room().await?;
-                self.send(frame, fate);
-            }
-            return Ok(());
+            self.frames.extend(tap.take(self.end.direction, parts));
         }
-        for mut part in parts.drain(..) {
+        while !self.frames.is_empty() {
+            ready!(self.poll_room(cx))?;
+            let (frame, fate) = self.frames.pop_front().expect("it is not empty");
+            self.send(frame, fate);
+        }
+        for part in &mut *parts {
             while !part.is_empty() {
-                let room = self.room().await?;
-                let segment = part.split_to(part.len().min(room));
-                self.send(segment, Delivery::Normal);
+                let room = ready!(self.poll_room(cx))?;
+                self.send(part.split_to(part.len().min(room)), Delivery::Normal);
             }
         }
-        Ok(())
+        parts.clear();
+        Poll::Ready(Ok(()))
     }
 
-    async fn shutdown(&mut self) -> Result<(), NetError> {
+    fn poll_shutdown(&mut self, _: &mut Context<'_>) -> Poll<Result<(), NetError>> {
         let mut pipe = self.end.out.lock();
         if pipe.reset {
-            return Err(NetError::Closed);
+            return Poll::Ready(Err(NetError::Closed));
         }
         pipe.fin = true;
         pipe.wake();
-        Ok(())
-    }
-}
-
-impl std::fmt::Debug for SimReader {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimReader").finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for SimWriter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimWriter").finish_non_exhaustive()
+        Poll::Ready(Ok(()))
     }
 }

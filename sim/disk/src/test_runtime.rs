@@ -5,7 +5,8 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_runtime::{KvError, LogEvent, Runtime};
+use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{Disk, Kv, KvError, LogEvent, Net, Pool, Runtime, RuntimeBackend};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -23,9 +24,15 @@ const WALL_MS: i64 = 1_767_225_600_000;
 const COMPUTE_US_MAX: u64 = 1_000;
 
 /// An in-memory process. `block_on` runs its tasks. The clock jumps to the next timer whenever no
-/// task is ready, so tests never wait in real time.
+/// task is ready, so tests never wait in real time. It dereferences to the [`Runtime`].
 #[derive(Clone)]
 pub struct TestRuntime {
+    runtime: Runtime,
+    process: Process,
+}
+
+#[derive(Clone)]
+struct Process {
     seed: u64,
     executor: Executor,
     started: Duration,
@@ -57,7 +64,7 @@ impl TestRuntime {
     /// `block_on` on any machine runs the tasks of all; killing one process does not affect the
     /// others.
     pub fn isolated_machine(&self, seed: u64, sync: Duration) -> Self {
-        Self::with_sync_time_on(seed, sync, self.executor.new_process())
+        Self::with_sync_time_on(seed, sync, self.process.executor.new_process())
     }
 
     fn with_sync_time_on(seed: u64, sync: Duration, executor: Executor) -> Self {
@@ -69,10 +76,10 @@ impl TestRuntime {
     /// Creates the machine `10.0.0.machine` on the same clock and network, with its own disk
     /// (without latency) and random streams. `block_on` on any machine runs the tasks of all.
     pub fn machine(&self, machine: u8) -> Self {
-        let seed = self.seed ^ (u64::from(machine) << 56);
-        let executor = self.executor.new_process();
+        let seed = self.process.seed ^ (u64::from(machine) << 56);
+        let executor = self.process.executor.new_process();
         Self::on(
-            self.net.machine(machine),
+            self.process.net.machine(machine),
             seed,
             executor,
             SimDisk::new(seed),
@@ -92,14 +99,38 @@ impl TestRuntime {
             wall_step_ms: 0,
         };
         let started = executor.now();
-        Self {
+        Self::of(Process {
             seed,
             executor,
             started,
             disk,
             net,
             shared: Arc::new(Mutex::new(shared)),
-        }
+        })
+    }
+
+    fn of(process: Process) -> Self {
+        let (disk, net) = (
+            Disk::new(process.disk.clone()),
+            Net::new(process.net.clone()),
+        );
+        let runtime = Runtime::new(process.clone(), disk, net);
+        Self { runtime, process }
+    }
+
+    /// Returns a handle for the engine.
+    pub fn handle(&self) -> Runtime {
+        self.runtime.clone()
+    }
+
+    /// Returns the disk, to inject faults and inspect it.
+    pub fn sim_disk(&self) -> &SimDisk {
+        &self.process.disk
+    }
+
+    /// Returns the network, to inject faults and inspect it.
+    pub fn sim_net(&self) -> &SimNet {
+        &self.process.net
     }
 
     /// Runs `main` and every spawned task until `main` is ready.
@@ -107,22 +138,22 @@ impl TestRuntime {
     /// # Panics
     /// On deadlock.
     pub fn block_on<F: Future>(&self, main: F) -> F::Output {
-        self.executor.block_on(main)
+        self.process.executor.block_on(main)
     }
 
     /// Advances the clock by `duration`, running all tasks meanwhile.
     pub fn advance(&self, duration: Duration) {
-        self.block_on(self.executor.sleep(duration));
+        self.block_on(self.process.executor.sleep(duration));
     }
 
     /// Steps the wall clock.
     pub fn step_wall_ms(&self, by: i64) {
-        self.lock().wall_step_ms += by;
+        self.process.lock().wall_step_ms += by;
     }
 
     /// How often the engine marked `event`.
     pub fn marked(&self, event: &str) -> u64 {
-        self.lock().marks.get(event).copied().unwrap_or(0)
+        self.process.lock().marks.get(event).copied().unwrap_or(0)
     }
 
     /// Like [`TestRuntime::take_events`], but returns only the messages.
@@ -133,32 +164,42 @@ impl TestRuntime {
 
     /// Takes the events that the engine has logged since the last call.
     pub fn take_events(&self) -> Vec<LogEvent> {
-        std::mem::take(&mut self.lock().log)
+        std::mem::take(&mut self.process.lock().log)
     }
 
     /// Kills the process and its tasks; returns the next process, on the same page cache.
     pub fn kill(&self) -> Self {
-        self.disk.kill();
+        self.process.disk.kill();
         self.restart()
     }
 
     /// Simulates a power loss; returns the next process, which sees only the data that survived.
     pub fn power_loss(&self, tear: Tear) -> Self {
-        self.disk.power_loss_with(tear);
+        self.process.disk.power_loss_with(tear);
         self.restart()
     }
 
     fn restart(&self) -> Self {
-        self.net.kill();
-        self.executor.drop_tasks();
-        let started = self.executor.now();
-        Self {
-            disk: self.disk.reboot(),
+        self.process.net.kill();
+        self.process.executor.drop_tasks();
+        let started = self.process.executor.now();
+        Self::of(Process {
+            disk: self.process.disk.reboot(),
             started,
-            ..self.clone()
-        }
+            ..self.process.clone()
+        })
     }
+}
 
+impl std::ops::Deref for TestRuntime {
+    type Target = Runtime;
+
+    fn deref(&self) -> &Runtime {
+        &self.runtime
+    }
+}
+
+impl Process {
     fn lock(&self) -> std::sync::MutexGuard<'_, Shared> {
         self.shared
             .lock()
@@ -166,21 +207,13 @@ impl TestRuntime {
     }
 }
 
-impl Runtime for TestRuntime {
-    type Net = SimNet;
-    type Disk = SimDisk;
-    type Kv = SimKv;
-
-    fn net(&self) -> &SimNet {
-        &self.net
+impl RuntimeBackend for Process {
+    fn is_simulated(&self) -> bool {
+        true
     }
 
-    fn disk(&self) -> &SimDisk {
-        &self.disk
-    }
-
-    fn open_kv(&self, dir: &str) -> Result<SimKv, KvError> {
-        SimKv::open(&self.disk, dir)
+    fn open_kv(&self, dir: &str) -> Result<Kv, KvError> {
+        SimKv::open(&self.disk, dir).map(Kv::new)
     }
 
     fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
@@ -204,31 +237,28 @@ impl Runtime for TestRuntime {
             .next_u64()
     }
 
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
         self.executor.sleep(duration)
     }
 
-    fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) {
+    fn spawn_boxed(&self, _name: &'static str, task: LocalBoxFuture<'static, ()>) {
         self.executor.spawn(task);
     }
 
-    fn compute<T: Send + 'static>(
-        &self,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = T> + 'static {
+    fn run_job(&self, _: Pool, job: Box<dyn FnOnce() + Send>) -> LocalBoxFuture<'static, ()> {
         let delay_us = 1 + self.draw("compute") % COMPUTE_US_MAX;
         let delay = self.sleep(Duration::from_micros(delay_us));
-        async move {
+        Box::pin(async move {
             delay.await;
-            job()
-        }
+            job();
+        })
     }
 
     fn incarnation(&self) -> u64 {
         self.disk.incarnation()
     }
 
-    fn mark(&self, event: &'static str) {
+    fn on_mark(&self, event: &'static str) {
         *self.lock().marks.entry(event).or_default() += 1;
     }
 
@@ -240,7 +270,7 @@ impl Runtime for TestRuntime {
 impl std::fmt::Debug for TestRuntime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("TestRuntime")
-            .field("seed", &self.seed)
+            .field("seed", &self.process.seed)
             .finish_non_exhaustive()
     }
 }

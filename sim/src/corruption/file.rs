@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use highwater_runtime::Disk;
+use highwater_runtime::DiskBackend;
 use highwater_sim_disk::SimDisk;
 
 use super::CorruptRange;

@@ -20,7 +20,6 @@ use super::model::Offsets;
 use super::series::{Micros, Series, micros};
 use crate::exec;
 use crate::node::{Node, Status};
-use crate::runtime::SimRuntime;
 use crate::trace::Event;
 use crate::workload::{Phase, Workload};
 use crate::world::{CLIENTS, SimCluster};
@@ -202,7 +201,7 @@ impl Recording {
 }
 
 impl ReplicaRecording {
-    fn sample(&mut self, now: Micros, partition: &Partition<SimRuntime>) {
+    fn sample(&mut self, now: Micros, partition: &Partition) {
         let role = match partition.status() {
             PartitionStatus::Offline(_) => Role::Offline,
             _ if partition.is_leader() => Role::Leader,
@@ -248,7 +247,7 @@ impl ReplicaRecording {
 
 /// The leader epochs that have records in `log`, each with its first offset. That of the oldest is
 /// given as 0, so that the list does not change whenever the log start offset does.
-fn epochs_of(log: &Log<SimRuntime>) -> Vec<(u32, u64)> {
+fn epochs_of(log: &Log) -> Vec<(u32, u64)> {
     let mut epochs = Vec::new();
     let mut offset = log.start();
     while let Some(epoch) = log.epoch_at(offset).filter(|_| offset < log.end()) {

@@ -8,7 +8,6 @@ use highwater_types::ProducerId;
 
 use super::{Cursor, read_batches};
 use crate::node::Node;
-use crate::runtime::SimRuntime;
 
 /// A summary of a stored record or transaction marker that compaction does not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +62,7 @@ pub struct KeyIndex {
 
 impl KeyIndex {
     /// Reads the replica `partition` on `node`, from its log start offset to `end`.
-    pub fn read(node: &Node, partition: &Partition<SimRuntime>, end: u64) -> Self {
+    pub fn read(node: &Node, partition: &Partition, end: u64) -> Self {
         let (segments, seed): (Vec<_>, _) =
             partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
         let (disk, dir) = (node.disk(), partition.name().to_string());

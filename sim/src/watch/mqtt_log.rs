@@ -10,7 +10,6 @@ use crate::exec;
 use crate::history::mqtt::MqttHistory;
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
 use crate::node::Node;
-use crate::runtime::SimRuntime;
 use crate::workload::Workload;
 
 /// The read position in each replica, with the broker incarnation that it belongs to.
@@ -62,12 +61,7 @@ pub fn observe(workload: &Workload) {
 }
 
 /// Appends the records that `partition` has committed beyond the recorded log.
-fn read(
-    node: &Node,
-    partition: &Partition<SimRuntime>,
-    cursor: &mut Cursor,
-    history: &mut MqttHistory,
-) {
+fn read(node: &Node, partition: &Partition, cursor: &mut Cursor, history: &mut MqttHistory) {
     let place = TopicPartition::mqtt(partition.key().1 as i32);
     cursor.offset = history.logs[&place].end as u64;
     let (segments, seed): (Vec<_>, _) =

@@ -12,7 +12,6 @@ use highwater_log::Log;
 use crate::history::Failure;
 use crate::node::{Node, SimBroker};
 use crate::plan::Plan;
-use crate::runtime::SimRuntime;
 
 /// The resource limits of a broker in one run.
 #[derive(Clone, Debug)]
@@ -67,7 +66,7 @@ impl Limits {
     pub fn check(&mut self, node: &Node, broker: &SimBroker) -> Result<(), Failure> {
         let (usage, disk) = (broker.usage(), node.disk().usage());
         let catalog = broker.catalog();
-        let count = |log: &Log<SimRuntime>| log.segments().count();
+        let count = |log: &Log| log.segments().count();
         let segments: usize = catalog.partitions().map(|one| one.with_log(count)).sum();
         let most = self.segments.entry(node.number()).or_default();
         *most = segments.max(*most);

@@ -2,7 +2,7 @@
 //! whether the disk was changed.
 
 use highwater_log::{LogCheckpoint, read_checkpoints};
-use highwater_runtime::Disk as _;
+use highwater_runtime::{Disk, DiskBackend};
 use highwater_sim_disk::SimDisk;
 use highwater_types::SegmentNo;
 
@@ -119,7 +119,7 @@ impl SimCluster {
 
     fn checkpoint(&self, disk: &SimDisk, place: TopicPartition) -> Option<LogCheckpoint> {
         let topic = self.latest_metadata()?.topic(&place.topic_name())?.id;
-        let (mut checkpoints, _) = read_checkpoints(disk).ok()?;
+        let (mut checkpoints, _) = read_checkpoints(&Disk::new(disk.clone())).ok()?;
         checkpoints.remove(&(topic, place.partition as u32))
     }
 

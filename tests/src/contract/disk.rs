@@ -4,12 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use highwater_runtime::{DirEntry, Disk, DiskErrorKind, File, Runtime};
+use highwater_runtime::{DirEntry, Disk, DiskErrorKind, File};
 
 use super::{Draws, World};
-
-type DiskOf<W> = <<W as World>::Runtime as Runtime>::Disk;
-type FileOf<W> = <DiskOf<W> as Disk>::File;
 
 const DIRS: [&str; 3] = ["", "a", "a/b"];
 const NAMES: [&str; 4] = ["one", "two", "three", "four"];
@@ -59,8 +56,8 @@ impl Model {
     }
 }
 
-struct Open<F> {
-    handle: F,
+struct Open {
+    handle: File,
     file: usize,
     sealed: bool,
     views: Vec<(usize, Bytes)>,
@@ -74,7 +71,7 @@ pub fn random_steps<W: World>(seed: u64, steps: usize) {
     let mut draws = Draws::new(seed);
     let mut world = W::start(seed);
     let mut model = Model::default();
-    let mut open: Vec<Open<FileOf<W>>> = Vec::new();
+    let mut open: Vec<Open> = Vec::new();
     for step in 0..steps {
         let at = format!("seed {seed}, step {step}");
         if draws.below(60) == 0 {
@@ -93,7 +90,7 @@ pub fn random_steps<W: World>(seed: u64, steps: usize) {
 
 fn step_on_names<W: World>(
     world: &W,
-    open: &mut Vec<Open<FileOf<W>>>,
+    open: &mut Vec<Open>,
     model: &mut Model,
     draws: &mut Draws,
     at: &str,
@@ -206,7 +203,7 @@ fn step_on_names<W: World>(
     }
 }
 
-fn rename<D: Disk>(disk: &D, model: &mut Model, from: &str, draws: &mut Draws, at: &str) {
+fn rename(disk: &Disk, model: &mut Model, from: &str, draws: &mut Draws, at: &str) {
     let dir = draws.of(&DIRS);
     let to = join(dir, draws.of(&NAMES));
     let node = model
@@ -265,7 +262,7 @@ fn publish<W: World>(
 
 fn step_on_file<W: World>(
     world: &W,
-    open: &mut [Open<FileOf<W>>],
+    open: &mut [Open],
     index: usize,
     model: &mut Model,
     draws: &mut Draws,
@@ -359,7 +356,7 @@ fn step_on_file<W: World>(
     }
 }
 
-fn check_all<D: Disk>(disk: &D, model: &Model, at: &str) {
+fn check_all(disk: &Disk, model: &Model, at: &str) {
     for dir in DIRS {
         let listed = disk.list(dir);
         if model.has_dir(dir) {

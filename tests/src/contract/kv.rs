@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use highwater_runtime::{Kv, KvOp, Runtime};
+use highwater_runtime::{Kv, KvOp};
 
 use super::{Draws, World};
 
@@ -86,7 +86,7 @@ pub fn random_steps<W: World>(seed: u64, steps: usize, crash: impl Fn(W, &mut Dr
     assert_eq!(all(&kv), *model.now(), "seed {seed}, end");
 }
 
-fn check_reads<K: Kv>(kv: &K, map: &Map, draws: &mut Draws, at: &str) {
+fn check_reads(kv: &Kv, map: &Map, draws: &mut Draws, at: &str) {
     let (a, b) = (key(draws), key(draws));
     assert_eq!(
         kv.get(&a).expect("healthy"),
@@ -118,7 +118,7 @@ fn own((key, value): (&Bytes, &Bytes)) -> (Bytes, Bytes) {
     (key.clone(), value.clone())
 }
 
-fn all<K: Kv>(kv: &K) -> Map {
+fn all(kv: &Kv) -> Map {
     kv.scan(&[], &[0xFF; 8], usize::MAX)
         .expect("healthy")
         .into_iter()

@@ -20,14 +20,11 @@ pub use worlds::{Real, RealTls, Sim};
 
 /// One process on one data directory.
 pub trait World: Sized {
-    /// The runtime implementation under test.
-    type Runtime: Runtime;
-
     /// Starts a process on an empty data directory.
     fn start(seed: u64) -> Self;
 
     /// Returns the process's runtime.
-    fn runtime(&self) -> &Self::Runtime;
+    fn runtime(&self) -> &Runtime;
 
     /// Runs `main` and what it spawns until `main` is ready.
     fn run<T>(&self, main: impl Future<Output = T>) -> T;

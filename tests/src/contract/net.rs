@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Listener, Net, NetError, Reader, Runtime, Writer};
+use highwater_runtime::{NetError, Reader, Writer};
 
 use super::{Draws, World};
 
@@ -72,7 +72,7 @@ pub fn random_streams<W: World>(seed: u64) {
     });
 }
 
-async fn echo<R: Reader, W: Writer>(mut reader: R, mut writer: W) {
+async fn echo(mut reader: Reader, mut writer: Writer) {
     reader.handshake().await.expect("the client is trusted");
     loop {
         reader.readable().await.expect("the connection lives");
@@ -92,7 +92,7 @@ async fn echo<R: Reader, W: Writer>(mut reader: R, mut writer: W) {
     }
 }
 
-async fn read_to_end<R: Reader>(mut reader: R) -> Vec<u8> {
+async fn read_to_end(mut reader: Reader) -> Vec<u8> {
     let mut into = BytesMut::new();
     loop {
         into.reserve(1000);

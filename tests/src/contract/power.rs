@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_runtime::{Disk, File, Runtime};
-use highwater_sim_disk::{SimFile, Tear};
+use highwater_runtime::File;
+use highwater_sim_disk::Tear;
 
 use super::{Draws, Sim, World};
 
@@ -86,7 +86,7 @@ pub fn random_losses(seed: u64, steps: usize) {
         .run(world.0.disk().sync_dir(""))
         .expect("a healthy disk syncs");
     let mut model = Model::default();
-    let mut open: Vec<(SimFile, usize)> = Vec::new();
+    let mut open: Vec<(File, usize)> = Vec::new();
     for step in 0..steps {
         if draws.below(25) == 0 {
             let unit = draws.of(&[1, 7, 64, 512, 4096]);
@@ -101,7 +101,7 @@ pub fn random_losses(seed: u64, steps: usize) {
     }
 }
 
-fn change(world: &Sim, model: &mut Model, open: &mut Vec<(SimFile, usize)>, draws: &mut Draws) {
+fn change(world: &Sim, model: &mut Model, open: &mut Vec<(File, usize)>, draws: &mut Draws) {
     let disk = world.0.disk();
     let dir = draws.of(&DIRS);
     let path = format!("{dir}/{}", draws.of(&NAMES));

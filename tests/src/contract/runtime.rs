@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased, timeout};
 
 use super::World;

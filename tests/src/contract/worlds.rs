@@ -5,6 +5,7 @@ use std::future::Future;
 use highwater_metadata::settings::{ClientAuth, TlsSettings};
 use highwater_real_runtime::tls::TlsContext;
 use highwater_real_runtime::{RealDisk, RealNet, RealRuntime, runtime};
+use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
 use tempfile::TempDir;
 
@@ -34,13 +35,11 @@ impl Real {
 }
 
 impl World for Real {
-    type Runtime = RealRuntime;
-
     fn start(_seed: u64) -> Self {
         Self::on(tempfile::tempdir().expect("a temporary directory"))
     }
 
-    fn runtime(&self) -> &RealRuntime {
+    fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 
@@ -89,13 +88,11 @@ impl RealTls {
 }
 
 impl World for RealTls {
-    type Runtime = RealRuntime;
-
     fn start(_seed: u64) -> Self {
         Self::on(tempfile::tempdir().expect("a temporary directory"))
     }
 
-    fn runtime(&self) -> &RealRuntime {
+    fn runtime(&self) -> &Runtime {
         self.0.runtime()
     }
 
@@ -114,13 +111,11 @@ impl World for RealTls {
 pub struct Sim(pub TestRuntime);
 
 impl World for Sim {
-    type Runtime = TestRuntime;
-
     fn start(seed: u64) -> Self {
         Self(TestRuntime::new(seed))
     }
 
-    fn runtime(&self) -> &TestRuntime {
+    fn runtime(&self) -> &Runtime {
         &self.0
     }
 

@@ -4,9 +4,8 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use highwater_log::{self as log, LogCheckpoint};
-use highwater_real_runtime::disk::{RealDisk, RealFile};
 use highwater_record::{Corrupt, CrcSeed, FIXED_BYTES, SegmentHeader, StoredBatch};
-use highwater_runtime::{DiskError, File};
+use highwater_runtime::{Disk, DiskError, FileBackend};
 use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 use crate::command::failure::{Failure, exit};
@@ -35,7 +34,7 @@ impl Tip {
 
 /// The segment files of one replica.
 pub(super) struct LogFiles {
-    disk: RealDisk,
+    disk: Disk,
     name: String,
     dir: PathBuf,
     seed: CrcSeed,
@@ -69,7 +68,7 @@ impl LogFiles {
     /// Reads the headers of `files`, the segments of the partition `of` in `data_dir`, by number.
     /// `start` is the log start offset, if a file records it.
     pub(super) fn open(
-        (data_dir, disk): (&Path, &RealDisk),
+        (data_dir, disk): (&Path, &Disk),
         name: &str,
         of: (TopicId, u32),
         files: &[SegmentFile],
@@ -265,7 +264,7 @@ impl Scanned {
 
 /// A buffered part of a segment file.
 struct Window {
-    file: log::SegmentFile<RealFile>,
+    file: log::SegmentFile,
     buffer: Vec<u8>,
     /// The number of bytes at the front of `buffer` that were consumed.
     consumed: usize,
@@ -275,7 +274,7 @@ struct Window {
 
 impl Window {
     /// Opens the segment `path` at its first batch.
-    fn open(disk: &RealDisk, path: &str) -> Result<Self, DiskError> {
+    fn open(disk: &Disk, path: &str) -> Result<Self, DiskError> {
         Ok(Self {
             file: log::SegmentFile::open(disk, path)?,
             buffer: Vec::new(),
@@ -307,7 +306,7 @@ impl Window {
 }
 
 /// Returns the bytes of the header of the segment `path`, and the size of the file.
-fn read_header(disk: &RealDisk, path: &str) -> Result<(Vec<u8>, u64), DiskError> {
+fn read_header(disk: &Disk, path: &str) -> Result<(Vec<u8>, u64), DiskError> {
     let (file, mut bytes) = (log::SegmentFile::open(disk, path)?, [0; SegmentHeader::LEN]);
     let found = file.read_at(0, &mut bytes)?;
     Ok((bytes[..found].to_vec(), file.len()))

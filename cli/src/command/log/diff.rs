@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use highwater_log::{Comparison, Difference, DifferenceKind, Side, diff};
 use highwater_metadata::read_state;
-use highwater_runtime::DiskError;
+use highwater_runtime::{Disk, DiskError};
 use highwater_types::{Offset, TopicId};
 use serde_json::{Value, json};
 
@@ -15,7 +15,6 @@ use super::super::output::{self, Output};
 use super::{directory_of, open};
 use crate::inspect::Logs;
 use crate::sealed::LogStarts;
-use highwater_real_runtime::disk::RealDisk;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -105,7 +104,7 @@ pub(super) fn run(args: &DiffArgs) -> Result<(), Failure> {
 }
 
 /// Fails if the metadata of two data directories has different cluster ids.
-pub(super) fn check_same_cluster(one: &RealDisk, other: &RealDisk) -> Result<(), Failure> {
+pub(super) fn check_same_cluster(one: &Disk, other: &Disk) -> Result<(), Failure> {
     match (cluster_of(one), cluster_of(other)) {
         (Some(one), Some(other)) if one != other => Err(Failure::usage(format!(
             "the directories belong to different clusters, {one} and {other}: specify two brokers \
@@ -115,7 +114,7 @@ pub(super) fn check_same_cluster(one: &RealDisk, other: &RealDisk) -> Result<(),
     }
 }
 
-fn cluster_of(disk: &RealDisk) -> Option<String> {
+fn cluster_of(disk: &Disk) -> Option<String> {
     let state = read_state(disk).ok().flatten()?;
     state
         .has_cluster_id()

@@ -7,6 +7,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_log::ReplaceError;
+use highwater_real_runtime::disk::{OpenError, RealDisk};
+use highwater_real_runtime::runtime::on_core;
+use highwater_runtime::Disk;
 use serde_json::json;
 
 use super::super::failure::{Failure, exit};
@@ -15,8 +18,6 @@ use super::diff::check_same_cluster;
 use super::reject_cluster_directory;
 use super::scrub::{corruption_text, failure, segment_cells};
 use crate::sealed::{Compared, Sealed, copy};
-use highwater_real_runtime::disk::{OpenError, RealDisk};
-use highwater_real_runtime::runtime::on_core;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -67,21 +68,24 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
     reject_cluster_directory(dir)?;
     reject_cluster_directory(&args.from)?;
     drop(Sealed::open(dir).map_err(|error| failure(dir, error))?);
-    let from =
-        RealDisk::open_read_only(&args.from).map_err(|error| failure(&args.from, error.into()))?;
+    let from = RealDisk::open_read_only(&args.from)
+        .map(Disk::new)
+        .map_err(|error| failure(&args.from, error.into()))?;
     if fs::canonicalize(dir)? == fs::canonicalize(&args.from)? {
         return Err(Failure::usage(
             "source and target are the same directory: pass another broker's directory to --from",
         ));
     }
-    let to = RealDisk::open(dir).map_err(|error| match error {
-        OpenError::Locked { pid, .. } => Failure::failed(format!(
-            "a broker is running on {} (pid {pid}) and repairs itself from the other replicas. \
+    let to = RealDisk::open(dir)
+        .map(Disk::new)
+        .map_err(|error| match error {
+            OpenError::Locked { pid, .. } => Failure::failed(format!(
+                "a broker is running on {} (pid {pid}) and repairs itself from the other replicas. \
              Stop it to repair the directory offline. Nothing was changed.",
-            dir.display()
-        )),
-        other => Failure::failed(other.to_string()),
-    })?;
+                dir.display()
+            )),
+            other => Failure::failed(other.to_string()),
+        })?;
     check_same_cluster(&to, &from)?;
     let sealed = Sealed::over(to.clone(), dir).map_err(|error| failure(dir, error))?;
     let sealed = sealed.with_records_of(&from);
@@ -138,7 +142,7 @@ pub(super) fn run(args: &RepairArgs) -> Result<(), Failure> {
 /// Replaces one segment. The inner error is the reason why it was left unchanged.
 fn repair(
     sealed: &Sealed,
-    (from, to): (&RealDisk, &RealDisk),
+    (from, to): (&Disk, &Disk),
     one: &Compared,
 ) -> Result<Result<(), RepairError>, Failure> {
     let Some(record) = one.record else {

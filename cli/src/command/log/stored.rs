@@ -7,7 +7,7 @@ use highwater_kafka_log::{
 use highwater_log::stored_epochs;
 use highwater_protocol_kafka::batch;
 use highwater_record::{BatchFacts, BatchKind, SegmentHeader, StoredBatch};
-use highwater_runtime::{Disk, DiskErrorKind, File};
+use highwater_runtime::{DiskErrorKind, FileBackend};
 use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 use super::super::failure::Failure;

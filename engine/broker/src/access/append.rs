@@ -8,7 +8,6 @@ use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Ack, Acks, Appended, Partition, PartitionKey, ProduceError};
 use highwater_protocol_peer::{PEER_FRAME_BYTES_MAX, PeerRejection, Reply};
 use highwater_record::{CrcSeed, StagedBatch};
-use highwater_runtime::Runtime;
 
 use super::unavailable;
 use crate::Broker;
@@ -43,9 +42,9 @@ pub enum AppendRejection {
 ///
 /// # Errors
 /// [`AppendRejection`]; nothing was appended.
-pub fn append_to_leader<R: Runtime>(
-    broker: &Broker<R>,
-    (partition, settings): (&Arc<Partition<R>>, &TopicSettings),
+pub fn append_to_leader(
+    broker: &Broker,
+    (partition, settings): (&Arc<Partition>, &TopicSettings),
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
@@ -74,11 +73,7 @@ pub fn append_to_leader<R: Runtime>(
 
 /// Handles `Call::Append`. The batch is appended before the first await, so the batches of one peer
 /// connection keep their order.
-pub(crate) async fn handle_append<R: Runtime>(
-    broker: &Arc<Broker<R>>,
-    key: PartitionKey,
-    bytes: Bytes,
-) -> Reply {
+pub(crate) async fn handle_append(broker: &Arc<Broker>, key: PartitionKey, bytes: Bytes) -> Reply {
     let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.0, key.1)) {
         Ok(mut batch) => append_and_commit(broker, key, &mut batch),
         Err(corrupt) => return Reply::Rejected(PeerRejection::Impossible(corrupt.to_string())),
@@ -89,11 +84,11 @@ pub(crate) async fn handle_append<R: Runtime>(
 
 /// Appends `batch` now if this broker leads the partition. The future returns the response to
 /// `Call::Append`.
-pub(super) fn append_and_commit<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(super) fn append_and_commit(
+    broker: &Arc<Broker>,
     key: PartitionKey,
     batch: &mut StagedBatch,
-) -> impl Future<Output = Reply> + use<R> {
+) -> impl Future<Output = Reply> + use<> {
     let catalog = broker.catalog();
     let replica = catalog.with_key(key).zip(catalog.with_id(key.0));
     let appended = replica.map(|(partition, topic)| {

@@ -79,8 +79,8 @@ impl BrowseError {
 ///
 /// # Errors
 /// [`BrowseError::Throttled`].
-pub async fn await_quota<R: Runtime>(
-    (runtime, quotas): (&R, &ClientQuotas<R>),
+pub async fn await_quota(
+    (runtime, quotas): (&Runtime, &ClientQuotas),
     key: QuotaKey,
     who: &Identity,
 ) -> Result<Throttle, BrowseError> {
@@ -97,7 +97,7 @@ pub async fn await_quota<R: Runtime>(
     Ok(throttle)
 }
 
-impl<R: Runtime> Router<R> {
+impl Router {
     /// Sends `calls` concurrently to their brokers, which may include this one, and waits at most
     /// `limit`. Returns the responses in order; `None` for a broker that did not respond. With
     /// `needs_one`, returns at the first response, and not before `limit` if there is none.
@@ -168,8 +168,8 @@ impl<R: Runtime> Router<R> {
 }
 
 /// Handles `Call::AppendOnce`.
-pub(crate) async fn handle_append_once<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn handle_append_once(
+    broker: &Arc<Broker>,
     key: PartitionKey,
     bytes: Bytes,
 ) -> Reply {
@@ -208,10 +208,7 @@ pub(crate) async fn handle_append_once<R: Runtime>(
 }
 
 /// Handles `Call::Seek`.
-pub(crate) async fn handle_seek<R: Runtime>(
-    broker: &Arc<Broker<R>>,
-    query: Box<SeekQuery>,
-) -> Reply {
+pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: Box<SeekQuery>) -> Reply {
     // A deposed leader would move a position back to its own log end offset.
     if broker.lease_expired() {
         return unavailable("another broker may lead the partitions");
@@ -252,7 +249,7 @@ pub(crate) async fn handle_seek<R: Runtime>(
 }
 
 /// Returns `None` unless `replica` is a leader that serves reads.
-fn resolve<R: Runtime>(replica: &Partition<R>, target: SeekTarget) -> Option<SeekResult> {
+fn resolve(replica: &Partition, target: SeekTarget) -> Option<SeekResult> {
     let (offsets, epoch) = replica.watermarks(None).ok()?;
     let offset = match target {
         SeekTarget::Offset(offset) if offset <= offsets.end => offset,
@@ -270,11 +267,7 @@ fn resolve<R: Runtime>(replica: &Partition<R>, target: SeekTarget) -> Option<See
 }
 
 /// See [`SeekResult::timestamp`]. `range` is not empty.
-async fn timestamp_of<R: Runtime>(
-    replica: &Partition<R>,
-    range: SeekResult,
-    is_backward: bool,
-) -> Option<i64> {
+async fn timestamp_of(replica: &Partition, range: SeekResult, is_backward: bool) -> Option<i64> {
     let budget = ReadBudget {
         max_bytes: 1,
         at_least_one: true,

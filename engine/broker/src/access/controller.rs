@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_metadata::NewTopic;
 use highwater_protocol_peer::{self as peer, Call, PeerRejection, Reply};
 use highwater_runtime::task::select_biased;
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
 use highwater_types::ProducerId;
 
 use crate::Broker;
@@ -37,7 +37,7 @@ pub enum ProducerIdError {
 ///
 /// Never waits for the election of a controller. The caller's request, such as Metadata, is mostly
 /// about something else, and blocks the later requests of its connection.
-pub async fn create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
+pub async fn create_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
     let controller = broker.live_controller();
     let lost = async {
         while broker.is_alone() || controller.is_some() && broker.live_controller() == controller {
@@ -47,7 +47,7 @@ pub async fn create_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTop
     select_biased(lost, Box::pin(request_topics(broker, topics))).await;
 }
 
-async fn request_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]) {
+async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
     let topics = topics.iter().map(|topic| peer::NewTopic {
         name: topic.name.clone(),
         partitions: topic.partitions.try_into().ok(),
@@ -73,8 +73,8 @@ async fn request_topics<R: Runtime>(broker: &Arc<Broker<R>>, topics: &[NewTopic]
 }
 
 /// Handles `Call::CreateTopics`.
-pub(crate) async fn handle_create_topics<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn handle_create_topics(
+    broker: &Arc<Broker>,
     topics: Vec<peer::NewTopic>,
 ) -> Reply {
     let topics = topics.into_iter().map(|topic| NewTopic {
@@ -101,9 +101,7 @@ pub(crate) async fn handle_create_topics<R: Runtime>(
 ///
 /// # Errors
 /// [`ProducerIdError`].
-pub async fn next_producer_id<R: Runtime>(
-    broker: &Arc<Broker<R>>,
-) -> Result<ProducerId, ProducerIdError> {
+pub async fn next_producer_id(broker: &Arc<Broker>) -> Result<ProducerId, ProducerIdError> {
     if let Some(id) = broker.metadata.take_producer_id() {
         return Ok(id);
     }

@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 use highwater_partition::Partition;
 use highwater_protocol_peer::{AdminCall, Call, MqttCall, PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
 pub(crate) use append::handle_append;
@@ -41,14 +40,14 @@ use crate::Broker;
 
 /// The offset from which the records of `partition` must not be deleted yet: see
 /// [`crate::Frontend::retention_limit`].
-pub fn retention_limit<R: Runtime>(broker: &Broker<R>, partition: &Partition<R>) -> Offset {
+pub fn retention_limit(broker: &Broker, partition: &Partition) -> Offset {
     let frontends = broker.frontends.iter();
     let limits = frontends.map(|it| it.retention_limit(partition.key()));
     limits.min().unwrap_or(Offset::MAX)
 }
 
 /// Passes a request from the command line to the front end that handles it.
-pub async fn call_admin<R: Runtime>(broker: &Arc<Broker<R>>, call: AdminCall) -> Reply {
+pub async fn call_admin(broker: &Arc<Broker>, call: AdminCall) -> Reply {
     let call = Call::Mqtt(MqttCall::Admin(call));
     broker.handle_peer_call(&broker.local_caller(), call).await
 }

@@ -13,7 +13,6 @@ use highwater_partition::{
 };
 use highwater_protocol_peer::{Call, Reply};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{Offset, Position};
 
@@ -117,7 +116,7 @@ impl Records {
     }
 }
 
-impl<R: Runtime> Router<R> {
+impl Router {
     /// Reads about `bytes_max` bytes of committed records at `from`, at least one batch. If there
     /// is none, waits up to `wait` and may return no records.
     ///
@@ -182,9 +181,9 @@ impl<R: Runtime> Router<R> {
 }
 
 /// Like [`Router::read`], on the local `replica` only. Returns `None` if it cannot serve the read.
-pub async fn read_local<R: Runtime>(
-    broker: &Broker<R>,
-    replica: &Arc<Partition<R>>,
+pub async fn read_local(
+    broker: &Broker,
+    replica: &Arc<Partition>,
     from: Offset,
     bytes_max: u32,
     wait: Duration,
@@ -202,9 +201,9 @@ pub async fn read_local<R: Runtime>(
 }
 
 /// Reads from a leader or an in-sync follower, and waits up to `wait` if there is nothing to read.
-async fn read_replica<R: Runtime>(
-    broker: &Broker<R>,
-    replica: &Arc<Partition<R>>,
+async fn read_replica(
+    broker: &Broker,
+    replica: &Arc<Partition>,
     from: Offset,
     bytes_max: u32,
     wait: Duration,
@@ -277,8 +276,8 @@ fn without_aborted(bytes: Bytes, seed: CrcSeed, aborted: &[AbortedTransaction]) 
 }
 
 /// Handles `Call::Read`.
-pub(crate) async fn handle_read<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn handle_read(
+    broker: &Arc<Broker>,
     key: PartitionKey,
     from: Offset,
     bytes_max: u32,
@@ -300,10 +299,7 @@ pub(crate) async fn handle_read<R: Runtime>(
 }
 
 /// Handles `Call::CommittedEnd`.
-pub(crate) async fn handle_committed_end<R: Runtime>(
-    broker: &Arc<Broker<R>>,
-    key: PartitionKey,
-) -> Reply {
+pub(crate) async fn handle_committed_end(broker: &Arc<Broker>, key: PartitionKey) -> Reply {
     let Some(replica) = broker.catalog().with_key(key).cloned() else {
         return unavailable(NO_REPLICA);
     };
@@ -318,9 +314,9 @@ pub(crate) async fn handle_committed_end<R: Runtime>(
 
 /// Waits until the current log end offset of `replica`, a leader in the epoch `fence`, is
 /// committed. Returns that offset, or the last stable offset if that is lower.
-pub(super) async fn await_committed_end<R: Runtime>(
-    broker: &Broker<R>,
-    replica: &Arc<Partition<R>>,
+pub(super) async fn await_committed_end(
+    broker: &Broker,
+    replica: &Arc<Partition>,
     mut fence: EpochFence,
 ) -> Result<Offset, Reply> {
     let deadline = broker.runtime.mono() + COMMIT_TIMEOUT;

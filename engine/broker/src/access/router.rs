@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, LeaderEpoch};
 
@@ -20,16 +19,16 @@ pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One core's connections to the other brokers. They are separate from the shared connections,
 /// which carry heartbeats, and are opened on first use.
-pub struct Router<R: Runtime> {
-    pub(super) broker: Arc<Broker<R>>,
+pub struct Router {
+    pub(super) broker: Arc<Broker>,
     /// `None` for a single-node broker.
-    peers: Option<Arc<Peers<R>>>,
+    peers: Option<Arc<Peers>>,
     pub(super) failed_deliveries: Cell<u64>,
 }
 
-impl<R: Runtime> Router<R> {
+impl Router {
     /// Creates the router of the calling core.
-    pub fn new(broker: Arc<Broker<R>>) -> Rc<Self> {
+    pub fn new(broker: Arc<Broker>) -> Rc<Self> {
         Rc::new(Self {
             peers: broker.peers().map(|peers| peers.for_this_core()),
             broker,
@@ -38,7 +37,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Creates a router on the shared connections, for a few small calls from any core.
-    pub fn shared(broker: Arc<Broker<R>>) -> Self {
+    pub fn shared(broker: Arc<Broker>) -> Self {
         Self {
             peers: broker.peers().cloned(),
             broker,
@@ -47,7 +46,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The local broker.
-    pub fn broker(&self) -> &Arc<Broker<R>> {
+    pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
@@ -67,7 +66,7 @@ impl<R: Runtime> Router<R> {
         to: BrokerId,
         call: Call,
         limit: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
+    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
         let address = self.broker.peers().and_then(|shared| shared.address(to));
         let response = self.peers.as_ref().zip(address).map(|(peers, address)| {
             peers.set_address(to, &address);

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, Reply};
 use highwater_record::{CrcSeed, StagedBatch};
-use highwater_runtime::Runtime;
 use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch};
 
 use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_committed_end};
@@ -22,7 +21,7 @@ pub fn encode_batch(partition: PartitionKey, batch: &mut StagedBatch) -> Bytes {
     Bytes::copy_from_slice(batch.bytes())
 }
 
-impl<R: Runtime> Router<R> {
+impl Router {
     /// Makes one attempt to append `batch`, from [`encode_batch`], with acks=all. Returns the
     /// response to [`Call::Append`].
     pub async fn append(&self, partition: PartitionKey, batch: Bytes) -> Reply {
@@ -50,8 +49,8 @@ impl<R: Runtime> Router<R> {
 }
 
 /// Handles `Call::NextSequence`.
-pub(crate) async fn handle_next_sequence<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn handle_next_sequence(
+    broker: &Arc<Broker>,
     key: PartitionKey,
     producer: ProducerIdAndEpoch,
 ) -> Reply {

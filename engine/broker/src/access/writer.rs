@@ -19,8 +19,8 @@ use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Runtime, warn};
-use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId};
+use highwater_runtime::warn;
+use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, plant};
 
 use super::append::append_and_commit;
 use super::router::LEADER_CHECK_INTERVAL;
@@ -74,7 +74,7 @@ struct Queue {
 
 impl PartitionWriter {
     /// Starts a writer on the calling core. Its batches have the batch-level `flags`.
-    pub fn new<R: Runtime>(router: &Rc<Router<R>>, partition: PartitionKey, flags: Flags) -> Self {
+    pub fn new(router: &Rc<Router>, partition: PartitionKey, flags: Flags) -> Self {
         let queue = Rc::default();
         let task = WriterTask {
             router: Rc::clone(router),
@@ -138,8 +138,8 @@ struct Attempt {
     was_first: bool,
 }
 
-struct WriterTask<R: Runtime> {
-    router: Rc<Router<R>>,
+struct WriterTask {
+    router: Rc<Router>,
     partition: PartitionKey,
     queue: Rc<RefCell<Queue>>,
     /// The producer fields of the first of `batches`; `None` until an id is allocated.
@@ -155,7 +155,7 @@ struct WriterTask<R: Runtime> {
     is_accepted: bool,
 }
 
-impl<R: Runtime> WriterTask<R> {
+impl WriterTask {
     async fn run(mut self) {
         let broker = std::sync::Arc::clone(&self.router.broker);
         let runtime = &broker.runtime;
@@ -295,9 +295,10 @@ impl<R: Runtime> WriterTask<R> {
             Reply::Rejected(PeerRejection::Unavailable(why)) if self.is_expired() => {
                 self.fail_all(&format!("{why} (retried for {DELIVERY_TIMEOUT:?})"));
             }
-            // Planted bug: a retry gets new sequence numbers.
-            _ if broker.runtime.planted_bug("bug.retry-renumbered") => self.bump_epoch(),
-            _ => broker.runtime.mark("writer.retry"),
+            _ => {
+                broker.runtime.mark("writer.retry");
+                plant!(RetryRenumbered => self.bump_epoch());
+            }
         }
         self.abandon_attempts();
         false
@@ -352,8 +353,8 @@ impl<R: Runtime> WriterTask<R> {
 }
 
 /// Starts one attempt to append `batch` on `leader`. Attempts reach a leader in call order.
-fn send_to<R: Runtime>(
-    router: &Router<R>,
+fn send_to(
+    router: &Router,
     leader: BrokerId,
     partition: PartitionKey,
     batch: &mut StagedBatch,

@@ -7,7 +7,7 @@ use highwater_metadata::BrokerState;
 use highwater_metadata::settings::ADDRESSES_MAX;
 use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, PeerRejection, Registration, Reply};
-use highwater_runtime::{Runtime, info, warn};
+use highwater_runtime::{info, warn};
 
 use crate::Broker;
 use crate::controller::sessions::Session;
@@ -26,7 +26,7 @@ struct HeartbeatStatus {
     stalled_for: Duration,
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Handles [`Call::Register`]. The broker stays fenced until it has caught up.
     pub(crate) async fn handle_registration(
         self: &Arc<Self>,

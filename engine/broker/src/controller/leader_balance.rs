@@ -4,9 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::state::{BrokerStatus, Election};
-use highwater_metadata::state::{SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
-use highwater_runtime::Runtime;
+use highwater_metadata::state::{BrokerStatus, Election, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_types::{BrokerId, TopicId};
 
 use crate::Broker;
@@ -17,7 +15,7 @@ const INTERNAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of reassignments, or elections, started at once.
 const CHANGES_MAX: usize = 1_000;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Runs until the broker stops; does nothing while this node is not the controller.
     pub(crate) async fn run_leader_balancer(self: Arc<Self>) {
         let mut balanced = self.runtime.mono();

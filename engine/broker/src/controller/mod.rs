@@ -16,7 +16,7 @@ use std::time::Duration;
 use highwater_metadata::{BrokerState, CommitError};
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Runtime, error, info, warn};
+use highwater_runtime::{error, info, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -71,7 +71,7 @@ struct ApplyProgress {
     next_transfer_at: Duration,
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     pub(crate) fn broker_sessions(&self) -> MutexGuard<'_, Sessions> {
         self.cluster
             .sessions

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_quorum::{Change, ChangeError, Member};
-use highwater_runtime::{Runtime, info, warn};
+use highwater_runtime::{info, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -16,7 +16,7 @@ use crate::peer::{Caller, Probe};
 /// A member that the controller heard from within this time counts as alive.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(5);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Returns a rejection if another process with the node id of `from` responds at the known
     /// address.
     ///

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::NewTopic;
 use highwater_partition::PartitionKey;
-use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, TopicId, plant};
 
 use super::{CoordinatorError, EventOf, Service, Shard};
 use crate::{Broker, HostedPartition};
@@ -19,22 +18,22 @@ const CREATE_BACKOFF: Duration = Duration::from_millis(25);
 /// The coordinators of the service `S` on this broker. Shared by all cores.
 ///
 /// The errors of its methods are a [`CoordinatorError`], converted by [`Service::error`].
-pub struct Coordinators<R: Runtime, S: Service> {
-    broker: Arc<Broker<R>>,
+pub struct Coordinators<S: Service> {
+    broker: Arc<Broker>,
     service: Arc<S>,
-    shards: Mutex<Shards<R, S>>,
+    shards: Mutex<Shards<S>>,
 }
 
 /// The shards for one topic id.
-struct Shards<R: Runtime, S: Service> {
+struct Shards<S: Service> {
     topic: TopicId,
     /// Indexed by partition; `None` where this broker is not the leader.
-    slots: Vec<Option<Arc<Shard<R, S>>>>,
+    slots: Vec<Option<Arc<Shard<S>>>>,
 }
 
-impl<R: Runtime, S: Service> Coordinators<R, S> {
+impl<S: Service> Coordinators<S> {
     /// Creates the set without shards. [`Coordinators::apply_leadership_changes`] opens them.
-    pub fn new(broker: Arc<Broker<R>>, service: S) -> Self {
+    pub fn new(broker: Arc<Broker>, service: S) -> Self {
         let shards = Shards {
             topic: TopicId::NONE,
             slots: Vec::new(),
@@ -64,7 +63,7 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
     ///
     /// # Errors
     /// Another broker coordinates the key, or may do so.
-    pub fn shard(&self, key: &str) -> Result<Option<Arc<Shard<R, S>>>, S::Error> {
+    pub fn shard(&self, key: &str) -> Result<Option<Arc<Shard<S>>>, S::Error> {
         let shards = self.lock_current().map_err(S::error)?;
         if shards.slots.is_empty() {
             return Ok(None);
@@ -77,7 +76,7 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
     ///
     /// # Errors
     /// As [`Coordinators::shard`].
-    pub async fn shard_for_write(&self, key: &str) -> Result<Arc<Shard<R, S>>, S::Error> {
+    pub async fn shard_for_write(&self, key: &str) -> Result<Arc<Shard<S>>, S::Error> {
         for _ in 0..CREATE_ATTEMPTS {
             if let Some(shard) = self.shard(key)? {
                 return Ok(shard);
@@ -92,7 +91,7 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
     ///
     /// # Errors
     /// As [`Coordinators::shard`].
-    pub fn shard_at(&self, index: u32) -> Result<Arc<Shard<R, S>>, S::Error> {
+    pub fn shard_at(&self, index: u32) -> Result<Arc<Shard<S>>, S::Error> {
         let shards = self.lock_current().map_err(S::error)?;
         self.slot(&shards, index as usize).map_err(S::error)
     }
@@ -100,7 +99,7 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
     /// Like [`Coordinators::shard_at`], but never opens a shard, so no task is spawned on the
     /// calling thread. Returns `None` if the shard is not open, or another broker may have taken
     /// it over.
-    pub fn open_shard_at(&self, index: u32) -> Option<Arc<Shard<R, S>>> {
+    pub fn open_shard_at(&self, index: u32) -> Option<Arc<Shard<S>>> {
         let shard = self.lock().slots.get(index as usize)?.clone()?;
         let state = self.broker.metadata().state();
         let newest = state.partition_by_id(shard.partition().key())?.leader_epoch;
@@ -111,7 +110,7 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
     ///
     /// # Errors
     /// A shard that belongs on this broker is unavailable.
-    pub fn shards(&self) -> Result<Vec<Arc<Shard<R, S>>>, S::Error> {
+    pub fn shards(&self) -> Result<Vec<Arc<Shard<S>>>, S::Error> {
         let shards = self.lock_current().map_err(S::error)?;
         let slots = (0..shards.slots.len()).map(|at| self.slot(&shards, at));
         let local = slots.filter(|slot| !matches!(slot, Err(CoordinatorError::NotCoordinator)));
@@ -198,34 +197,34 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
         self.lock().close_all();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Shards<R, S>> {
+    fn lock(&self) -> MutexGuard<'_, Shards<S>> {
         self.shards.lock().expect("the lock is not poisoned")
     }
 
     /// Locks the shards after applying any leadership changes.
-    fn lock_current(&self) -> Result<MutexGuard<'_, Shards<R, S>>, CoordinatorError> {
+    fn lock_current(&self) -> Result<MutexGuard<'_, Shards<S>>, CoordinatorError> {
         let mut shards = self.lock();
         // Checked under the lock, so that a concurrent shutdown closes any shard opened here.
         if self.broker.is_stopping() {
             return Err(CoordinatorError::NotCoordinator);
         }
-        // Planted bug: a coordinator keeps serving without a lease.
-        let runtime = self.broker.runtime();
-        if self.broker.lease_expired() && !runtime.planted_bug("bug.coordinator-ignores-lease") {
-            runtime.mark("group.lease-expired");
+        let has_lease = !self.broker.lease_expired();
+        plant!(CoordinatorIgnoresLease => let has_lease = true);
+        if !has_lease {
+            self.broker.runtime().mark("group.lease-expired");
             return Err(CoordinatorError::Unavailable);
         }
         self.update(&mut shards);
         Ok(shards)
     }
 
-    fn open_shards(&self) -> Vec<Arc<Shard<R, S>>> {
+    fn open_shards(&self) -> Vec<Arc<Shard<S>>> {
         self.lock().slots.iter().flatten().cloned().collect()
     }
 
     /// The shard of partition `at`. There is none if another broker leads the partition, or its log
     /// cannot be opened.
-    fn slot(&self, shards: &Shards<R, S>, at: usize) -> Result<Arc<Shard<R, S>>, CoordinatorError> {
+    fn slot(&self, shards: &Shards<S>, at: usize) -> Result<Arc<Shard<S>>, CoordinatorError> {
         if let Some(Some(shard)) = shards.slots.get(at) {
             return Ok(Arc::clone(shard));
         }
@@ -240,7 +239,7 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
     }
 
     /// Opens and closes shards to match the current topic and its partition leaders.
-    fn update(&self, shards: &mut Shards<R, S>) {
+    fn update(&self, shards: &mut Shards<S>) {
         let catalog = self.broker.catalog();
         let Some(topic) = catalog.named(S::TOPIC) else {
             return shards.close_all();
@@ -295,7 +294,7 @@ impl<R: Runtime, S: Service> Coordinators<R, S> {
     }
 }
 
-impl<R: Runtime, S: Service> Shards<R, S> {
+impl<S: Service> Shards<S> {
     fn close_all(&mut self) {
         self.slots
             .drain(..)

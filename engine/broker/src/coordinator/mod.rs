@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use highwater_coordinator::machine::Machine;
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
-use highwater_runtime::Runtime;
 use highwater_types::LeaderEpoch;
 
 pub use coordinators::{Coordinators, partition_of};
@@ -42,13 +41,13 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// The configuration of the machine.
-    fn config<R: Runtime>(broker: &Broker<R>) -> <Self::Machine as Machine>::Config;
+    fn config(broker: &Broker) -> <Self::Machine as Machine>::Config;
 
     /// Converts `error` for the front end.
     fn error(error: CoordinatorError) -> Self::Error;
 
     /// The event that a machine gets after it was loaded, before any request.
-    fn on_load<R: Runtime>(_: &Broker<R>, _: &Self::Machine) -> Option<EventOf<Self>> {
+    fn on_load(_: &Broker, _: &Self::Machine) -> Option<EventOf<Self>> {
         None
     }
 
@@ -57,9 +56,9 @@ pub trait Service: Send + Sync + 'static {
 
     /// Makes one attempt at `call` for the coordinator of `epoch`, in bounded time. Returns its
     /// result as an event; after `None` the runtime retries with a backoff.
-    fn call<R: Runtime>(
+    fn call(
         &self,
-        broker: &Arc<Broker<R>>,
+        broker: &Arc<Broker>,
         epoch: LeaderEpoch,
         call: &<Self::Machine as Machine>::Call,
     ) -> impl Future<Output = Option<EventOf<Self>>>;

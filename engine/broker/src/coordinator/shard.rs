@@ -32,12 +32,12 @@ type CallOf<S> = <<S as Service>::Machine as Machine>::Call;
 type LoaderOf<S> = <<S as Service>::Machine as Machine>::Loader;
 
 /// A machine and its partition, for one leader epoch.
-pub struct Shard<R: Runtime, S: Service> {
-    runtime: R,
+pub struct Shard<S: Service> {
+    runtime: Runtime,
     /// Weak, so that a task that is still sleeping does not keep a stopped broker alive.
-    broker: Weak<Broker<R>>,
+    broker: Weak<Broker>,
     service: Arc<S>,
-    partition: Arc<Partition<R>>,
+    partition: Arc<Partition>,
     epoch: LeaderEpoch,
     append_log: LogLimiter,
     write_timeout: Duration,
@@ -73,13 +73,13 @@ struct State<S: Service> {
     is_timer_running: bool,
 }
 
-impl<R: Runtime, S: Service> Shard<R, S> {
+impl<S: Service> Shard<S> {
     /// Starts a shard for `partition`, which this broker leads in `epoch`. It serves requests once
     /// it has loaded the partition's records.
     pub(super) fn open(
-        broker: &Arc<Broker<R>>,
+        broker: &Arc<Broker>,
         service: &Arc<S>,
-        partition: &Arc<Partition<R>>,
+        partition: &Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Arc<Self> {
         let shard = Arc::new(Self {
@@ -119,7 +119,7 @@ impl<R: Runtime, S: Service> Shard<R, S> {
     }
 
     /// The partition that stores the machine's records.
-    pub fn partition(&self) -> &Arc<Partition<R>> {
+    pub fn partition(&self) -> &Arc<Partition> {
         &self.partition
     }
 

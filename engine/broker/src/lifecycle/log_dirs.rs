@@ -1,13 +1,13 @@
 //! Handles partition directories that a crash left behind or never created.
 
 use highwater_log::{Log, LogConfig, LogError, OpenOptions, RecoveryReport};
-use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, Runtime, warn};
+use highwater_runtime::{DirEntry, DiskError, DiskErrorKind, Runtime, warn};
 use highwater_types::{TopicId, TopicPartition};
 
 use crate::Broker;
 use crate::catalog::HostedPartition;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Creates the log of a partition that exists in the metadata but not on disk. Returns the log
     /// and its recovery report, which names any lost fsynced records.
     ///
@@ -24,7 +24,7 @@ impl<R: Runtime> Broker<R> {
         name: &TopicPartition,
         topic_id: TopicId,
         config: LogConfig,
-    ) -> Result<(Log<R>, RecoveryReport), LogError> {
+    ) -> Result<(Log, RecoveryReport), LogError> {
         let (runtime, kv, now_ms) = (&self.runtime, self.kv.as_ref(), self.runtime.wall_ms());
         let create = || {
             let log = Log::create(runtime, kv, name, topic_id, config.clone(), now_ms);
@@ -80,7 +80,7 @@ impl<R: Runtime> Broker<R> {
 ///
 /// # Errors
 /// The data directory cannot be listed.
-pub(crate) fn any_partition_dir<R: Runtime>(runtime: &R) -> Result<Option<String>, DiskError> {
+pub(crate) fn any_partition_dir(runtime: &Runtime) -> Result<Option<String>, DiskError> {
     let entries = runtime.disk().list("")?;
     Ok(entries
         .into_iter()
@@ -95,7 +95,7 @@ fn partition_of(entry: &DirEntry) -> Option<(&str, u32)> {
     entry.is_dir.then_some((topic, number))
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Logs stray directories, which belong to no partition of this broker: their topic was deleted
     /// or reassigned while it was down. They are kept, because the metadata may be an old copy that
     /// lacks their topic.

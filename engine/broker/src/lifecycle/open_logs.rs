@@ -7,8 +7,8 @@ use std::time::Duration;
 use highwater_log::{Log, LogError, OpenOptions, RecoveryReport};
 use highwater_metadata::Topic;
 use highwater_partition::{Partition, Status};
-use highwater_runtime::{Disk, DiskErrorKind, Runtime};
-use highwater_types::{LeaderEpoch, ProducerId, TopicPartition};
+use highwater_runtime::DiskErrorKind;
+use highwater_types::{LeaderEpoch, ProducerId, TopicPartition, plant};
 
 use crate::Broker;
 use crate::catalog::{Catalog, HostedPartition, TopicEntry};
@@ -22,7 +22,7 @@ const RECOVERY_SYNCS: usize = 4;
 const OPEN_LIMIT: Duration = Duration::from_millis(50);
 const YIELD_TIME: Duration = Duration::from_millis(1);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Opens every partition of which this broker has a replica.
     pub(crate) async fn open_topics(&self, report: &mut StartReport) {
         let mut rested = self.runtime.mono();
@@ -58,7 +58,7 @@ impl<R: Runtime> Broker<R> {
             catalog.put(entry);
         }
         report.partitions = created.len();
-        let is_whole = |partition: &Arc<Partition<R>>| partition.status() == Status::Online;
+        let is_whole = |partition: &Arc<Partition>| partition.status() == Status::Online;
         if report.offline.is_empty() && created.iter().all(is_whole) {
             self.page_cache.mark_trusted(self.runtime.disk());
         }
@@ -69,7 +69,7 @@ impl<R: Runtime> Broker<R> {
     /// Fsyncs recovered logs in the background, a few at a time, to leave disk bandwidth for new
     /// appends. Until its log is synced, a partition accepts records but may return a retriable
     /// error to readers.
-    fn sync_recovered(&self, partitions: Vec<Arc<Partition<R>>>) {
+    fn sync_recovered(&self, partitions: Vec<Arc<Partition>>) {
         let waiting = Arc::new(Mutex::new(partitions.into_iter()));
         for _ in 0..RECOVERY_SYNCS {
             let waiting = Arc::clone(&waiting);
@@ -85,10 +85,10 @@ impl<R: Runtime> Broker<R> {
     pub(crate) async fn open_partition(
         &self,
         topic: &Topic,
-        entry: &TopicEntry<R>,
+        entry: &TopicEntry,
         index: usize,
         report: &mut StartReport,
-    ) -> Option<Arc<Partition<R>>> {
+    ) -> Option<Arc<Partition>> {
         let number = u32::try_from(index).expect("partitions are counted in 32 bits");
         let name = TopicPartition {
             topic: Arc::clone(&topic.name),
@@ -120,9 +120,8 @@ impl<R: Runtime> Broker<R> {
                 if found.no_space {
                     partition.await_space();
                 }
-                if !runtime.planted_bug("bug.lost-head-unreported") {
-                    partition.record_loss(&found);
-                }
+                plant!(LostHeadUnreported => let found = Default::default());
+                partition.record_loss(&found);
                 partition.apply_partition_state(&topic.partitions[index]);
                 Some(partition)
             }
@@ -140,7 +139,7 @@ impl<R: Runtime> Broker<R> {
     }
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Opens the log of the partition `name`, or creates it if its directory is missing or belongs
     /// to another topic. Also returns the recovery report, which is empty for a new log.
     async fn open_log(
@@ -148,7 +147,7 @@ impl<R: Runtime> Broker<R> {
         name: &TopicPartition,
         options: OpenOptions,
         report: &mut StartReport,
-    ) -> Result<(Log<R>, RecoveryReport), LogError> {
+    ) -> Result<(Log, RecoveryReport), LogError> {
         let (runtime, kv) = (&self.runtime, self.kv.as_ref());
         let now_ms = runtime.wall_ms();
         match Log::open(runtime, kv, name, options.clone(), now_ms) {
@@ -212,7 +211,7 @@ impl<R: Runtime> Broker<R> {
         &self,
         name: &TopicPartition,
         options: OpenOptions,
-    ) -> Option<Result<(Log<R>, RecoveryReport), LogError>> {
+    ) -> Option<Result<(Log, RecoveryReport), LogError>> {
         if !had_records(&options) {
             return None;
         }

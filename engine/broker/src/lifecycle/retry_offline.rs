@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use highwater_metadata::state::Topic;
-use highwater_runtime::{Runtime, info, warn};
+use highwater_runtime::{info, warn};
 
 use crate::Broker;
 use crate::catalog::{HostedPartition, TopicEntry};
 use crate::lifecycle::start::StartReport;
 use crate::publisher::topics::partition_name;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Tries to open every assigned replica that is offline.
     pub(crate) async fn retry_offline_partitions(self: &Arc<Self>) {
         let result =
-            |entry: &Arc<TopicEntry<R>>| entry.partitions.iter().any(HostedPartition::is_offline);
+            |entry: &Arc<TopicEntry>| entry.partitions.iter().any(HostedPartition::is_offline);
         if self.disk_is_full() || !self.catalog().topics().any(result) {
             return;
         }

@@ -9,7 +9,7 @@ use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
 use highwater_partition::TailBudget;
 use highwater_quorum::Transport;
-use highwater_runtime::{DiskError, KvError, LogLimiter, Net, NetError, Runtime, warn};
+use highwater_runtime::{DiskError, Kv, KvError, LogLimiter, NetError, Runtime, warn};
 use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::catalog::Catalog;
@@ -99,16 +99,16 @@ pub struct StartReport {
 }
 
 /// A broker whose metadata is open and whose front ends can now be built.
-pub struct Startup<R: Runtime> {
-    broker: Arc<Broker<R>>,
-    gate: Arc<PeerDispatcher<R>>,
+pub struct Startup {
+    broker: Arc<Broker>,
+    gate: Arc<PeerDispatcher>,
     cluster: Option<ClusterConfig>,
     report: StartReport,
 }
 
-impl<R: Runtime> Startup<R> {
+impl Startup {
     /// The broker. It has no open partitions until [`Startup::run`] returns.
-    pub fn broker(&self) -> &Arc<Broker<R>> {
+    pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
@@ -129,13 +129,13 @@ impl<R: Runtime> Startup<R> {
     }
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Opens the data directory of `runtime` and its metadata. [`Startup::run`] then joins the
     /// cluster and recovers the logs.
     ///
     /// # Errors
     /// [`StartError`]; the operator must act.
-    pub async fn open(runtime: R, config: BrokerConfig) -> Result<Startup<R>, StartError> {
+    pub async fn open(runtime: Runtime, config: BrokerConfig) -> Result<Startup, StartError> {
         let mut report = StartReport::default();
         let node_id = Layers::of_statics(&config.settings)
             .broker_settings()
@@ -175,7 +175,7 @@ impl<R: Runtime> Broker<R> {
             catalog: Mutex::new(Arc::new(Catalog::default())),
             endpoints: config.endpoints.clone(),
             tails: TailBudget::new(config.tail_bytes),
-            blocks: BlockCache::for_broker(!runtime.planted_bug("bug.packed-block-unchecked")),
+            blocks: BlockCache::for_broker(),
             response_memory: ResponseMemory::default(),
             request_memory: RequestMemory::default(),
             connections: AtomicUsize::new(0),
@@ -206,7 +206,7 @@ impl<R: Runtime> Broker<R> {
     /// Joins the cluster, opens the partitions, and starts the background tasks.
     async fn bring_online(
         self: &Arc<Self>,
-        gate: &PeerDispatcher<R>,
+        gate: &PeerDispatcher,
         cluster: Option<&ClusterConfig>,
         on_registered: &dyn Fn(),
         report: &mut StartReport,
@@ -285,12 +285,12 @@ impl<R: Runtime> Broker<R> {
 /// Opens the metadata. If there is none yet, discovery decides whether this node bootstraps a
 /// cluster or joins one. The returned [`PeerDispatcher`] serves peer requests until the broker
 /// does.
-async fn open_metadata<R: Runtime>(
-    runtime: &R,
+async fn open_metadata(
+    runtime: &Runtime,
     me: BrokerId,
     config: &BrokerConfig,
     report: &mut StartReport,
-) -> Result<(Arc<PeerDispatcher<R>>, Option<Arc<Peers<R>>>, Metadata<R>), StartError> {
+) -> Result<(Arc<PeerDispatcher>, Option<Arc<Peers>>, Metadata), StartError> {
     let mut options = MetadataOptions::default();
     let partition_dir = any_partition_dir(runtime)?;
     let has_metadata = Metadata::exists(runtime)?;
@@ -345,12 +345,12 @@ impl Transport for NoTransport {
 }
 
 /// Starts the peer listener and creates the connection pool with the configured addresses.
-async fn start_peers<R: Runtime>(
-    runtime: &R,
+async fn start_peers(
+    runtime: &Runtime,
     me: BrokerId,
     config: &ClusterConfig,
-    gate: &Arc<PeerDispatcher<R>>,
-) -> Result<Arc<Peers<R>>, StartError> {
+    gate: &Arc<PeerDispatcher>,
+) -> Result<Arc<Peers>, StartError> {
     let identity = Identity {
         node: me,
         incarnation: runtime.incarnation(),
@@ -375,7 +375,7 @@ async fn start_peers<R: Runtime>(
 
 /// Opens the index store, deleting and recreating it if it is corrupt. Without an index store,
 /// every index is rebuilt by scanning.
-fn open_kv<R: Runtime>(runtime: &R, report: &mut StartReport) -> Option<R::Kv> {
+fn open_kv(runtime: &Runtime, report: &mut StartReport) -> Option<Kv> {
     let opened = match runtime.open_kv(KV_DIR) {
         Err(error @ KvError::Corrupt { .. }) => {
             report.index_rebuilt = Some(error.to_string());

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use highwater_log::LogCheckpoint;
 use highwater_partition::Partition;
-use highwater_runtime::{DiskError, Runtime, warn};
+use highwater_runtime::{DiskError, warn};
 use highwater_types::TopicId;
 
 use crate::Broker;
 use crate::catalog::Catalog;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Stops serving, makes all data durable and marks the data directory clean, so that the next
     /// startup scans nothing. Connections that are still open get no more responses.
     ///
@@ -33,7 +33,7 @@ impl<R: Runtime> Broker<R> {
         }
         if let Some(kv) = &self.kv {
             // If the sync fails, the index store is rebuilt from the log.
-            let _ = highwater_runtime::Kv::sync(kv).await;
+            let _ = kv.sync().await;
         }
         self.metadata.quorum().stop().await;
         self.data_dir.close(checkpoints).await
@@ -60,7 +60,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// The previous run's checkpoints for the logs that this run could not open.
-    fn offline_checkpoints(&self, catalog: &Catalog<R>) -> Vec<(TopicId, u32, LogCheckpoint)> {
+    fn offline_checkpoints(&self, catalog: &Catalog) -> Vec<(TopicId, u32, LogCheckpoint)> {
         let missing = catalog.topics().flat_map(|topic| {
             let numbers = (0..).zip(&topic.partitions);
             numbers

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use highwater_metadata::state::{CreateTopicError, NewTopic, Topic};
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
 
 use crate::Broker;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Logs the first of `topics` that was rejected at a resource limit, according to `results`.
     pub fn log_capacity_errors(
         &self,

@@ -7,21 +7,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::settings;
-use highwater_runtime::{Listener, LogLimiter, NetError, Runtime, warn};
+use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
 
 use crate::{Accepted, Broker};
 
 /// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Accepts connections from `socket` until the broker stops, and runs `serve` for each in a
     /// task on this core, after its TLS handshake. `runtime` must belong to the calling core.
-    pub async fn accept<L: Listener, F: Future<Output = ()> + 'static>(
+    pub async fn accept<F: Future<Output = ()> + 'static>(
         self: &Arc<Self>,
-        runtime: R,
-        (listener, mut socket): (Arc<settings::Listener>, L),
-        serve: impl Fn(L::Reader, L::Writer, Accepted) -> F + Clone + 'static,
+        runtime: Runtime,
+        (listener, mut socket): (Arc<settings::Listener>, Listener),
+        serve: impl Fn(Reader, Writer, Accepted) -> F + Clone + 'static,
     ) {
         let share = runtime.limits().map_or(u64::MAX, |it| it.connections_max);
         let handshake_log = Rc::new(LogLimiter::default());

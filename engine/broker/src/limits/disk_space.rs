@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use highwater_runtime::{Disk, ResourceLimits, Runtime, error, info};
+use highwater_runtime::{ResourceLimits, Runtime, error, info};
 
 /// Below this much free space, Produce is rejected. The rest is reserved for checkpoints, metadata,
 /// consumer groups and deletion.
@@ -56,14 +56,14 @@ impl DiskSpace {
     }
 
     /// Counts `bytes` that a producer appends, and checks the free space every few MiB.
-    pub fn record_append(&self, runtime: &impl Runtime, bytes: usize) {
+    pub fn record_append(&self, runtime: &Runtime, bytes: usize) {
         if self.unchecked_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= UNCHECKED_BYTES_MAX {
             self.check(runtime);
         }
     }
 
     /// Compares the free space with the watermarks, and logs when Produce stops or resumes.
-    pub(crate) fn check(&self, runtime: &impl Runtime) {
+    pub(crate) fn check(&self, runtime: &Runtime) {
         self.unchecked_bytes.store(0, Ordering::Relaxed);
         // Free space is unknown: on a full disk the append itself fails.
         let Ok(free) = runtime.disk().free_bytes() else {

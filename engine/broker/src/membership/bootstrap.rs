@@ -49,17 +49,17 @@ const HAS_DUPLICATE_ID: &str =
 
 /// Dispatches peer requests to the broker. Until the broker exists, it only reports whether this
 /// node belongs to a cluster.
-pub(crate) struct PeerDispatcher<R: Runtime> {
+pub(crate) struct PeerDispatcher {
     pub(crate) node: BrokerId,
     /// Whether the data directory had no metadata at startup.
     pub(crate) was_empty: bool,
     /// Members of a cluster connect to this node although it has no cluster: see
     /// [`Peers::is_expected_member`].
     pub(crate) is_expected_member: Arc<AtomicBool>,
-    pub(crate) broker: OnceLock<Arc<Broker<R>>>,
+    pub(crate) broker: OnceLock<Arc<Broker>>,
 }
 
-impl<R: Runtime> PeerDispatcher<R> {
+impl PeerDispatcher {
     pub(crate) fn new(node: BrokerId, was_empty: bool) -> Arc<Self> {
         Arc::new(Self {
             node,
@@ -70,7 +70,7 @@ impl<R: Runtime> PeerDispatcher<R> {
     }
 
     /// Routes all further requests to `broker`.
-    pub(crate) fn open(&self, broker: &Arc<Broker<R>>) {
+    pub(crate) fn open(&self, broker: &Arc<Broker>) {
         let set = self.broker.set(Arc::clone(broker));
         assert!(set.is_ok(), "a broker starts once");
     }
@@ -89,11 +89,11 @@ pub(crate) enum BootstrapAction {
 }
 
 /// Polls the other nodes until it is clear whether a cluster exists.
-pub(crate) async fn discover_cluster<R: Runtime>(
-    runtime: &R,
+pub(crate) async fn discover_cluster(
+    runtime: &Runtime,
     me: BrokerId,
     config: &ClusterConfig,
-    peers: &Peers<R>,
+    peers: &Peers,
 ) -> BootstrapAction {
     let others = || config.nodes.iter().filter(|(node, _)| *node != me);
     if others().next().is_none() {
@@ -155,7 +155,7 @@ pub(crate) async fn discover_cluster<R: Runtime>(
 
 /// A node without a list of other nodes bootstraps a cluster, unless a member of a cluster connects
 /// to it: it then belonged to that cluster before it lost its disk.
-async fn discover_without_peers<R: Runtime>(runtime: &R, peers: &Peers<R>) -> BootstrapAction {
+async fn discover_without_peers(runtime: &Runtime, peers: &Peers) -> BootstrapAction {
     info!(
         runtime,
         "the data directory is empty: waiting {} seconds in case an existing cluster contacts this \
@@ -172,7 +172,7 @@ async fn discover_without_peers<R: Runtime>(runtime: &R, peers: &Peers<R>) -> Bo
     BootstrapAction::Create
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Asks the quorum leader to add this node, until this node has the cluster's metadata.
     pub(crate) async fn join(self: &Arc<Self>, config: &ClusterConfig) {
         let me = self.metadata.broker();
@@ -374,7 +374,7 @@ mod tests {
             connection: 1,
         };
         let look = |was_empty| {
-            let gate = PeerDispatcher::<TestRuntime>::new(BrokerId(2), was_empty);
+            let gate = PeerDispatcher::new(BrokerId(2), was_empty);
             world.block_on(gate.call(&caller, Call::Discover))
         };
         assert!(matches!(
@@ -382,7 +382,7 @@ mod tests {
             Reply::Discovered { cluster: None, .. }
         ));
         assert!(matches!(look(false), Reply::Rejected(_)));
-        let gate = PeerDispatcher::<TestRuntime>::new(BrokerId(2), true);
+        let gate = PeerDispatcher::new(BrokerId(2), true);
         gate.is_expected_member.store(true, Ordering::Relaxed);
         let look = world.block_on(gate.call(&caller, Call::Discover));
         assert!(matches!(

@@ -12,8 +12,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_metadata::PartitionState;
-use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, IsrChange, LeaderEpoch, TopicId};
+use highwater_types::{BrokerId, IsrChange, LeaderEpoch, TopicId, plant};
 
 use crate::Broker;
 
@@ -27,7 +26,7 @@ const FAILOVER_WINDOW: Duration = Duration::from_secs(5);
 /// A controller that has sent nothing for longer than this may be down.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// The controller, if this node has heard from it recently. Metadata alone is not enough: on a
     /// learner it names the last controller even when that is down.
     pub fn live_controller(&self) -> Option<BrokerId> {
@@ -68,11 +67,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     fn set_lease(&self, time: Duration) {
-        // Planted bug: the lease is granted once and never expires.
-        let time = match self.runtime.planted_bug("bug.lease-never-expires") {
-            true => time + Duration::from_secs(3_600),
-            false => time,
-        };
+        plant!(LeaseNeverExpires => let time = time + Duration::from_secs(3_600));
         let until = self.cluster.lease_deadline.lock();
         *until.expect("the lock is not poisoned") = time;
     }

@@ -9,8 +9,8 @@ use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Call, Heartbeat, PeerRejection, Registration, Reply};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{DiskError, LogLimiter, Runtime, error, warn};
-use highwater_types::BrokerId;
+use highwater_runtime::{DiskError, LogLimiter, error, warn};
+use highwater_types::{BrokerId, plant};
 
 use crate::Broker;
 use crate::peer::{Caller, PeerError, Probe};
@@ -81,7 +81,7 @@ pub(crate) fn rejection_reason(reply: &Reply) -> String {
     }
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// The [`Caller`] for requests that this node sends to itself.
     pub(crate) fn local_caller(&self) -> Caller {
         Caller {
@@ -531,12 +531,12 @@ impl<R: Runtime> Broker<R> {
             true => &self.endpoints,
             false => &state.broker(broker)?.endpoints,
         };
-        // Planted bug: other brokers are advertised with their first listener.
-        let takes_first = broker != self.metadata.broker()
-            && self.runtime.planted_bug("bug.first-listener-advertised");
-        let found = endpoints
-            .iter()
-            .find(|it| it.listener == listener || takes_first)?;
+        let found = endpoints.iter().find(|it| it.listener == listener);
+        plant!(FirstListenerAdvertised => let found = match broker == self.metadata.broker() {
+            true => found,
+            false => endpoints.first(),
+        });
+        let found = found?;
         Some((found.host.clone(), found.port))
     }
 }

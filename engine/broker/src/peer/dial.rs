@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_protocol_peer::Hello;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Net, NetError, Runtime};
+use highwater_runtime::{NetError, Runtime, Writer};
 use highwater_types::BrokerId;
 
 use super::handshake::{self, Failed, is_loopback_address};
@@ -12,9 +12,9 @@ use super::input::Input;
 use super::{HandshakeError, Identity, PeerError};
 
 /// An authenticated connection to another node.
-pub(super) struct Dialed<R: Runtime> {
-    pub input: Input<<R::Net as Net>::Reader>,
-    pub output: <R::Net as Net>::Writer,
+pub(super) struct Dialed {
+    pub input: Input,
+    pub output: Writer,
     /// The other node's hello.
     pub hello: Hello,
 }
@@ -23,13 +23,13 @@ pub(super) struct Dialed<R: Runtime> {
 ///
 /// # Errors
 /// [`PeerError::Unreachable`] and [`PeerError::Rejected`].
-pub(super) async fn dial<R: Runtime>(
-    runtime: &R,
+pub(super) async fn dial(
+    runtime: &Runtime,
     me: &Identity,
     address: &str,
     expected: Option<BrokerId>,
     limit: Duration,
-) -> Result<Dialed<R>, PeerError> {
+) -> Result<Dialed, PeerError> {
     let dialed = async {
         if me.secret.is_none() && !is_loopback_address(address) {
             return Err(Failed::Rejected(HandshakeError::NeedsSecret));

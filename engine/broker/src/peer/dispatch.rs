@@ -7,17 +7,15 @@ use std::time::Duration;
 
 use highwater_metadata::state::{AlterIsrError, Loss};
 use highwater_protocol_peer::{AlterIsrErrorCode, Call, Notice, PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_types::IsrChange;
 
 use crate::controller::commit_rejection;
 use crate::membership::bootstrap::PeerDispatcher;
 use crate::peer::{Caller, Service};
 use crate::recovery::unclean_recovery::handle_log_ends;
-use crate::repair;
-use crate::{Broker, access};
+use crate::{Broker, access, repair};
 
-impl<R: Runtime> Service for PeerDispatcher<R> {
+impl Service for PeerDispatcher {
     fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
         let (gate, from) = (Arc::clone(self), *from);
         // Positions must be applied in arrival order, so they are recorded before the first await.
@@ -64,7 +62,7 @@ impl<R: Runtime> Service for PeerDispatcher<R> {
     }
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Handles a request from another node or from this one.
     pub(crate) async fn handle_peer_call(self: &Arc<Self>, from: &Caller, call: Call) -> Reply {
         let needs_controller = !matches!(

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
-use highwater_runtime::{NetError, Reader, Runtime, Writer};
+use highwater_runtime::{NetError, Runtime, Writer};
 use highwater_types::BrokerId;
 use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
@@ -57,12 +57,12 @@ pub(super) enum Side {
 ///
 /// # Errors
 /// [`Failed`]: drop the connection.
-pub(super) async fn connect<R: Runtime>(
-    runtime: &R,
+pub(super) async fn connect(
+    runtime: &Runtime,
     me: &Identity,
     expected: Option<BrokerId>,
-    input: &mut Input<impl Reader>,
-    output: &mut impl Writer,
+    input: &mut Input,
+    output: &mut Writer,
 ) -> Result<Hello, Failed> {
     let mine = hello(runtime, me);
     let sent = mine.encode();
@@ -91,12 +91,12 @@ pub(super) async fn connect<R: Runtime>(
 ///
 /// # Errors
 /// [`Failed`]: drop the connection. The peer has received enough to determine the reason.
-pub(super) async fn accept<R: Runtime>(
-    runtime: &R,
+pub(super) async fn accept(
+    runtime: &Runtime,
     me: &Identity,
     from: SocketAddr,
-    input: &mut Input<impl Reader>,
-    output: &mut impl Writer,
+    input: &mut Input,
+    output: &mut Writer,
 ) -> Result<Hello, Failed> {
     let got = read_hello(input).await?;
     let mine = hello(runtime, me);
@@ -133,7 +133,7 @@ fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-fn hello<R: Runtime>(runtime: &R, me: &Identity) -> Hello {
+fn hello(runtime: &Runtime, me: &Identity) -> Hello {
     // With the incarnation the bytes differ even if the random generator starts twice in the same
     // state.
     let mut random = Sha256::new();
@@ -202,13 +202,13 @@ pub(super) fn proof(
     mac
 }
 
-async fn send(output: &mut impl Writer, parts: &[&[u8]]) -> Result<(), NetError> {
+async fn send(output: &mut Writer, parts: &[&[u8]]) -> Result<(), NetError> {
     let mut parts = vec![Bytes::from(parts.concat())];
     output.write_all(&mut parts).await
 }
 
 /// Reads a hello, failing at the first byte that does not match the magic.
-async fn read_hello(input: &mut Input<impl Reader>) -> Result<[u8; HELLO_BYTES], Failed> {
+async fn read_hello(input: &mut Input) -> Result<[u8; HELLO_BYTES], Failed> {
     loop {
         if !Hello::may_start_with(input.buffered()) {
             return Err(HandshakeError::NotAPeer.into());
@@ -220,7 +220,7 @@ async fn read_hello(input: &mut Input<impl Reader>) -> Result<[u8; HELLO_BYTES],
     }
 }
 
-async fn read<const N: usize>(input: &mut Input<impl Reader>) -> Result<[u8; N], NetError> {
+async fn read<const N: usize>(input: &mut Input) -> Result<[u8; N], NetError> {
     loop {
         match input.take() {
             Some(bytes) => return Ok(bytes),

@@ -61,8 +61,8 @@ impl Backoff {
 }
 
 /// Establishes every requested connection, until `Peers` is dropped.
-pub(super) async fn run_connector<R: Runtime>(
-    runtime: R,
+pub(super) async fn run_connector(
+    runtime: Runtime,
     me: Identity,
     mut wanted: UnboundedReceiver<ConnectRequest>,
 ) {
@@ -72,7 +72,7 @@ pub(super) async fn run_connector<R: Runtime>(
 }
 
 /// Establishes one shared connection and runs it until it closes.
-async fn link<R: Runtime>(runtime: R, me: Identity, wanted: ConnectRequest) {
+async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
     let ConnectRequest {
         node,
         address,

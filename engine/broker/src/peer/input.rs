@@ -18,15 +18,15 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const OWN_BUFFER_BYTES_MIN: usize = 4 << 10;
 
 /// The read half of a connection and its buffer of unconsumed bytes.
-pub(super) struct Input<I> {
-    reader: I,
+pub(super) struct Input {
+    reader: Reader,
     bytes: BytesMut,
     /// The length of the last whole frame: the next one is likely to be as long.
     last_frame_len: usize,
 }
 
-impl<I: Reader> Input<I> {
-    pub(super) fn new(reader: I) -> Self {
+impl Input {
+    pub(super) fn new(reader: Reader) -> Self {
         Self {
             reader,
             bytes: BytesMut::new(),

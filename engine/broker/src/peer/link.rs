@@ -17,15 +17,15 @@ use super::{CloseReason, PeerError};
 ///
 /// Calls and notices start at the other node in the order in which [`Link::call`] and
 /// [`Link::notify`] were called; no future needs to be polled for that.
-pub(crate) struct Link<R: Runtime> {
-    runtime: R,
+pub(crate) struct Link {
+    runtime: Runtime,
     wire: Arc<Wire>,
     ids: AtomicU64,
 }
 
-impl<R: Runtime> Link<R> {
+impl Link {
     /// Takes ownership of an established connection; its tasks run on this core.
-    pub(super) fn new(runtime: &R, address: String, dialed: Dialed<R>) -> Self {
+    pub(super) fn new(runtime: &Runtime, address: String, dialed: Dialed) -> Self {
         let wire = Arc::new(Wire::new(address, false));
         let link = Self {
             runtime: runtime.clone(),
@@ -50,7 +50,7 @@ impl<R: Runtime> Link<R> {
         &self,
         call: Call,
         limit: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
+    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
         let requested = self.send_call(call);
         let runtime = self.runtime.clone();
         async move { requested?.response(&runtime, limit).await }
@@ -65,7 +65,7 @@ impl<R: Runtime> Link<R> {
         call: Call,
         limit: Duration,
         limit_max: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
+    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
         let requested = self.send_call(call);
         let runtime = self.runtime.clone();
         async move { requested?.bulk_response(&runtime, limit, limit_max).await }
@@ -86,7 +86,7 @@ impl<R: Runtime> Link<R> {
 }
 
 #[cfg(test)]
-impl<R: Runtime> Link<R> {
+impl Link {
     /// The error that closed the connection, if any.
     pub(crate) fn error(&self) -> Option<PeerError> {
         self.wire.ended()
@@ -98,14 +98,14 @@ impl<R: Runtime> Link<R> {
     }
 }
 
-impl<R: Runtime> Drop for Link<R> {
+impl Drop for Link {
     fn drop(&mut self) {
         self.wire.end(self.wire.broken(CloseReason::Dropped));
     }
 }
 
 /// Runs the connector's side of a connection: it sends calls and notices, and receives replies.
-pub(super) async fn run_caller<R: Runtime>(wire: &Wire, dialed: Dialed<R>) {
+pub(super) async fn run_caller(wire: &Wire, dialed: Dialed) {
     run(wire, dialed.input, dialed.output, |frame, _| match frame {
         Frame::Reply { id, reply } => {
             wire.complete_call(id, reply);

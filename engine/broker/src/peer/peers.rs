@@ -24,8 +24,8 @@ use super::{CloseReason, Identity, Link, PeerError};
 /// One shared connection per node carries all calls and notices. It is opened on first use and
 /// closed after a minute of inactivity. Bulk data uses a dedicated connection ([`Peers::dial`]), so
 /// that heartbeats do not queue behind it.
-pub struct Peers<R: Runtime> {
-    runtime: R,
+pub struct Peers {
+    runtime: Runtime,
     me: Identity,
     ids: AtomicU64,
     nodes: Mutex<BTreeMap<BrokerId, Node>>,
@@ -69,9 +69,9 @@ impl Node {
     }
 }
 
-impl<R: Runtime> Peers<R> {
+impl Peers {
     /// Creates a pool for `me` with no known addresses. Shared connections run on the calling core.
-    pub(crate) fn new(runtime: R, me: Identity) -> Arc<Self> {
+    pub(crate) fn new(runtime: Runtime, me: Identity) -> Arc<Self> {
         let (wanted, links) = unbounded();
         let home = run_connector(runtime.clone(), me.clone(), links);
         runtime.spawn("peer links", home);
@@ -166,7 +166,7 @@ impl<R: Runtime> Peers<R> {
         to: BrokerId,
         call: Call,
         limit: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<R> {
+    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
         let requested = self.send_call(to, call);
         let runtime = self.runtime.clone();
         async move { requested?.response(&runtime, limit).await }
@@ -229,7 +229,7 @@ impl<R: Runtime> Peers<R> {
     ///
     /// # Errors
     /// [`PeerError::NoAddress`], [`PeerError::Unreachable`], [`PeerError::Rejected`].
-    pub(crate) async fn dial(&self, to: BrokerId, limit: Duration) -> Result<Link<R>, PeerError> {
+    pub(crate) async fn dial(&self, to: BrokerId, limit: Duration) -> Result<Link, PeerError> {
         let (address, dialed) = self.connect(to, limit).await?;
         Ok(Link::new(&self.runtime, address, dialed))
     }
@@ -261,11 +261,7 @@ impl<R: Runtime> Peers<R> {
         }
     }
 
-    async fn connect(
-        &self,
-        to: BrokerId,
-        limit: Duration,
-    ) -> Result<(String, Dialed<R>), PeerError> {
+    async fn connect(&self, to: BrokerId, limit: Duration) -> Result<(String, Dialed), PeerError> {
         let address = self.address(to).ok_or(PeerError::NoAddress(to))?;
         let dialed = dial(&self.runtime, &self.me, &address, Some(to), limit).await;
         if dialed.is_err()
@@ -318,7 +314,7 @@ impl<R: Runtime> Peers<R> {
     }
 }
 
-impl<R: Runtime> Drop for Peers<R> {
+impl Drop for Peers {
     fn drop(&mut self) {
         let nodes = std::mem::take(&mut *self.lock());
         for wire in nodes.into_values().filter_map(|node| node.wire) {

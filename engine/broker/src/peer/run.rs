@@ -8,7 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use highwater_protocol_peer::Frame;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{NetError, Reader, Runtime, Writer};
+use highwater_runtime::{NetError, Runtime, Writer};
 
 use super::CloseReason;
 use super::input::Input;
@@ -20,10 +20,10 @@ const STEP_BYTES: usize = 256 << 10;
 
 /// Sends the queued messages of `wire` and passes each received frame, with its length, to `take`
 /// until the connection closes. `wire` is closed on return.
-pub(super) async fn run<I: Reader, O: Writer>(
+pub(super) async fn run(
     wire: &Wire,
-    mut input: Input<I>,
-    mut output: O,
+    mut input: Input,
+    mut output: Writer,
     take: impl FnMut(Frame, usize) -> Result<(), CloseReason>,
 ) {
     let gone = poll_fn(|cx| wire.poll_closed(cx));
@@ -35,7 +35,7 @@ pub(super) async fn run<I: Reader, O: Writer>(
 
 /// Runs the keepalive check of `wire` every [`TICK`] until it closes. This is a separate task,
 /// because the connection's task wakes often and would reset the timer each time.
-pub(super) fn spawn_keepalive<R: Runtime>(runtime: &R, wire: Arc<Wire>) {
+pub(super) fn spawn_keepalive(runtime: &Runtime, wire: Arc<Wire>) {
     let clock = runtime.clone();
     runtime.spawn("peer pulse", async move {
         loop {
@@ -49,7 +49,7 @@ pub(super) fn spawn_keepalive<R: Runtime>(runtime: &R, wire: Arc<Wire>) {
 
 async fn read(
     wire: &Wire,
-    input: &mut Input<impl Reader>,
+    input: &mut Input,
     mut take: impl FnMut(Frame, usize) -> Result<(), CloseReason>,
 ) -> CloseReason {
     loop {
@@ -69,7 +69,7 @@ async fn read(
     }
 }
 
-async fn write(wire: &Wire, output: &mut impl Writer) -> CloseReason {
+async fn write(wire: &Wire, output: &mut Writer) -> CloseReason {
     loop {
         let parts = wire.next().await;
         if write_steps(wire, output, parts).await.is_err() {
@@ -79,11 +79,7 @@ async fn write(wire: &Wire, output: &mut impl Writer) -> CloseReason {
 }
 
 /// Writes `parts` in steps, to distinguish a slow reader from one that has stopped reading.
-async fn write_steps(
-    wire: &Wire,
-    output: &mut impl Writer,
-    parts: Vec<Bytes>,
-) -> Result<(), NetError> {
+async fn write_steps(wire: &Wire, output: &mut Writer, parts: Vec<Bytes>) -> Result<(), NetError> {
     let (mut step, mut room) = (Vec::with_capacity(parts.len()), STEP_BYTES);
     for mut part in parts {
         while part.len() >= room {

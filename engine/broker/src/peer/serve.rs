@@ -76,10 +76,10 @@ pub(crate) struct Caller {
 
 /// Serves the nodes that connect to `listener`, each in a task on this core, until the listener
 /// closes. Established connections stay open after that.
-pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
-    runtime: R,
+pub(crate) async fn serve<S: Service>(
+    runtime: Runtime,
     me: Identity,
-    mut listener: L,
+    mut listener: Listener,
     service: Arc<S>,
 ) {
     let files = runtime.limits().map_or(u64::MAX, |it| it.open_files_max);
@@ -113,8 +113,8 @@ pub(crate) async fn serve<R: Runtime, L: Listener, S: Service>(
     }
 }
 
-struct Acceptor<R: Runtime, S: Service> {
-    runtime: R,
+struct Acceptor<S: Service> {
+    runtime: Runtime,
     me: Identity,
     service: Arc<S>,
     /// Limits the log events about rejected connections.
@@ -124,7 +124,7 @@ struct Acceptor<R: Runtime, S: Service> {
     handshakes_max: u64,
 }
 
-impl<R: Runtime, S: Service> Acceptor<R, S> {
+impl<S: Service> Acceptor<S> {
     /// Registers a pending handshake, and closes the oldest if there are too many: a real node
     /// finishes within milliseconds. The receiver resolves when this connection must close.
     fn queue(&self, number: u64) -> oneshot::Receiver<()> {
@@ -143,12 +143,12 @@ impl<R: Runtime, S: Service> Acceptor<R, S> {
         sent_away
     }
 
-    async fn authenticate<I: Reader, O: Writer>(
+    async fn authenticate(
         &self,
-        mut reader: I,
-        mut output: O,
+        mut reader: Reader,
+        mut output: Writer,
         from: SocketAddr,
-    ) -> Option<(Hello, Input<I>, O)> {
+    ) -> Option<(Hello, Input, Writer)> {
         // The certificate's subject does not matter: the cluster secret identifies a node.
         if let Err(why) = timeout(&self.runtime, HANDSHAKE_LIMIT, reader.handshake()).await? {
             if why != NetError::Closed {
@@ -183,13 +183,7 @@ impl<R: Runtime, S: Service> Acceptor<R, S> {
         }
     }
 
-    async fn serve_connection<I: Reader, O: Writer>(
-        &self,
-        hello: Hello,
-        from: SocketAddr,
-        input: Input<I>,
-        output: O,
-    ) {
+    async fn serve_connection(&self, hello: Hello, from: SocketAddr, input: Input, output: Writer) {
         let caller = Caller {
             node: hello.node,
             incarnation: hello.incarnation,
@@ -226,7 +220,7 @@ impl<R: Runtime, S: Service> Acceptor<R, S> {
 }
 
 /// Polls `task` once inline, and spawns it if it is still pending.
-fn start<R: Runtime>(runtime: &R, task: impl Future<Output = ()> + 'static) {
+fn start(runtime: &Runtime, task: impl Future<Output = ()> + 'static) {
     let mut task = Box::pin(task);
     // A wake-up from this poll is lost, but the spawned task polls again at once.
     let mut cx = Context::from_waker(Waker::noop());

@@ -300,7 +300,7 @@ impl PendingCall {
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(super) async fn response<R: Runtime>(mut self, runtime: &R, limit: Duration) -> CallResult {
+    pub(super) async fn response(mut self, runtime: &Runtime, limit: Duration) -> CallResult {
         match timeout(runtime, limit, &mut self.response).await {
             Some(answer) => answer.expect("a call completes or fails with its connection"),
             None => Err(PeerError::TimedOut {
@@ -318,9 +318,9 @@ impl PendingCall {
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(super) async fn bulk_response<R: Runtime>(
+    pub(super) async fn bulk_response(
         mut self,
-        runtime: &R,
+        runtime: &Runtime,
         limit: Duration,
         limit_max: Duration,
     ) -> CallResult {

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 
 use highwater_metadata::settings::shown_value;
 use highwater_metadata::state::{ConfigChange, MetadataRecord};
-use highwater_runtime::{Runtime, info, warn};
+use highwater_runtime::{info, warn};
 use highwater_sasl::Mechanism;
 use highwater_types::TopicId;
 
 use crate::Broker;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Logs what `record` changes. Called before the change takes effect, while the catalog still
     /// has the name of a deleted topic.
     pub(crate) fn log_change(&self, record: &MetadataRecord) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
 use highwater_types::Endpoint;
 
 use crate::Broker;
@@ -17,7 +17,7 @@ pub(crate) struct MismatchLog {
 
 impl MismatchLog {
     /// Compares the settings of `broker` with the current metadata.
-    pub(crate) fn check<R: Runtime>(&self, broker: &Broker<R>) {
+    pub(crate) fn check(&self, broker: &Broker) {
         let (state, settings) = (broker.metadata.state(), broker.settings());
         let log = |text: String| {
             let mut logged = self.logged.lock().expect("the lock is not poisoned");

@@ -8,12 +8,11 @@ pub(crate) mod topics;
 use std::sync::Arc;
 
 use highwater_metadata::Commit;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::oneshot;
 
 use crate::Broker;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Applies committed metadata changes. Returns when all that were committed before the call
     /// have taken effect.
     ///

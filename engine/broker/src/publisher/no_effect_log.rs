@@ -15,13 +15,13 @@ pub(crate) struct NoEffectLog {
 
 impl NoEffectLog {
     /// Logs the settings without effect in the config file and on the command line.
-    pub(crate) fn log_statics<R: Runtime>(&self, runtime: &R, statics: &StaticSettings) {
+    pub(crate) fn log_statics(&self, runtime: &Runtime, statics: &StaticSettings) {
         let names = statics.values().keys();
         self.log(runtime, "broker", names.flat_map(|name| broker_key(name)));
     }
 
     /// Logs the settings without effect that `record` sets.
-    pub(crate) fn log_record<R: Runtime>(&self, runtime: &R, record: &MetadataRecord) {
+    pub(crate) fn log_record(&self, runtime: &Runtime, record: &MetadataRecord) {
         match record {
             MetadataRecord::TopicCreated { topic } => {
                 let names = topic.configs.keys();
@@ -45,7 +45,7 @@ impl NoEffectLog {
         }
     }
 
-    fn log<R: Runtime>(&self, runtime: &R, level: &str, keys: impl Iterator<Item = &'static Key>) {
+    fn log(&self, runtime: &Runtime, level: &str, keys: impl Iterator<Item = &'static Key>) {
         for key in keys.filter(|key| key.support == Support::NoEffect) {
             if self.is_first(key.name) {
                 let (name, why) = (key.name, key.doc);

@@ -9,8 +9,8 @@ use highwater_metadata::Commit;
 use highwater_metadata::settings::{Compression, Durability, TopicSettings};
 use highwater_metadata::state::{MetadataRecord, PartitionState, Topic};
 use highwater_partition::{Partition, PartitionConfig};
-use highwater_runtime::{DiskError, Runtime, error, warn};
-use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
+use highwater_runtime::{DiskError, error, warn};
+use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition, plant};
 
 use crate::Broker;
 use crate::catalog::{Catalog, HostedPartition, TopicEntry};
@@ -18,7 +18,7 @@ use crate::catalog::{Catalog, HostedPartition, TopicEntry};
 /// Approximate limit on the number of remembered names of deleted topics.
 const DELETED_MAX: usize = 10_000;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Applies `commits` by reconciling each affected topic with the current metadata.
     ///
     /// Topics that change together share their disk waits. New partitions are durable when this
@@ -82,9 +82,7 @@ impl<R: Runtime> Broker<R> {
             self.broker_configured();
         }
         let (live, gone) = self.split_live_and_deleted(changed.clone());
-        // Planted bug: replicas are matched by topic name, as before KIP-516, so a new topic takes
-        // over the logs of a deleted one that were not removed yet.
-        if self.runtime.planted_bug("bug.recreated-topic-keeps-log") {
+        plant!(RecreatedTopicKeepsLog => let gone = {
             self.change_catalog(|catalog| {
                 for topic in &live {
                     let old = catalog.named(&topic.name).map(|old| old.id);
@@ -94,9 +92,9 @@ impl<R: Runtime> Broker<R> {
                     }
                 }
             });
-        } else {
-            self.delete_topics(gone).await;
-        }
+            Default::default()
+        });
+        self.delete_topics(gone).await;
         self.reconcile_topics(live).await;
         self.start_fetchers();
         self.reapply_positions(|topic| brokers_came || changed.contains(&topic));
@@ -194,10 +192,10 @@ impl<R: Runtime> Broker<R> {
     /// Creates this broker's replica of a partition. It is not durable yet.
     async fn create_partition(
         &self,
-        entry: &TopicEntry<R>,
+        entry: &TopicEntry,
         index: usize,
         state: &PartitionState,
-    ) -> HostedPartition<R> {
+    ) -> HostedPartition {
         let config = self.partition_config(&entry.settings);
         let name = partition_name(&entry.name, index);
         match self.create_log(&name, entry.id, config.log.clone()).await {
@@ -323,7 +321,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Applies new topic settings to the open partitions.
-    fn reconfigure(&self, topics: Vec<(Arc<TopicEntry<R>>, TopicSettings)>) {
+    fn reconfigure(&self, topics: Vec<(Arc<TopicEntry>, TopicSettings)>) {
         let mut changed = Vec::new();
         for (entry, settings) in topics {
             // Done for every topic: some broker settings act on partitions without being topic
@@ -385,7 +383,7 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog<R>)) {
+    pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) {
         let mut catalog = self.catalog.lock().expect("the lock is not poisoned");
         let mut changed = Catalog::clone(&catalog);
         change(&mut changed);

@@ -55,11 +55,7 @@ enum Rejection {
 
 impl AddressLimits {
     /// Admits a new connection from `ip`. On `None` the caller closes the connection.
-    pub(crate) fn admit<R: Runtime>(
-        self: &Arc<Self>,
-        broker: &Broker<R>,
-        ip: IpAddr,
-    ) -> Option<Admission> {
+    pub(crate) fn admit(self: &Arc<Self>, broker: &Broker, ip: IpAddr) -> Option<Admission> {
         let (ip, now) = (ip.to_canonical(), broker.runtime().mono());
         let settings = &broker.settings().quotas;
         let rate = broker.metadata().state().quotas().connection_rate(ip);
@@ -132,7 +128,7 @@ impl Table {
 
 impl Admission {
     /// Completes when the connection may be served.
-    pub(crate) async fn wait(&self, runtime: &impl Runtime) {
+    pub(crate) async fn wait(&self, runtime: &Runtime) {
         if !self.delay.is_zero() {
             // Boxed, so that the timer does not add to the size of every connection's task.
             Box::pin(runtime.sleep(self.delay)).await;

@@ -8,6 +8,7 @@ use highwater_metadata::Metadata;
 use highwater_metadata::quotas::{EntityType, QuotaKey, Quotas};
 use highwater_runtime::Runtime;
 use highwater_runtime::metrics::Counter;
+use highwater_types::plant;
 use sha2::{Digest, Sha256};
 
 use super::Rate;
@@ -36,9 +37,9 @@ struct BucketKey {
 
 /// The usage of all clients of one broker, over all protocols. Shared by all cores; a connection
 /// uses it through a [`super::Throttle`].
-pub struct ClientQuotas<R: Runtime> {
-    pub(super) runtime: R,
-    metadata: Metadata<R>,
+pub struct ClientQuotas {
+    pub(super) runtime: Runtime,
+    metadata: Metadata,
     burst: Duration,
     /// The latest [`Metadata::quotas_version`] that is known to have no quotas.
     empty_version: AtomicU64,
@@ -56,9 +57,9 @@ struct Table {
     buckets: Buckets<BucketKey>,
 }
 
-impl<R: Runtime> ClientQuotas<R> {
+impl ClientQuotas {
     /// Enforces the quotas in the metadata of `broker`, and follows their changes.
-    pub fn new(broker: &Broker<R>) -> Arc<Self> {
+    pub fn new(broker: &Broker) -> Arc<Self> {
         Arc::new(Self {
             runtime: broker.runtime().clone(),
             metadata: broker.metadata().clone(),
@@ -112,10 +113,7 @@ impl<R: Runtime> ClientQuotas<R> {
             user: hash_if(EntityType::User, client.user),
             client_id: hash_if(EntityType::ClientId, client.client_id),
         };
-        // Planted bug: each connection starts with a full bucket.
-        if self.runtime.planted_bug("bug.quota-per-connection") {
-            table.buckets = Buckets::default();
-        }
+        plant!(QuotaPerConnection => table.buckets = Buckets::default());
         let rate = Rate::new(value.as_u64(), self.burst);
         Some(table.buckets.get(key, rate, self.runtime.mono()))
     }

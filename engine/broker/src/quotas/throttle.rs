@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use highwater_metadata::quotas::QuotaKey;
-use highwater_runtime::Runtime;
 
 use super::buckets::SharedBucket;
 use super::{ClientQuotas, QuotaClient};
@@ -45,12 +44,7 @@ impl Throttle {
 
     /// Selects the quota `key` of `client` for the following calls. Returns whether there is one.
     #[inline]
-    pub fn bind<R: Runtime>(
-        &mut self,
-        quotas: &ClientQuotas<R>,
-        key: QuotaKey,
-        client: QuotaClient<'_>,
-    ) -> bool {
+    pub fn bind(&mut self, quotas: &ClientQuotas, key: QuotaKey, client: QuotaClient<'_>) -> bool {
         if quotas.version().is_none() {
             self.0 = None;
             return false;
@@ -70,7 +64,7 @@ impl Throttle {
 
     /// How many bytes the connection should transfer next. One batch or message may exceed it.
     /// Returns 0 if the connection must wait for [`Throttle::pause`] first.
-    pub fn allowance<R: Runtime>(&mut self, quotas: &ClientQuotas<R>) -> usize {
+    pub fn allowance(&mut self, quotas: &ClientQuotas) -> usize {
         let Some((bucket, resume_at)) = self.limited(quotas) else {
             return usize::MAX;
         };
@@ -84,7 +78,7 @@ impl Throttle {
 
     /// Records a transfer of `bytes`. Returns the pause that it causes.
     #[inline]
-    pub fn record<R: Runtime>(&mut self, quotas: &ClientQuotas<R>, bytes: usize) -> Duration {
+    pub fn record(&mut self, quotas: &ClientQuotas, bytes: usize) -> Duration {
         let Some((bucket, resume_at)) = self.limited(quotas).filter(|_| bytes > 0) else {
             return Duration::ZERO;
         };
@@ -103,7 +97,7 @@ impl Throttle {
 
     /// What is left of the connection's pause; zero if it is not paused.
     #[inline]
-    pub fn pause<R: Runtime>(&mut self, quotas: &ClientQuotas<R>) -> Duration {
+    pub fn pause(&mut self, quotas: &ClientQuotas) -> Duration {
         let Some((bucket, Some(resume_at))) = self.limited(quotas) else {
             return Duration::ZERO;
         };
@@ -114,10 +108,7 @@ impl Throttle {
 
     /// The bucket by the current quotas, and the end of the pause.
     #[inline]
-    fn limited<R: Runtime>(
-        &mut self,
-        quotas: &ClientQuotas<R>,
-    ) -> Option<(&SharedBucket, &mut Option<Duration>)> {
+    fn limited(&mut self, quotas: &ClientQuotas) -> Option<(&SharedBucket, &mut Option<Duration>)> {
         let binding = self.0.as_deref_mut()?;
         let version = quotas.version()?;
         if binding.version != version {

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use highwater_metadata::state::Loss;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
-use highwater_runtime::{Runtime, error};
-use highwater_types::TopicId;
+use highwater_runtime::error;
+use highwater_types::{TopicId, plant};
 
 use crate::Broker;
 use crate::controller::commit_rejection;
@@ -27,11 +27,13 @@ const ATTEMPTS_MAX: u32 = 100;
 /// Delay before retrying a log that could not be read.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Reports logs that lost their head, may have lost other records, or cannot be read. Returns
     /// once the controller has committed the report, or the report was abandoned.
     pub(crate) async fn report_data_loss(self: &Arc<Self>, report: &StartReport) {
-        if self.cluster.is_single_node() || self.runtime.planted_bug("bug.lost-head-unreported") {
+        let has_peers = !self.cluster.is_single_node();
+        plant!(LostHeadUnreported => let has_peers = false);
+        if !has_peers {
             // If the file cannot be removed, the next startup removes it.
             let _ = self.data_dir.clear_possible_losses().await;
             return;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use highwater_metadata::state::LeaderlessPartitions;
 use highwater_protocol_peer::{Call, Reply};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{LogLimiter, Runtime, info, warn};
+use highwater_runtime::{LogLimiter, info, warn};
 use highwater_types::LogEndReport;
 
 use crate::Broker;
@@ -40,7 +40,7 @@ pub(crate) struct UncleanRecovery {
 impl UncleanRecovery {
     /// Runs until the broker stops. Start it after data loss was reported: a replica that is about
     /// to leave the ISR and ELR must not take part in a comparison.
-    pub(crate) async fn run<R: Runtime>(mut self, broker: Arc<Broker<R>>) {
+    pub(crate) async fn run(mut self, broker: Arc<Broker>) {
         while !broker.is_stopping() {
             self.log_wait(&broker);
             if report_log_ends(&broker).await {
@@ -51,7 +51,7 @@ impl UncleanRecovery {
         }
     }
 
-    fn log_wait<R: Runtime>(&mut self, broker: &Broker<R>) {
+    fn log_wait(&mut self, broker: &Broker) {
         let (runtime, now) = (&broker.runtime, broker.runtime.mono());
         let waiting = LeaderlessPartitions::of(&broker.metadata.state());
         if waiting != self.waiting {
@@ -71,7 +71,7 @@ impl UncleanRecovery {
 
 /// Sends the log end offsets that the controller needs from `broker`. Returns whether there were
 /// any; the metadata shows whether they arrived.
-pub(crate) async fn report_log_ends<R: Runtime>(broker: &Arc<Broker<R>>) -> bool {
+pub(crate) async fn report_log_ends(broker: &Arc<Broker>) -> bool {
     let reports = due_reports(broker);
     if reports.is_empty() {
         return false;
@@ -83,7 +83,7 @@ pub(crate) async fn report_log_ends<R: Runtime>(broker: &Arc<Broker<R>>) -> bool
     true
 }
 
-fn due_reports<R: Runtime>(broker: &Broker<R>) -> Vec<LogEndReport> {
+fn due_reports(broker: &Broker) -> Vec<LogEndReport> {
     let (state, catalog) = (broker.metadata.state(), broker.catalog());
     let mut reports = Vec::new();
     for topic in state.topics() {
@@ -105,8 +105,8 @@ fn due_reports<R: Runtime>(broker: &Broker<R>) -> Vec<LogEndReport> {
 }
 
 /// Handles [`Call::LogEndOffsets`] on the controller.
-pub(crate) async fn handle_log_ends<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) async fn handle_log_ends(
+    broker: &Broker,
     from: &Caller,
     reports: &[LogEndReport],
 ) -> Reply {

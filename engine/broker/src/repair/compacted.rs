@@ -10,7 +10,6 @@ use std::sync::Arc;
 use highwater_log::CleanError;
 use highwater_partition::{Partition, PartitionKey};
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_types::{Offset, SegmentNo};
 
 use super::{CHUNK_TIMEOUT, CopyError, RECORDS_BYTES};
@@ -18,9 +17,9 @@ use crate::Broker;
 use crate::peer::Link;
 
 /// Replaces segment `no` with the batches that the replica at `link` has at its offsets.
-pub(super) async fn copy_segment<R: Runtime>(
-    link: &Link<R>,
-    partition: &Arc<Partition<R>>,
+pub(super) async fn copy_segment(
+    link: &Link,
+    partition: &Arc<Partition>,
     no: SegmentNo,
 ) -> Result<(), CopyError> {
     let (start, end) = partition.sealed_range(no).ok_or(CleanError::Changed)?;
@@ -57,7 +56,7 @@ pub(super) async fn copy_segment<R: Runtime>(
             sources.push(compaction);
         }
     }
-    let new = writer.finish(true).await?;
+    let new = writer.finish().await?;
     match partition.finish_compacted_repair(new, &sources).await? {
         true => Ok(()),
         false => Err(CopyError::OtherCompaction),
@@ -65,8 +64,8 @@ pub(super) async fn copy_segment<R: Runtime>(
 }
 
 /// Handles [`Call::CompactedRecords`].
-pub(crate) fn handle_fetch<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn handle_fetch(
+    broker: &Broker,
     key: PartitionKey,
     from: Offset,
     resolve_below: Offset,

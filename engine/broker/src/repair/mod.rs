@@ -28,7 +28,7 @@ use highwater_log::{CleanError, Corruption, CorruptionKind, Log, ReplaceError, S
 use highwater_partition::{Partition, PartitionKey};
 use highwater_protocol_peer::{Call, PeerRejection, Reply, SegmentFetch};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{DiskError, Runtime, error, warn};
+use highwater_runtime::{DiskError, error, warn};
 use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo};
 
 use crate::Broker;
@@ -88,7 +88,7 @@ pub(crate) enum CopyError {
     Replace(#[from] ReplaceError),
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Verifies suspected segments and repairs the corrupt ones, until the broker stops.
     pub(crate) async fn repair(self: Arc<Self>) {
         let ready_set = Arc::clone(&self.cluster.corruption);
@@ -193,11 +193,7 @@ impl<R: Runtime> Broker<R> {
     }
 
     /// Verifies a segment and replaces it if it is corrupt. Returns whether it is intact now.
-    async fn repair_segment(
-        self: &Arc<Self>,
-        partition: &Arc<Partition<R>>,
-        no: SegmentNo,
-    ) -> bool {
+    async fn repair_segment(self: &Arc<Self>, partition: &Arc<Partition>, no: SegmentNo) -> bool {
         let mut found = self.verify_segment(partition, no, Duration::ZERO).await;
         if let Some(Err(corruption)) = &found
             && matches!(corruption.reason, CorruptionKind::Disk(_))
@@ -278,7 +274,7 @@ impl<R: Runtime> Broker<R> {
 
     fn log_unrepaired(
         &self,
-        partition: &Partition<R>,
+        partition: &Partition,
         no: SegmentNo,
         corruption: &Corruption,
         why: &str,
@@ -326,7 +322,7 @@ impl<R: Runtime> Broker<R> {
     /// complete, has the expected checksum, and is durable.
     async fn copy_segment(
         self: &Arc<Self>,
-        partition: &Arc<Partition<R>>,
+        partition: &Arc<Partition>,
         no: SegmentNo,
         record: Option<SealedSegment>,
         (replica, front): (BrokerId, DeletedPrefix),
@@ -353,7 +349,7 @@ impl<R: Runtime> Broker<R> {
     /// Like [`Broker::copy_segment`], if both replicas have all batches as they were appended.
     async fn copy_original(
         self: &Arc<Self>,
-        source: &Source<'_, R>,
+        source: &Source<'_>,
         no: SegmentNo,
         record: Option<SealedSegment>,
     ) -> Result<(), CopyError> {
@@ -398,7 +394,7 @@ impl<R: Runtime> Broker<R> {
     /// checksum in the metadata. A leader then reports the new checksum.
     async fn rebuild_with_new_checksum(
         self: &Arc<Self>,
-        source: &Source<'_, R>,
+        source: &Source<'_>,
         no: SegmentNo,
         is_on_record: bool,
     ) -> Result<(), CopyError> {
@@ -466,7 +462,7 @@ impl<R: Runtime> Broker<R> {
 }
 
 /// The reply that redirects a caller to [`Call::CompactedRecords`], if `log` holds compacted batches.
-fn compacted_reply<R: Runtime>(log: &Log<R>) -> Option<Reply> {
+fn compacted_reply(log: &Log) -> Option<Reply> {
     let (compaction, bytes) = (log.compaction(), Bytes::new());
     compaction
         .basis
@@ -474,11 +470,11 @@ fn compacted_reply<R: Runtime>(log: &Log<R>) -> Option<Reply> {
 }
 
 /// Builds a replacement for the segment described by `record` from another replica's segment file.
-async fn download_segment<R: Runtime>(
-    link: &Link<R>,
-    partition: &Partition<R>,
+async fn download_segment(
+    link: &Link,
+    partition: &Partition,
     record: SealedSegment,
-) -> Result<SyncedReplacement<R::Disk>, CopyError> {
+) -> Result<SyncedReplacement, CopyError> {
     let mut new = partition.replacement(record)?;
     while !new.is_complete() {
         let place = (record.no, record.start, record.end);
@@ -488,9 +484,9 @@ async fn download_segment<R: Runtime>(
 }
 
 /// Fetches the next chunk of another replica's segment file, starting at byte `at`.
-async fn fetch_chunk<R: Runtime>(
-    link: &Link<R>,
-    partition: &Partition<R>,
+async fn fetch_chunk(
+    link: &Link,
+    partition: &Partition,
     (no, start, end): (SegmentNo, Offset, Offset),
     at: u64,
 ) -> Result<Bytes, CopyError> {
@@ -508,7 +504,7 @@ async fn fetch_chunk<R: Runtime>(
 
 /// Whether the creation time of segment `no` is unknown because its header was unreadable at
 /// startup.
-fn lacks_creation_time<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
+fn lacks_creation_time(partition: &Partition, no: SegmentNo) -> bool {
     partition.with_log(|log| {
         log.segments()
             .any(|one| one.no == no && one.created_ms == 0)
@@ -516,16 +512,13 @@ fn lacks_creation_time<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> b
 }
 
 /// Whether this broker leads the partition and the log start offset lies inside segment `no`.
-fn is_prefix_deleted<R: Runtime>(partition: &Partition<R>, no: SegmentNo) -> bool {
+fn is_prefix_deleted(partition: &Partition, no: SegmentNo) -> bool {
     let start = partition.offsets().start;
     let range = partition.sealed_range(no);
     partition.is_leader() && range.is_some_and(|(from, end)| from < start && start < end)
 }
 
-pub(crate) async fn request_chunk<R: Runtime>(
-    link: &Link<R>,
-    call: Call,
-) -> Result<Bytes, CopyError> {
+pub(crate) async fn request_chunk(link: &Link, call: Call) -> Result<Bytes, CopyError> {
     match link.call(call, CHUNK_TIMEOUT).await? {
         Reply::Chunk(bytes) if !bytes.is_empty() => Ok(bytes),
         Reply::Rejected(PeerRejection::Unavailable(why)) => Err(CopyError::Rejected(why)),
@@ -534,7 +527,7 @@ pub(crate) async fn request_chunk<R: Runtime>(
     }
 }
 
-fn report<R: Runtime>(partition: &Partition<R>, sealed: SealedSegment) -> SealedReport {
+fn report(partition: &Partition, sealed: SealedSegment) -> SealedReport {
     let (topic, number) = partition.key();
     SealedReport {
         topic,

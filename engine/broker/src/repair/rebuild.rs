@@ -19,7 +19,6 @@ use highwater_log::{SegmentDigest, SegmentVerifier, SyncedReplacement};
 use highwater_partition::Partition;
 use highwater_protocol_peer::Call;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, CrcSeed, StagedBatch};
-use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
 
 use crate::peer::Link;
@@ -45,13 +44,13 @@ impl fmt::Display for DeletedPrefix {
 }
 
 /// Another replica, and the local partition that is repaired from it.
-pub(crate) struct Source<'a, R: Runtime> {
-    pub(crate) link: &'a Link<R>,
-    pub(crate) partition: &'a Arc<Partition<R>>,
+pub(crate) struct Source<'a> {
+    pub(crate) link: &'a Link,
+    pub(crate) partition: &'a Arc<Partition>,
     pub(crate) prefix: DeletedPrefix,
 }
 
-impl<R: Runtime> Source<'_, R> {
+impl Source<'_> {
     /// Computes the size and checksum that segment `no` will have when rebuilt from this source. A
     /// replacement file needs both before its first byte is written.
     pub(crate) async fn compute_checksum(&self, no: SegmentNo) -> Result<SealedSegment, CopyError> {
@@ -76,7 +75,7 @@ impl<R: Runtime> Source<'_, R> {
     pub(crate) async fn rebuild(
         &self,
         wanted: SealedSegment,
-    ) -> Result<SyncedReplacement<R::Disk>, CopyError> {
+    ) -> Result<SyncedReplacement, CopyError> {
         let header = self.header(wanted.no, wanted.end)?;
         let mut new = self.partition.replacement(wanted)?;
         new.add(&header)?;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use highwater_partition::{Partition, UnreportedSegments};
 use highwater_protocol_peer::{Call, PeerRejection, Reply, SealedSegment};
-use highwater_runtime::Runtime;
 use highwater_types::{SealedReport, SegmentNo};
 
 use crate::Broker;
@@ -24,7 +23,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// The maximum number of partitions in one request.
 const REPORTS_MAX: usize = 2_000;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Reports sealed and deleted segments until the broker stops. A lost report is repeated,
     /// because the metadata still lacks it.
     pub(crate) async fn report_sealed_segments(self: Arc<Self>) {
@@ -46,9 +45,9 @@ impl<R: Runtime> Broker<R> {
         }
     }
 
-    fn unrecorded(&self) -> Vec<(Arc<Partition<R>>, UnreportedSegments)> {
+    fn unrecorded(&self) -> Vec<(Arc<Partition>, UnreportedSegments)> {
         let (state, catalog) = (self.metadata.state(), self.catalog());
-        let update = |partition: &Arc<Partition<R>>| {
+        let update = |partition: &Arc<Partition>| {
             let (topic, number) = partition.key();
             let update = partition.unreported_segments(state.sealed(topic, number))?;
             Some((Arc::clone(partition), update))
@@ -69,7 +68,7 @@ impl<R: Runtime> Broker<R> {
     /// queued for repair. Returns `None` if that leaves no new segment to report.
     async fn build_sealed_report(
         &self,
-        partition: &Partition<R>,
+        partition: &Partition,
         update: &UnreportedSegments,
     ) -> Option<SealedReport> {
         let mut segments = Vec::with_capacity(update.segments.len());
@@ -89,11 +88,7 @@ impl<R: Runtime> Broker<R> {
         })
     }
 
-    async fn sealed_segment(
-        &self,
-        partition: &Partition<R>,
-        no: SegmentNo,
-    ) -> Option<SealedSegment> {
+    async fn sealed_segment(&self, partition: &Partition, no: SegmentNo) -> Option<SealedSegment> {
         if self.is_awaiting_repair(partition.key(), no) {
             return None;
         }

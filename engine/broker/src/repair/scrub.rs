@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use highwater_log::{Corruption, CorruptionKind, SegmentDigest};
 use highwater_partition::Partition;
-use highwater_runtime::Runtime;
 use highwater_types::{Position, SealedSegment, SegmentNo};
 
 use crate::Broker;
@@ -20,7 +19,7 @@ const FIRST_AFTER: Duration = Duration::from_secs(60);
 /// Pause after each MiB, which leaves disk bandwidth to clients.
 const PACE: Duration = Duration::from_millis(50);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Reads all sealed segments once every `log.scrub.interval.seconds`, until the broker stops.
     /// Corrupt ones are passed to [`Broker::repair`].
     pub(crate) async fn scrub(self: Arc<Self>) {
@@ -73,7 +72,7 @@ impl<R: Runtime> Broker<R> {
     /// MiB. Returns `None` if the segment no longer exists.
     pub(crate) async fn verify_segment(
         &self,
-        partition: &Partition<R>,
+        partition: &Partition,
         no: SegmentNo,
         pace: Duration,
     ) -> Option<Result<SegmentDigest, Corruption>> {
@@ -107,7 +106,7 @@ impl<R: Runtime> Broker<R> {
     /// only its frame checksums can then reveal corruption.
     pub(crate) fn recorded_segment(
         &self,
-        partition: &Partition<R>,
+        partition: &Partition,
         no: SegmentNo,
     ) -> Option<SealedSegment> {
         let (start, end) = partition.sealed_range(no)?;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use highwater_partition::{AlterIsrOutcome, Partition, PartitionKey, Status};
 use highwater_protocol_peer::{AlterIsrErrorCode, Call, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_types::{BrokerId, IsrChange};
+use highwater_types::{BrokerId, IsrChange, plant};
 
 use crate::Broker;
 use crate::catalog::{HostedPartition, TopicEntry};
@@ -26,7 +25,7 @@ const FULL_PAUSE: Duration = Duration::from_secs(10);
 /// The maximum number of ISR changes in one request.
 const CHANGES_MAX: usize = 10_000;
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Sends proposed ISR changes to the controller until the broker stops: immediately when a
     /// follower has caught up, otherwise every [`INTERVAL`].
     pub(crate) async fn run_alter_isr(self: Arc<Self>) {
@@ -45,7 +44,7 @@ impl<R: Runtime> Broker<R> {
                 let broker = state.broker(id);
                 broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
             };
-            let proposal_of = |partition: &Arc<Partition<R>>| {
+            let proposal_of = |partition: &Arc<Partition>| {
                 let change = partition.next_isr_change(stays)?;
                 Some((Arc::clone(partition), change))
             };
@@ -87,7 +86,7 @@ impl<R: Runtime> Broker<R> {
         let catalog = self.catalog();
         let end = self.metadata.producer_ids_end();
         let newest =
-            |partition: &Arc<Partition<R>>| partition.with_log(|log| log.newest_producer(end));
+            |partition: &Arc<Partition>| partition.with_log(|log| log.newest_producer(end));
         if let Some(newest) = catalog.partitions().filter_map(newest).max() {
             // If this commit fails, the disk accepts no records either.
             let _ = self.metadata.skip_producer_ids(newest).await;
@@ -136,9 +135,9 @@ impl<R: Runtime> Broker<R> {
             |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
         let catalog = self.catalog();
         let lacks_any =
-            |entry: &&Arc<TopicEntry<R>>| entry.partitions.iter().any(HostedPartition::is_offline);
+            |entry: &&Arc<TopicEntry>| entry.partitions.iter().any(HostedPartition::is_offline);
         // A partition that resigned on its own may have lost records with its disk.
-        let is_complete = |place: &HostedPartition<R>| {
+        let is_complete = |place: &HostedPartition| {
             let here = place.online();
             here.is_some_and(|one| one.is_leader() && one.status() == Status::Online)
         };
@@ -213,17 +212,15 @@ impl<R: Runtime> Broker<R> {
         Some(responses)
     }
 
-    async fn submit_isr_changes(self: &Arc<Self>, proposals: Vec<(Arc<Partition<R>>, IsrChange)>) {
-        let mut changes: Vec<IsrChange> =
-            proposals.iter().map(|(_, change)| change.clone()).collect();
-        if self.runtime.planted_bug("bug.incarnation-read-late") {
-            // Planted bug: sends each member's current incarnation, not the one in which it caught
-            // up (KAFKA-15221).
-            let state = self.metadata.state();
+    async fn submit_isr_changes(self: &Arc<Self>, proposals: Vec<(Arc<Partition>, IsrChange)>) {
+        let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
+        plant!(IncarnationReadLate => let changes = {
+            let (state, mut changes) = (self.metadata.state(), changes);
             for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
                 *start = state.broker(*id).map_or(*start, |now| now.incarnation);
             }
-        }
+            changes
+        });
         let Some(responses) = self.send_alter_isr(changes).await else {
             self.runtime.mark("isr.no-response");
             for (partition, change) in proposals {

@@ -22,8 +22,8 @@ const ZSTD: BlockCodec = BlockCodec::Zstd { level: 1 };
 
 /// Compresses the records in `responses` as `setting` asks. Corrupt batches are sent as they are,
 /// and the follower rejects them.
-pub(super) async fn compress<R: Runtime>(
-    runtime: &R,
+pub(super) async fn compress(
+    runtime: &Runtime,
     setting: Compression,
     mut responses: Vec<PartitionFetchResponse>,
 ) -> Vec<PartitionFetchResponse> {
@@ -53,8 +53,8 @@ pub(super) async fn compress<R: Runtime>(
 }
 
 /// Undoes [`compress`]. A corrupt block becomes `Unavailable`, so the follower fetches again.
-pub(super) async fn decompress<R: Runtime>(
-    runtime: &R,
+pub(super) async fn decompress(
+    runtime: &Runtime,
     mut responses: Vec<PartitionFetchResponse>,
 ) -> Vec<PartitionFetchResponse> {
     let blocks = responses.iter().filter(|one| one.is_compressed);

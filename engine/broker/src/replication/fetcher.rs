@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_peer::{Call, Notice, PartitionFetchResponse, ReplicaFetch, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::{BrokerId, FetchResult, ReplicaPosition};
 
@@ -42,7 +41,7 @@ const DIAL_LIMIT: Duration = Duration::from_secs(1);
 /// long.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's
     /// [`ReadySet`] to the partitions that follow that leader.
     pub(crate) fn start_fetchers(self: &Arc<Self>) {
@@ -106,7 +105,7 @@ impl<R: Runtime> Broker<R> {
     async fn fetch_over(
         self: &Arc<Self>,
         leader: BrokerId,
-        link: &Link<R>,
+        link: &Link,
         ready_set: &Arc<ReadySet>,
         bytes_max: &mut u32,
     ) {

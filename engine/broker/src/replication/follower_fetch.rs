@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{FetchResult, ReplicaPosition, TopicId};
 
@@ -77,7 +76,7 @@ fn round_robin(rung: &BTreeSet<PartitionKey>, last: Option<PartitionKey>) -> Vec
     [first, second].concat()
 }
 
-impl<R: Runtime> Broker<R> {
+impl Broker {
     fn follower_session(&self, from: &Caller) -> Arc<FollowerSession> {
         let mut supplies = self
             .cluster

@@ -11,7 +11,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use highwater_partition::{PartitionKey, ReadySet};
-use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 
 use crate::quotas::{Rate, TokenBucket};
@@ -76,8 +75,8 @@ pub(super) struct Throttled {
 impl Throttled {
     /// Returns `None` if neither applies: the replicas are not listed, or the high watermark waits
     /// for `follower`.
-    pub(super) fn on_leader<R: Runtime>(
-        catalog: &Catalog<R>,
+    pub(super) fn on_leader(
+        catalog: &Catalog,
         key: PartitionKey,
         [leader, follower]: [BrokerId; 2],
     ) -> Option<Self> {
@@ -95,11 +94,7 @@ impl Throttled {
 }
 
 /// Whether the records that `broker` has fetched for a partition count against its follower rate.
-pub(super) fn is_throttled_follower<R: Runtime>(
-    broker: &Broker<R>,
-    catalog: &Catalog<R>,
-    key: PartitionKey,
-) -> bool {
+pub(super) fn is_throttled_follower(broker: &Broker, catalog: &Catalog, key: PartitionKey) -> bool {
     let (me, topic) = (broker.metadata.broker(), catalog.with_id(key.0));
     topic.is_some_and(|topic| topic.settings.throttled_followers.contains(key.1, me))
         && (broker.metadata.state().partition_by_id(key))

@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Protocol;
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
 use highwater_sasl::{
     ClientFirst, Credential, Mechanism, SaslError, ScramHash, ScramServer, TokenError,
     bearer_token, plain_login,
 };
+use highwater_types::plant;
 
 use super::{LOG_PAUSE, Security, logged};
 
@@ -76,7 +77,7 @@ pub struct LoginFailed {
 /// The user, the lifetime of its credential, and the server's last message.
 type Proven = (String, Option<u64>, Vec<u8>);
 
-impl<R: Runtime> Security<R> {
+impl Security {
     /// Handles the client's next message. The caller bounds its size, and the time of the login.
     ///
     /// # Errors
@@ -194,14 +195,11 @@ impl<R: Runtime> Security<R> {
         let stored = self.users().credential(&first.user, hash).cloned();
         let credential = stored.unwrap_or_else(|| self.unknown_user(hash, &first.user));
         let words = [(); 3].map(|()| self.runtime.draw("scram-nonce").to_le_bytes());
-        let mut random = words
+        let random = words
             .as_flattened()
             .try_into()
             .expect("3 words have 24 bytes");
-        // Planted bug: a constant nonce lets a recorded exchange be replayed.
-        if self.runtime.planted_bug("bug.scram-nonce-repeats") {
-            random = [0; 24];
-        }
+        plant!(ScramNonceRepeats => let random = [0; 24]);
         let (server, challenge) = first.challenge(credential, random);
         login.user.clone_from(&first.user);
         login.scram = Some(Box::new(server));

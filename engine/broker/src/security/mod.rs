@@ -18,6 +18,7 @@ use highwater_metadata::{Metadata, Users};
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{LogLimiter, Runtime, info};
 use highwater_sasl::{Jwks, JwksError};
+use highwater_types::plant;
 
 use crate::Broker;
 pub use counters::SecurityCounters;
@@ -30,9 +31,9 @@ const LOG_PAUSE: Duration = Duration::from_millis(100);
 const LOGGED_BYTES_MAX: usize = 256;
 
 /// Checks logins and ACLs. Shared by all front ends and cores.
-pub struct Security<R: Runtime> {
-    runtime: R,
-    metadata: Metadata<R>,
+pub struct Security {
+    runtime: Runtime,
+    metadata: Metadata,
     settings: SecuritySettings,
     jwks: Mutex<Arc<Jwks>>,
     has_unknown_key: AtomicBool,
@@ -44,9 +45,9 @@ pub struct Security<R: Runtime> {
     counters: SecurityCounters,
 }
 
-impl<R: Runtime> Security<R> {
+impl Security {
     /// Uses the settings, users and ACLs of `broker`.
-    pub fn new(broker: &Broker<R>) -> Arc<Self> {
+    pub fn new(broker: &Broker) -> Arc<Self> {
         Arc::new(Self {
             runtime: broker.runtime().clone(),
             metadata: broker.metadata().clone(),
@@ -73,9 +74,8 @@ impl<R: Runtime> Security<R> {
     /// A snapshot of the users who can log in with a password.
     pub fn users(&self) -> Arc<Users> {
         let state = self.metadata.state();
-        // Planted bug: `sasl.initial.users` takes precedence over the metadata.
-        let is_ignored = self.runtime.planted_bug("bug.initial-users-kept");
-        let stored = state.users().filter(|_| !is_ignored);
+        let stored = state.users();
+        plant!(InitialUsersKept => let stored = None);
         Arc::clone(stored.unwrap_or(&self.settings.initial_users))
     }
 

@@ -43,8 +43,6 @@ pub struct Config {
     pub new_member_join_timeout_ms: u64,
     /// The settings of groups that use the consumer protocol.
     pub consumer: ConsumerConfig,
-    /// All false, except in the simulator.
-    pub planted_bugs: PlantedBugs,
 }
 
 /// The settings of groups that use the consumer protocol (KIP-848).
@@ -90,23 +88,6 @@ impl Default for ConsumerConfig {
     }
 }
 
-/// Defects that the simulator enables to test its checkers (`docs/planted-bugs.md`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PlantedBugs {
-    /// Offsets expire by the wall clock.
-    pub expires_by_wall_clock: bool,
-    /// A heartbeat does not restart the session timeout.
-    pub heartbeat_keeps_deadline: bool,
-    /// The new member id of a restarted static member is not written to the log (KAFKA-10284).
-    pub replacement_unwritten: bool,
-    /// A partition is free for its next owner as soon as its owner is asked to revoke it.
-    pub assigns_before_revoked: bool,
-    /// A ConsumerGroupHeartbeat response is sent before the member's record is durable.
-    pub responds_before_durable: bool,
-    /// A member of a consumer group may commit any partition with an old member epoch.
-    pub stale_epoch_commits: bool,
-}
-
 impl Default for Config {
     /// Kafka's defaults, plus our own limits where Kafka has none.
     fn default() -> Self {
@@ -127,7 +108,6 @@ impl Default for Config {
             retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
             consumer: ConsumerConfig::default(),
-            planted_bugs: PlantedBugs::default(),
         }
     }
 }

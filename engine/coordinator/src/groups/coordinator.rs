@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_types::{EndTransaction, ProducerId};
+use highwater_types::{EndTransaction, ProducerId, plant};
 
 use crate::clock::CoordinatorClock;
 use crate::groups::group::Group;
@@ -151,10 +151,8 @@ impl Coordinator {
         now: Now,
         effects: &'a mut Vec<Effect>,
     ) -> (&'a mut BTreeMap<Arc<str>, Group>, Step<'a>) {
-        let time_ms = match self.config.planted_bugs.expires_by_wall_clock {
-            true => now.wall_ms,
-            false => self.clock.timestamp(now),
-        };
+        let time_ms = self.clock.timestamp(now);
+        plant!(OffsetsExpireByWallClock => let time_ms = now.wall_ms);
         let Self {
             config,
             groups,

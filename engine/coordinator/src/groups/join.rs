@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_types::plant;
 
 use super::RebalanceReason;
 use crate::groups::group::{Group, GroupState, JoinWait};
@@ -182,9 +183,7 @@ impl Group {
             answer.leader = old_leader;
             answer.members.clear();
         }
-        if step.config.planted_bugs.replacement_unwritten {
-            return step.respond(token, Response::Join(answer));
-        }
+        plant!(StaticRejoinUnwritten => return step.respond(token, Response::Join(answer)));
         let value = self.value(|member| member.assignment.clone());
         let record = value.record(&self.id);
         self.appends += 1;

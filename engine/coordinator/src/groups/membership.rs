@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_types::plant;
 
 use super::RebalanceReason;
 use crate::groups::group::{Group, GroupState};
@@ -158,9 +159,8 @@ impl Group {
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        if !step.config.planted_bugs.heartbeat_keeps_deadline {
-            self.renew_session(step, &id);
-        }
+        plant!(HeartbeatKeepsDeadline => if self.state == GroupState::Stable { return Ok(()) });
+        self.renew_session(step, &id);
         match self.state {
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             GroupState::CompletingRebalance | GroupState::Stable => Ok(()),

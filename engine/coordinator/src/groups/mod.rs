@@ -27,7 +27,7 @@ mod subscription;
 mod tests;
 mod timers;
 
-pub use config::{Config, ConsumerConfig, MigrationPolicy, PlantedBugs};
+pub use config::{Config, ConsumerConfig, MigrationPolicy};
 pub use consumer::{
     Assignment, Assignor, ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse,
     DescribedConsumer, GroupSettings, Metadata, MetadataHandle, Subscriber,

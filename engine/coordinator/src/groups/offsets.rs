@@ -73,7 +73,7 @@ impl Group {
 
     fn may_commit(&mut self, step: &mut Step<'_>, commit: &Commit) -> Result<(), GroupError> {
         if let Some(consumer) = &self.consumer {
-            return consumer.validate_commit(commit, &step.config.planted_bugs);
+            return consumer.validate_commit(commit);
         }
         if self.state == GroupState::Empty && commit.generation < 0 {
             return Ok(());

@@ -14,7 +14,7 @@ use super::journal::{Effects, Journal};
 use super::record::Key;
 use super::table::{Session, SessionTable, deadline_ms};
 use super::wills::{Waiter, Wills};
-use super::{Call, Config, Event, INTERNAL_KEY_PREFIX, SessionLoader};
+use super::{Call, Event, INTERNAL_KEY_PREFIX, SessionLoader};
 use crate::clock::CoordinatorClock;
 use crate::machine::{Effect, Machine, Now, Signal, Token};
 
@@ -31,7 +31,7 @@ pub struct SessionCoordinator {
 }
 
 impl Machine for SessionCoordinator {
-    type Config = Config;
+    type Config = ();
     type Event = Event;
     type Response = SessionResponse;
     type Call = Call;
@@ -88,7 +88,7 @@ impl Machine for SessionCoordinator {
             .min()
     }
 
-    fn configure(&mut self, _: Config) {}
+    fn configure(&mut self, (): ()) {}
 }
 
 impl SessionCoordinator {

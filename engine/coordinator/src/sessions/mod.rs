@@ -31,13 +31,6 @@ use crate::machine::{Signal, Token};
 /// subscription stores its state as a session with such a key.
 pub const INTERNAL_KEY_PREFIX: char = '\0';
 
-/// The configuration of the coordinator.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Config {
-    /// Planted bug: a new coordinator measures the time since a disconnect by its wall clock.
-    pub resumes_by_wall_clock: bool,
-}
-
 /// The input of the coordinator.
 #[derive(Debug)]
 pub enum Event {

@@ -18,11 +18,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::{BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId};
+use highwater_types::{
+    BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId, plant,
+};
 
 use super::table::Session;
 use super::wills::{Round, Wills};
-use super::{Config, SessionCoordinator, Target};
+use super::{SessionCoordinator, Target};
 use crate::clock::CoordinatorClock;
 use crate::coding::{Input, put_bytes, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
@@ -207,18 +209,18 @@ impl Loader<SessionCoordinator> for SessionLoader {
         input.end()
     }
 
-    fn finish(mut self, config: Config, now: Now) -> SessionCoordinator {
+    fn finish(mut self, (): (), now: Now) -> SessionCoordinator {
         for (client_id, subscriptions) in self.subscriptions {
             if let Some(session) = self.sessions.get_mut(&client_id) {
                 session.subscriptions = subscriptions;
             }
         }
         let disconnects = self.sessions.values().filter_map(|it| {
-            let elapsed_ms = match config.resumes_by_wall_clock {
-                true => (now.wall_ms - it.disconnected_ms?).max(0).cast_unsigned(),
-                false => 0,
-            };
-            Some(it.timer?.0 + elapsed_ms)
+            plant!(ExpiryByWallClock => {
+                let elapsed_ms = (now.wall_ms - it.disconnected_ms?).max(0);
+                return Some(it.timer?.0 + elapsed_ms.cast_unsigned());
+            });
+            Some(it.timer?.0)
         });
         let time_ms = disconnects.fold(self.checkpoint_ms, u64::max);
         let clock = CoordinatorClock::resume(time_ms, now.mono_ms);

@@ -183,7 +183,7 @@ impl Harness {
             .iter()
             .for_each(|it| loader.record(it, None).expect("it was written"));
         self.started_ms = self.now_ms;
-        self.machine = loader.finish(Config::default(), self.now());
+        self.machine = loader.finish((), self.now());
         self.handle(Signal::Tick.into());
     }
 }

@@ -4,14 +4,13 @@ use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_protocol_peer::{ADMIN_API_KEY, AccessQuery, AdminCall, PeerRejection, Reply};
-use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
 use crate::client::Caller;
 
 /// Returns the response to `frame` if it is one of these requests.
-pub(crate) async fn handle<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn handle(
+    frontend: &KafkaFrontend,
     caller: &Caller,
     frame: &Bytes,
 ) -> Option<Vec<Bytes>> {
@@ -33,11 +32,7 @@ pub(crate) async fn handle<R: Runtime>(
 }
 
 /// The operation on the cluster that `call` needs, if `caller` may not perform it.
-fn missing_right<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
-    caller: &Caller,
-    call: &AdminCall,
-) -> Option<Operation> {
+fn missing_right(frontend: &KafkaFrontend, caller: &Caller, call: &AdminCall) -> Option<Operation> {
     let operation = match call {
         AdminCall::Authorize(query)
             if query.user == caller.identity.user() && query.host.is_none() =>
@@ -55,11 +50,7 @@ fn missing_right<R: Runtime>(
 }
 
 /// Handles [`AdminCall::Authorize`]; `None` if a field is invalid.
-fn decide<R: Runtime>(
-    security: &Security<R>,
-    caller: &Identity,
-    query: &AccessQuery,
-) -> Option<Reply> {
+fn decide(security: &Security, caller: &Identity, query: &AccessQuery) -> Option<Reply> {
     let host = query.host.as_ref().map_or(Ok(caller.host), |it| it.parse());
     let who = security.identity(&query.user, host.ok()?);
     let kind = ResourceType::from_code(query.resource_type.cast_signed())?;

@@ -25,8 +25,9 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Listener, Protocol};
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{NetError, Reader, Runtime, Writer};
+use highwater_runtime::{NetError, Reader, Writer};
 use highwater_sasl::Mechanism;
+use highwater_types::plant;
 
 use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware};
@@ -66,10 +67,10 @@ enum QueuedResponse {
 type Received = (i16, Duration);
 
 /// Serves one connection until either side closes it.
-pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
-    (frontend, counters): (Arc<KafkaFrontend<R>>, Arc<CoreCounters>),
-    reader: I,
-    writer: O,
+pub(crate) async fn serve(
+    (frontend, counters): (Arc<KafkaFrontend>, Arc<CoreCounters>),
+    reader: Reader,
+    writer: Writer,
     accepted: Accepted,
 ) {
     let Accepted {
@@ -108,10 +109,10 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
     connection.run().await;
 }
 
-struct Connection<R: Runtime, I: Reader, O: Writer> {
-    frontend: Arc<KafkaFrontend<R>>,
-    reader: I,
-    writer: O,
+struct Connection {
+    frontend: Arc<KafkaFrontend>,
+    reader: Reader,
+    writer: Writer,
     listener: Arc<Listener>,
     caller: Caller,
     /// The mechanism of the SASL login; `None` on other listeners.
@@ -135,7 +136,7 @@ struct Input {
 /// The connection must be closed, without an error response.
 struct Closed;
 
-impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
+impl Connection {
     async fn run(mut self) {
         let mut steps = 0_u32;
         let is_admitted = !self.listener.security.has_sasl() || self.log_in(None).await.is_ok();
@@ -278,9 +279,8 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
             if has_key(&frame, ApiKey::SaslHandshake) {
                 return self.log_in(Some((mechanism, frame))).await;
             }
-            // Planted bug: the client is trusted to log in again in time.
-            let runtime = self.frontend.broker.runtime();
-            if runtime.mono() >= end && !runtime.planted_bug("bug.login-never-expires") {
+            plant!(LoginNeverExpires => let end = std::time::Duration::MAX);
+            if self.frontend.broker.runtime().mono() >= end {
                 let why = format_args!("its session expired before it logged in again (KIP-368)");
                 self.frontend
                     .security
@@ -391,9 +391,9 @@ impl<R: Runtime, I: Reader, O: Writer> Connection<R, I, O> {
 
 /// Reads until `input` starts with a complete frame, then removes and returns that frame. Cancel
 /// safe: received bytes stay in `input`.
-async fn next_frame<R: Runtime>(
-    broker: &Broker<R>,
-    reader: &mut impl Reader,
+async fn next_frame(
+    broker: &Broker,
+    reader: &mut Reader,
     input: &mut Input,
     idle: Duration,
 ) -> Result<Bytes, Closed> {
@@ -447,7 +447,7 @@ impl Input {
 
     /// Completes when the client closes the connection. Buffers any bytes that arrive meanwhile;
     /// after [`READ_BYTES_MIN`] bytes it stops reading and never completes.
-    async fn wait_for_disconnect(&mut self, reader: &mut impl Reader) {
+    async fn wait_for_disconnect(&mut self, reader: &mut Reader) {
         while self.bytes.len() < READ_BYTES_MIN {
             let more = self.bytes.len() + 1;
             if !matches!(self.read(reader, more).await, Ok(count) if count > 0) {
@@ -459,7 +459,7 @@ impl Input {
 
     /// Reads once. Reserves space for the missing bytes, but never more than the bytes received so
     /// far or the size of the last frame, so that a declared length alone allocates nothing.
-    async fn read(&mut self, reader: &mut impl Reader, needed: usize) -> Result<usize, NetError> {
+    async fn read(&mut self, reader: &mut Reader, needed: usize) -> Result<usize, NetError> {
         reader.readable().await?;
         let missing = needed.saturating_sub(self.bytes.len());
         let hint = self.last_frame_len.clamp(READ_BYTES_MIN, READ_BYTES_MAX);

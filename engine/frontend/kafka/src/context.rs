@@ -71,9 +71,9 @@ impl Context<'_> {
     }
 
     /// Logs that the request, or a part of it, is rejected because `feature` is missing.
-    pub(crate) fn log_unsupported<R: Runtime>(
+    pub(crate) fn log_unsupported(
         &self,
-        runtime: &R,
+        runtime: &Runtime,
         feature: Feature,
         why: impl fmt::Display,
     ) {

@@ -10,7 +10,6 @@ use highwater_protocol_kafka::message::messages::{
     incremental_alter_configs_response,
 };
 use highwater_protocol_kafka::message::{Request, RequestHeader, StrBytes};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
 use crate::authorization::denials;
@@ -64,7 +63,7 @@ pub(crate) fn controller_time_limit(request: &Request) -> Option<Duration> {
 
 /// Like [`Broker::await_propagation`], for at most half of the request's time. A change that is
 /// committed must not time out because one broker is slow to apply it.
-pub(crate) async fn await_propagation<R: Runtime>(broker: &Arc<Broker<R>>, timeout_ms: i32) {
+pub(crate) async fn await_propagation(broker: &Arc<Broker>, timeout_ms: i32) {
     let limit = time_limit(timeout_ms) / 2;
     timeout(broker.runtime(), limit, broker.await_propagation()).await;
 }
@@ -91,11 +90,7 @@ macro_rules! failed_configs {
 }
 
 /// Fails every part of `request`, which has a [`controller_time_limit`], with REQUEST_TIMED_OUT.
-pub(crate) fn timed_out<R: Runtime>(
-    broker: &Broker<R>,
-    header: &RequestHeader,
-    request: Request,
-) -> Reply {
+pub(crate) fn timed_out(broker: &Broker, header: &RequestHeader, request: Request) -> Reply {
     macro_rules! reply {
         ($response:expr) => {
             encoded(broker, header, &$response)

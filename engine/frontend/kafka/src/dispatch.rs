@@ -11,8 +11,8 @@ use highwater_protocol_kafka::message::{
     MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
     encode_response,
 };
+use highwater_runtime::error;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Runtime, error};
 
 use crate::authorization::denial;
 use crate::client::Caller;
@@ -41,8 +41,8 @@ pub(crate) enum Reply {
 
 /// Decodes `frame` and runs its handler. Handler futures are boxed; otherwise every idle connection
 /// would hold memory for the largest handler's state.
-pub(crate) async fn dispatch<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn dispatch(
+    frontend: &Arc<KafkaFrontend>,
     caller: &mut Caller,
     frame: Bytes,
 ) -> Reply {
@@ -93,8 +93,8 @@ pub(crate) async fn dispatch<R: Runtime>(
 
 /// Has the controller, which may be this node, handle `request` within `limit`. A change that was
 /// proposed by then is not cancelled.
-async fn handle_on_controller<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+async fn handle_on_controller(
+    frontend: &Arc<KafkaFrontend>,
     caller: &Caller,
     (header, request): (&RequestHeader, Request),
     frame: Bytes,
@@ -123,8 +123,8 @@ macro_rules! run_handler {
     }};
 }
 
-async fn handle_request<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+async fn handle_request(
+    frontend: &Arc<KafkaFrontend>,
     context: Context<'_>,
     mut request: Request,
 ) -> Reply {
@@ -410,8 +410,8 @@ async fn handle_request<R: Runtime>(
 }
 
 /// Encodes `response`. Closes the connection if encoding fails.
-pub(crate) fn encoded<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn encoded(
+    broker: &Broker,
     header: &RequestHeader,
     response: &impl FirstError,
 ) -> Reply {
@@ -425,6 +425,6 @@ pub(crate) fn encoded<R: Runtime>(
 }
 
 /// Logs that a handler built a response that cannot be encoded.
-pub(crate) fn log_bug<R: Runtime>(broker: &Broker<R>, error: &MessageError) {
+pub(crate) fn log_bug(broker: &Broker, error: &MessageError) {
     error!(broker.runtime(), "bug, please report: {error}");
 }

@@ -33,12 +33,12 @@ use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handsh
 const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 
 /// Serves Kafka's protocol on top of a [`Broker`]. Shared by all cores.
-pub struct KafkaFrontend<R: Runtime> {
-    pub(crate) broker: Arc<Broker<R>>,
-    pub(crate) security: Arc<Security<R>>,
-    pub(crate) quotas: Arc<ClientQuotas<R>>,
-    pub(crate) groups: Coordinators<R, Groups>,
-    pub(crate) transactions: Coordinators<R, Transactions>,
+pub struct KafkaFrontend {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) quotas: Arc<ClientQuotas>,
+    pub(crate) groups: Coordinators<Groups>,
+    pub(crate) transactions: Coordinators<Transactions>,
     pub(crate) scratch: ScratchPool,
     pub(crate) buffers: Buffers,
     /// Idempotent batches that were rejected with a retriable error.
@@ -51,12 +51,12 @@ pub struct KafkaFrontend<R: Runtime> {
     counters: KafkaCounters,
 }
 
-impl<R: Runtime> KafkaFrontend<R> {
+impl KafkaFrontend {
     /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
     pub fn new(
-        broker: Arc<Broker<R>>,
-        security: Arc<Security<R>>,
-        quotas: Arc<ClientQuotas<R>>,
+        broker: Arc<Broker>,
+        security: Arc<Security>,
+        quotas: Arc<ClientQuotas>,
     ) -> Arc<Self> {
         let stale_after =
             std::time::Duration::from_millis(broker.settings().fetch_session_eviction_ms);
@@ -85,10 +85,10 @@ impl<R: Runtime> KafkaFrontend<R> {
 
     /// Serves the connections of `listener` until the broker stops. `runtime` must belong to the
     /// calling core.
-    pub async fn serve<L: Listener>(
+    pub async fn serve(
         self: Arc<Self>,
-        runtime: R,
-        listener: (Arc<settings::Listener>, L),
+        runtime: Runtime,
+        listener: (Arc<settings::Listener>, Listener),
     ) {
         let (broker, counters) = (Arc::clone(&self.broker), self.counters.add_core());
         let serve = move |reader, writer, accepted| {
@@ -199,7 +199,7 @@ impl<R: Runtime> KafkaFrontend<R> {
     }
 }
 
-impl<R: Runtime> Frontend for KafkaFrontend<R> {
+impl Frontend for KafkaFrontend {
     fn leadership_changed(&self) {
         self.groups.apply_leadership_changes();
         self.transactions.apply_leadership_changes();

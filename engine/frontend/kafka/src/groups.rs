@@ -8,13 +8,12 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_broker::coordinator::{CoordinatorError, Service};
 use highwater_coordinator::groups::{
-    Assignor, Config, ConsumerConfig, Coordinator, Event, MigrationPolicy, PlantedBugs,
+    Assignor, Config, ConsumerConfig, Coordinator, Event, MigrationPolicy,
 };
 use highwater_metadata::settings::{
     BrokerSettings, Configs, ConsumerGroupSettings, InternalTopicSettings,
 };
 use highwater_metadata::state::OFFSETS_TOPIC;
-use highwater_runtime::Runtime;
 use highwater_types::LeaderEpoch;
 
 use crate::error_code::{ResponseError, WireCode};
@@ -37,8 +36,8 @@ impl Service for Groups {
         settings.offsets_commit_timeout_ms
     }
 
-    fn config<R: Runtime>(broker: &Broker<R>) -> Config {
-        let (settings, runtime) = (broker.settings(), broker.runtime());
+    fn config(broker: &Broker) -> Config {
+        let settings = broker.settings();
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
         Config {
             initial_rebalance_delay_ms: settings.group_initial_rebalance_delay_ms,
@@ -52,14 +51,6 @@ impl Service for Groups {
             retention_check_interval_ms: (settings.offsets_retention_ms / 4)
                 .min(Config::default().retention_check_interval_ms),
             consumer: consumer_config(&settings.consumer_groups),
-            planted_bugs: PlantedBugs {
-                expires_by_wall_clock: runtime.planted_bug("bug.offsets-expire-by-wall-clock"),
-                heartbeat_keeps_deadline: runtime.planted_bug("bug.heartbeat-keeps-deadline"),
-                replacement_unwritten: runtime.planted_bug("bug.static-rejoin-unwritten"),
-                assigns_before_revoked: runtime.planted_bug("bug.assigns-before-revoked"),
-                responds_before_durable: runtime.planted_bug("bug.responds-before-durable"),
-                stale_epoch_commits: runtime.planted_bug("bug.stale-epoch-commits"),
-            },
             ..Config::default()
         }
     }
@@ -69,19 +60,14 @@ impl Service for Groups {
     }
 
     /// Deletes the offsets of topics that were deleted while no coordinator was loaded.
-    fn on_load<R: Runtime>(broker: &Broker<R>, coordinator: &Coordinator) -> Option<Event> {
+    fn on_load(broker: &Broker, coordinator: &Coordinator) -> Option<Event> {
         let (state, mut gone) = (broker.metadata().state(), coordinator.topics());
         gone.retain(|id| state.topic_by_id(*id).is_none());
         // A single-node broker's metadata may be an older copy that lacks some topics.
         (!gone.is_empty() && !broker.is_alone()).then_some(Event::TopicsDeleted(gone))
     }
 
-    async fn call<R: Runtime>(
-        &self,
-        _: &Arc<Broker<R>>,
-        _: LeaderEpoch,
-        call: &Infallible,
-    ) -> Option<Event> {
+    async fn call(&self, _: &Arc<Broker>, _: LeaderEpoch, call: &Infallible) -> Option<Event> {
         match *call {}
     }
 }

@@ -8,7 +8,6 @@ use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::fetch_response::NodeEndpoint as FetchEndpoint;
 use highwater_protocol_kafka::message::messages::produce_response::NodeEndpoint as ProduceEndpoint;
 use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, ProduceResponse};
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::error_code::ResponseError;
@@ -20,8 +19,8 @@ const FETCH_SINCE: i16 = 16;
 /// Returns a partition's leader (-1 for none) and leader epoch according to this broker's
 /// metadata. Returns `None` if that leader is this broker although `error` is
 /// NOT_LEADER_OR_FOLLOWER: the broker is isolated, or is about to learn of the new leader.
-fn leader_of<R: Runtime>(
-    broker: &Broker<R>,
+fn leader_of(
+    broker: &Broker,
     (id, name, partition): (TopicId, &str, i32),
     error: i16,
 ) -> Option<(BrokerId, i32)> {
@@ -41,8 +40,8 @@ fn leader_of<R: Runtime>(
 }
 
 /// Returns the endpoints of `leaders`, which the client's metadata may lack.
-fn endpoints<R: Runtime>(
-    broker: &Broker<R>,
+fn endpoints(
+    broker: &Broker,
     listener: &str,
     leaders: BTreeSet<i32>,
 ) -> Vec<(BrokerId, StrBytes, i32)> {
@@ -55,8 +54,8 @@ fn endpoints<R: Runtime>(
 }
 
 /// Adds leader hints to the partitions that failed with NOT_LEADER_OR_FOLLOWER.
-pub(crate) fn add_produce_leader_hints<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn add_produce_leader_hints(
+    broker: &Broker,
     listener: &str,
     version: i16,
     response: &mut ProduceResponse,
@@ -91,8 +90,8 @@ pub(crate) fn add_produce_leader_hints<R: Runtime>(
 }
 
 /// Like [`Broker::hint_producer`], for Fetch. Also covers FENCED_LEADER_EPOCH (kafka item 27).
-pub(crate) fn add_fetch_leader_hints<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn add_fetch_leader_hints(
+    broker: &Broker,
     listener: &str,
     version: i16,
     response: &mut FetchResponse,

@@ -25,9 +25,9 @@ pub(crate) trait ResponseStream {
 }
 
 /// Sends the whole of `stream`, and yields between its windows.
-pub(crate) async fn write_stream<R: Runtime>(
-    runtime: &R,
-    writer: &mut impl Writer,
+pub(crate) async fn write_stream(
+    runtime: &Runtime,
+    writer: &mut Writer,
     mut stream: Box<dyn ResponseStream>,
     counters: &CoreCounters,
 ) -> Result<(), NetError> {
@@ -49,9 +49,9 @@ pub(crate) async fn write_stream<R: Runtime>(
 
 /// Sends `parts`. A write to a client that reads quickly never blocks, so this yields after every
 /// few windows.
-pub(crate) async fn write_parts<R: Runtime>(
-    runtime: &R,
-    writer: &mut impl Writer,
+pub(crate) async fn write_parts(
+    runtime: &Runtime,
+    writer: &mut Writer,
     mut parts: Vec<Bytes>,
 ) -> Result<(), NetError> {
     const WRITE_BYTES_MAX: usize = 2 * WINDOW_BYTES;

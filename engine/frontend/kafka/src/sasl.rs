@@ -22,8 +22,9 @@ use highwater_protocol_kafka::message::{
     ApiKey, FRAME_LEN_BYTES, Request, RequestHeader, StrBytes, decode_request, frame_len,
 };
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Reader, Runtime, Writer};
+use highwater_runtime::{Reader, Writer};
 use highwater_sasl::Mechanism;
+use highwater_types::plant;
 
 use crate::KafkaFrontend;
 use crate::client::Caller;
@@ -40,12 +41,12 @@ const READ_BYTES: usize = 512;
 const LINGER: Duration = Duration::from_millis(500);
 
 /// A connection during its login.
-pub(crate) struct Exchange<'a, R: Runtime, I, O> {
-    pub(crate) frontend: &'a Arc<KafkaFrontend<R>>,
+pub(crate) struct Exchange<'a> {
+    pub(crate) frontend: &'a Arc<KafkaFrontend>,
     pub(crate) listener: &'a Listener,
     pub(crate) caller: &'a mut Caller,
-    pub(crate) reader: &'a mut I,
-    pub(crate) writer: &'a mut O,
+    pub(crate) reader: &'a mut Reader,
+    pub(crate) writer: &'a mut Writer,
     /// Received bytes that are not consumed yet.
     pub(crate) input: &'a mut BytesMut,
 }
@@ -55,7 +56,7 @@ pub(crate) fn has_key(frame: &[u8], key: ApiKey) -> bool {
     frame.starts_with(&(key as i16).to_be_bytes())
 }
 
-impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
+impl Exchange<'_> {
     /// Runs a login, sets the caller's identity and returns the mechanism. `renewal` has the earlier
     /// mechanism and the SaslHandshake frame of a re-authentication. After `None`, close the connection.
     pub(crate) async fn run(mut self, renewal: Option<(Mechanism, Bytes)>) -> Option<Mechanism> {
@@ -88,9 +89,8 @@ impl<R: Runtime, I: Reader, O: Writer> Exchange<'_, R, I, O> {
             };
             let step = self.frontend.security.step(login, &message).await;
             let user = self.caller.identity.user();
-            // Planted bug: a re-authentication is treated as a first login.
-            let runtime = self.frontend.broker.runtime();
-            let is_bound = previous.is_some() && !runtime.planted_bug("bug.login-changes-user");
+            let is_bound = previous.is_some();
+            plant!(LoginChangesUser => let is_bound = false);
             let is_other = |it: &Authenticated| is_bound && it.identity.user() != user;
             let why = match step {
                 Ok(Step::Challenge(next, challenge)) => {

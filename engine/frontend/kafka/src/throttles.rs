@@ -8,7 +8,6 @@ use std::time::Duration;
 use highwater_broker::{Broker, ClientQuotas, QuotaClient, Throttle};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_kafka::message::RequestHeader;
-use highwater_runtime::Runtime;
 
 use crate::dispatch::{Reply, encoded};
 use crate::forward::decode_produce_response;
@@ -24,9 +23,9 @@ pub(crate) struct Throttles {
 impl Throttles {
     /// Records a Produce request of `len` bytes, and returns the throttle time. Only the broker
     /// that the client is connected to calls this, so a forwarded request counts once.
-    pub(crate) fn record_produce<R: Runtime>(
+    pub(crate) fn record_produce(
         &self,
-        quotas: &ClientQuotas<R>,
+        quotas: &ClientQuotas,
         client: QuotaClient<'_>,
         len: usize,
     ) -> Duration {
@@ -36,27 +35,19 @@ impl Throttles {
     }
 
     /// How many bytes of records a Fetch may return. If it is 0, the connection is muted.
-    pub(crate) fn fetch_allowance<R: Runtime>(
-        &self,
-        quotas: &ClientQuotas<R>,
-        client: QuotaClient<'_>,
-    ) -> usize {
+    pub(crate) fn fetch_allowance(&self, quotas: &ClientQuotas, client: QuotaClient<'_>) -> usize {
         let mut throttle = self.fetch.borrow_mut();
         throttle.bind(quotas, QuotaKey::ConsumerByteRate, client);
         throttle.allowance(quotas)
     }
 
     /// Records a Fetch response with `len` bytes of records, and returns the throttle time.
-    pub(crate) fn record_fetch<R: Runtime>(
-        &self,
-        quotas: &ClientQuotas<R>,
-        len: usize,
-    ) -> Duration {
+    pub(crate) fn record_fetch(&self, quotas: &ClientQuotas, len: usize) -> Duration {
         self.fetch.borrow_mut().record(quotas, len)
     }
 
     /// For how much longer the connection is muted.
-    pub(crate) fn mute_time<R: Runtime>(&self, quotas: &ClientQuotas<R>) -> Duration {
+    pub(crate) fn mute_time(&self, quotas: &ClientQuotas) -> Duration {
         let pause = |throttle: &RefCell<Throttle>| throttle.borrow_mut().pause(quotas);
         pause(&self.produce).max(pause(&self.fetch))
     }
@@ -70,8 +61,8 @@ pub(crate) fn throttle_time_ms(time: Duration) -> i32 {
 /// Tells a producer in `reply` how long its connection is still muted when the response is ready.
 ///
 /// The response is decoded again, so that requests within their quota pay nothing for this.
-pub(crate) fn with_throttle_time<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) fn with_throttle_time(
+    broker: &Arc<Broker>,
     header: &RequestHeader,
     mut reply: Reply,
     muted_until: Duration,

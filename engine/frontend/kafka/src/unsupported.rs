@@ -126,9 +126,9 @@ struct Window {
 
 impl UnsupportedLog {
     /// Logs that a request of `client` was rejected because `feature` is missing.
-    pub(crate) fn log<R: Runtime>(
+    pub(crate) fn log(
         &self,
-        runtime: &R,
+        runtime: &Runtime,
         client: Client<'_>,
         feature: Feature,
         message: fmt::Arguments<'_>,

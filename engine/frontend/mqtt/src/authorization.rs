@@ -11,8 +11,7 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_protocol_mqtt::topic;
-use highwater_runtime::Runtime;
-use highwater_types::{SessionUser, TopicId};
+use highwater_types::{SessionUser, TopicId, plant};
 
 use crate::session::Session;
 use crate::{Hub, MqttFrontend, share};
@@ -32,7 +31,7 @@ pub(crate) struct AclCache(RefCell<Option<AclSnapshot>>);
 type Checked<'a> = ((ResourceType, &'a str), Decision<'a>);
 
 impl AclSnapshot {
-    pub(crate) fn new<R: Runtime>(frontend: &MqttFrontend<R>) -> Self {
+    pub(crate) fn new(frontend: &MqttFrontend) -> Self {
         let metadata = frontend.broker.metadata();
         let (version, state) = (metadata.version(), metadata.state());
         let allows_unprotected = frontend.security.settings().allows_unprotected;
@@ -75,7 +74,7 @@ impl AclSnapshot {
 }
 
 impl AclCache {
-    fn current<R: Runtime>(&self, frontend: &MqttFrontend<R>) -> Ref<'_, AclSnapshot> {
+    fn current(&self, frontend: &MqttFrontend) -> Ref<'_, AclSnapshot> {
         let version = frontend.broker.metadata().version();
         if (self.0.borrow().as_ref()).is_none_or(|it| it.version != version) {
             self.0.replace(Some(AclSnapshot::new(frontend)));
@@ -89,7 +88,7 @@ impl AclCache {
     }
 }
 
-impl<R: Runtime> Hub<R> {
+impl Hub {
     /// Whether a client may publish to the topic `name`. Logs a denial.
     #[inline]
     pub(crate) fn may_publish(&self, client: (&Identity, &str), name: &str) -> bool {
@@ -113,8 +112,8 @@ impl<R: Runtime> Hub<R> {
     /// Logs only the first denial of a connection: a filter may match denied names for good.
     #[inline]
     pub(crate) fn may_receive(&self, session: &Session, name: &str, source: TopicId) -> bool {
-        // Planted bug: only SUBSCRIBE is checked.
-        if session.identity.is_exempt || self.runtime().planted_bug("bug.mqtt-delivery-unchecked") {
+        plant!(MqttDeliveryUnchecked => return true);
+        if session.identity.is_exempt {
             return true;
         }
         let acls = self.acls.current(&self.frontend);
@@ -128,8 +127,8 @@ impl<R: Runtime> Hub<R> {
 }
 
 /// Whether a client may publish a message or a will to the topic `name`. Logs a denial.
-pub(crate) fn may_publish<R: Runtime>(
-    (security, authorizer): (&Security<R>, &Authorizer),
+pub(crate) fn may_publish(
+    (security, authorizer): (&Security, &Authorizer),
     (who, client_id): (&Identity, &str),
     name: &str,
 ) -> bool {

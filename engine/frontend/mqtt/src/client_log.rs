@@ -21,13 +21,13 @@ enum Cause {
 }
 
 /// The rate-limited log of a broker's MQTT clients. Shared by all cores.
-pub(crate) struct ClientLog<R> {
-    runtime: R,
+pub(crate) struct ClientLog {
+    runtime: Runtime,
     limiters: Mutex<BTreeMap<Cause, LogLimiter>>,
 }
 
-impl<R: Runtime> ClientLog<R> {
-    pub(crate) fn new(runtime: R) -> Self {
+impl ClientLog {
+    pub(crate) fn new(runtime: Runtime) -> Self {
         Self {
             runtime,
             limiters: Mutex::default(),

@@ -13,7 +13,7 @@ use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::{Call, MqttCall, Reply};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{LogLimiter, Runtime, warn};
+use highwater_runtime::{LogLimiter, warn};
 use highwater_types::{Offset, TopicId};
 
 use crate::browse::{Mailboxes, Query};
@@ -38,18 +38,18 @@ const ISOLATION_GRACE: Duration = Duration::from_secs(8);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves MQTT on top of a [`Broker`]. Shared by all cores, each of which has a [`crate::Hub`].
-pub struct MqttFrontend<R: Runtime> {
-    pub(crate) broker: Arc<Broker<R>>,
-    pub(crate) security: Arc<Security<R>>,
-    pub(crate) quotas: Arc<ClientQuotas<R>>,
+pub struct MqttFrontend {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) quotas: Arc<ClientQuotas>,
     pub(crate) settings: MqttSettings,
     /// Whether a listener can have clients that are not anonymous.
     has_users: AtomicBool,
     pub(crate) registry: ClientRegistry,
     pub(crate) mailboxes: Mailboxes,
     pub(crate) missed_claims: MissedClaims,
-    pub(crate) retained: RetainedStore<R>,
-    pub(crate) store: SessionStore<R>,
+    pub(crate) retained: RetainedStore,
+    pub(crate) store: SessionStore,
     pub(crate) shares: ShareDispatchers,
     pub(crate) stats: MqttStats,
     pub(crate) sys: SysCounters,
@@ -64,18 +64,18 @@ pub struct MqttFrontend<R: Runtime> {
     /// node.
     lease_seen_at: Mutex<Option<Duration>>,
     is_draining: AtomicBool,
-    pub(crate) client_log: ClientLog<R>,
+    pub(crate) client_log: ClientLog,
     isolated_log: LogLimiter,
     pub(crate) deleted_log: LogLimiter,
     pub(crate) unmappable_log: LogLimiter,
 }
 
-impl<R: Runtime> MqttFrontend<R> {
+impl MqttFrontend {
     /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
     pub fn new(
-        broker: Arc<Broker<R>>,
-        security: Arc<Security<R>>,
-        quotas: Arc<ClientQuotas<R>>,
+        broker: Arc<Broker>,
+        security: Arc<Security>,
+        quotas: Arc<ClientQuotas>,
     ) -> Arc<Self> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
@@ -163,7 +163,7 @@ impl<R: Runtime> MqttFrontend<R> {
     }
 
     /// Starts the background tasks on the calling core, unless another core has.
-    pub(crate) fn start_background_tasks(self: &Arc<Self>, router: &Rc<Router<R>>) {
+    pub(crate) fn start_background_tasks(self: &Arc<Self>, router: &Rc<Router>) {
         if !self.has_background_tasks.swap(true, Ordering::SeqCst) {
             let task = Arc::clone(self).run_background(Rc::clone(router));
             self.broker.runtime().spawn("mqtt background", task);
@@ -172,7 +172,7 @@ impl<R: Runtime> MqttFrontend<R> {
         }
     }
 
-    async fn run_background(self: Arc<Self>, router: Rc<Router<R>>) {
+    async fn run_background(self: Arc<Self>, router: Rc<Router>) {
         let (broker, runtime) = (&self.broker, self.broker.runtime());
         while retained::sources(broker).is_empty() && topics::retained_partition(broker).is_none() {
             self.metadata_changed.notified().await;
@@ -228,8 +228,8 @@ impl<R: Runtime> MqttFrontend<R> {
     fn repeat(
         self: &Arc<Self>,
         name: &'static str,
-        router: &Rc<Router<R>>,
-        mut job: impl AsyncFnMut(&Self, &Router<R>) + 'static,
+        router: &Rc<Router>,
+        mut job: impl AsyncFnMut(&Self, &Router) + 'static,
     ) {
         let (frontend, router) = (Arc::clone(self), Rc::clone(router));
         self.broker.runtime().spawn(name, async move {
@@ -241,7 +241,7 @@ impl<R: Runtime> MqttFrontend<R> {
     }
 }
 
-impl<R: Runtime> Frontend for MqttFrontend<R> {
+impl Frontend for MqttFrontend {
     fn leadership_changed(&self) {
         self.store.coordinators.apply_leadership_changes();
         self.metadata_version.fetch_add(1, Ordering::AcqRel);
@@ -303,9 +303,7 @@ impl<R: Runtime> Frontend for MqttFrontend<R> {
     fn retention_limit(&self, partition: PartitionKey) -> Offset {
         let history = self.broker.metadata().state().topic_history(partition.0);
         let is_copied = history.is_some_and(|it| it.is_target());
-        // Planted bug: retained records are deleted before they are copied.
-        let runtime = self.broker.runtime();
-        match is_copied && !runtime.planted_bug("bug.retention-ignores-copy") {
+        match is_copied {
             true => self.retained.retention_limit(partition),
             false => Offset::MAX,
         }

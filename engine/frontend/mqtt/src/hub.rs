@@ -12,6 +12,7 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
+use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Listener, Runtime};
 use highwater_types::{Offset, SessionUser};
 
@@ -28,7 +29,6 @@ use crate::tailer::Tailer;
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::trie::SubscriptionTrie;
 use crate::{MESSAGES_TOPIC, MqttFrontend, connection, rules};
-use highwater_runtime::task::Semaphore;
 
 /// How often a hub with sessions looks for new partitions and at its memory.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,9 +47,9 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
 const UNMATCHED_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The MQTT state of one core. It must stay on the core that created it.
-pub struct Hub<R: Runtime> {
-    pub(crate) frontend: Arc<MqttFrontend<R>>,
-    pub(crate) router: Rc<Router<R>>,
+pub struct Hub {
+    pub(crate) frontend: Arc<MqttFrontend>,
+    pub(crate) router: Rc<Router>,
     pub(crate) trie: RefCell<SubscriptionTrie<Rc<Subscription>>>,
     pub(crate) acls: AclCache,
     pub(crate) tailer: Tailer,
@@ -67,10 +67,10 @@ pub struct Hub<R: Runtime> {
     is_checking: Cell<bool>,
 }
 
-impl<R: Runtime> Hub<R> {
+impl Hub {
     /// Creates the hub of the calling core. The first hub of a broker also runs the front end's
     /// background tasks, so a broker needs one even if it has no MQTT listener.
-    pub fn new(frontend: &Arc<MqttFrontend<R>>) -> Rc<Self> {
+    pub fn new(frontend: &Arc<MqttFrontend>) -> Rc<Self> {
         let router = Router::new(Arc::clone(&frontend.broker));
         frontend.start_background_tasks(&router);
         Rc::new(Self {
@@ -94,7 +94,7 @@ impl<R: Runtime> Hub<R> {
     }
 
     /// Serves the connections of `listener` until the broker stops.
-    pub async fn serve<L: Listener>(self: Rc<Self>, listener: (Arc<settings::Listener>, L)) {
+    pub async fn serve(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
         let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
         self.frontend.add_listener(&listener.0);
         let serve = move |reader, writer, client| {
@@ -104,7 +104,7 @@ impl<R: Runtime> Hub<R> {
         broker.accept(runtime, listener, serve).await;
     }
 
-    pub(crate) fn runtime(&self) -> &R {
+    pub(crate) fn runtime(&self) -> &Runtime {
         self.frontend.broker.runtime()
     }
 

@@ -1,7 +1,6 @@
 //! A snapshot of the MQTT front end's counters, for metrics.
 
 use highwater_coordinator::sessions::SessionCoordinator;
-use highwater_runtime::Runtime;
 
 use crate::MqttFrontend;
 use crate::sys::{CoreCounters, Traffic};
@@ -32,7 +31,7 @@ pub struct MqttTotals {
     pub kafka_records_out: u64,
 }
 
-impl<R: Runtime> MqttFrontend<R> {
+impl MqttFrontend {
     /// The PUBLISH packets that were received, and those that were sent.
     pub fn publishes(&self) -> [PublishTotals; 2] {
         let cores = self.sys.cores.all();

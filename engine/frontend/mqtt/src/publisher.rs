@@ -9,7 +9,7 @@ use highwater_metadata::settings::MqttSettings;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord};
-use highwater_runtime::Runtime;
+use highwater_types::plant;
 
 use crate::routes::Routes;
 use crate::{MqttFrontend, mapping};
@@ -39,9 +39,9 @@ impl Publisher {
     ///
     /// # Errors
     /// [`Blocked`].
-    pub(crate) fn publish<R: Runtime>(
+    pub(crate) fn publish(
         &mut self,
-        (frontend, router): (&MqttFrontend<R>, &Rc<Router<R>>),
+        (frontend, router): (&MqttFrontend, &Rc<Router>),
         client_id: &str,
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
@@ -53,7 +53,6 @@ impl Publisher {
         }
         let (runtime, settings) = (frontend.broker.runtime(), &frontend.settings);
         let encoder = RecordEncoder {
-            runtime,
             settings,
             client_id,
         };
@@ -65,9 +64,9 @@ impl Publisher {
     /// # Errors
     /// [`Blocked::NoTopic`].
     #[inline]
-    pub(crate) fn partition<R: Runtime>(
+    pub(crate) fn partition(
         &mut self,
-        frontend: &MqttFrontend<R>,
+        frontend: &MqttFrontend,
         topic: &str,
     ) -> Result<PartitionKey, Blocked> {
         self.refresh(frontend);
@@ -80,18 +79,14 @@ impl Publisher {
 
     /// See [`Routes::is_exposed`].
     #[inline]
-    pub(crate) fn is_exposed<R: Runtime>(
-        &mut self,
-        frontend: &MqttFrontend<R>,
-        topic: &str,
-    ) -> bool {
+    pub(crate) fn is_exposed(&mut self, frontend: &MqttFrontend, topic: &str) -> bool {
         self.refresh(frontend);
         self.routes.is_exposed(topic)
     }
 
     /// Follows changed rules, added partitions, and deleted or re-created topics.
     #[inline]
-    fn refresh<R: Runtime>(&mut self, frontend: &MqttFrontend<R>) {
+    fn refresh(&mut self, frontend: &MqttFrontend) {
         let version = Some(frontend.metadata_version());
         if std::mem::replace(&mut self.metadata_version, version) != version {
             self.routes = Routes::new(&frontend.broker);
@@ -103,13 +98,12 @@ impl Publisher {
 }
 
 /// Turns the publishes of one client into records.
-pub(crate) struct RecordEncoder<'a, R> {
-    pub(crate) runtime: &'a R,
+pub(crate) struct RecordEncoder<'a> {
     pub(crate) settings: &'a MqttSettings,
     pub(crate) client_id: &'a str,
 }
 
-impl<R: Runtime> RecordEncoder<'_, R> {
+impl RecordEncoder<'_> {
     /// Adds `publish`, received at the wall-clock time `timestamp`, to `batch`.
     #[inline]
     pub(crate) fn push(
@@ -119,17 +113,14 @@ impl<R: Runtime> RecordEncoder<'_, R> {
         headers: &mut HeadersBuilder,
         batch: &mut BatchBuilder,
     ) {
-        // Planted bug: Kafka consumers do not get the header `mqtt.client-id`.
-        let hides_id = self.runtime.planted_bug("bug.client-id-header-missing");
+        let is_client_id_hidden = !self.settings.client_id_header;
+        plant!(ClientIdHeaderMissing => let is_client_id_hidden = true);
         let fields = MqttFields {
             client_id: Some(self.client_id.as_bytes()),
-            is_client_id_hidden: hides_id || !self.settings.client_id_header,
+            is_client_id_hidden,
             ..mapping::to_record(publish, timestamp, headers)
         };
-        // Planted bug: the user properties are dropped.
-        if self.runtime.planted_bug("bug.user-properties-dropped") {
-            headers.start(&[]);
-        }
+        plant!(UserPropertiesDropped => headers.start(&[]));
         let record = NewRecord {
             timestamp,
             key: Some(publish.topic.as_bytes()),

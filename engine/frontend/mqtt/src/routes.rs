@@ -7,7 +7,6 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, Rules};
 use highwater_partition::PartitionKey;
 use highwater_record::partition_for_key;
-use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
 /// The rules and their partitions, from one snapshot of the metadata. So a publish goes only to a
@@ -23,7 +22,7 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    pub(crate) fn new<R: Runtime>(broker: &Broker<R>) -> Self {
+    pub(crate) fn new(broker: &Broker) -> Self {
         let state = broker.metadata().state();
         let rules = state.mapping().rules().as_slice();
         let of_rule = |rule: &Rule| partitions_of(broker, &state, rule.topic());
@@ -70,8 +69,8 @@ impl Routes {
 /// The partitions of the mapped topic `name`; none if this broker does not serve it. A partition is
 /// `None` until its first mapped offset is known, because readers would start after a record that
 /// is appended earlier.
-pub(crate) fn partitions_of<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn partitions_of(
+    broker: &Broker,
     state: &MetadataState,
     name: &str,
 ) -> Vec<Option<PartitionKey>> {

@@ -11,7 +11,6 @@ use highwater_broker::access::Router;
 use highwater_metadata::mapping::{EndOffsets, RULES_SETTING};
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{MappingStatus, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
 use crate::MqttFrontend;
@@ -23,7 +22,7 @@ const END_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Activates changed rules whenever this broker is the controller, until it stops.
-pub(crate) async fn keep_active<R: Runtime>(frontend: Arc<MqttFrontend<R>>, router: Rc<Router<R>>) {
+pub(crate) async fn keep_active(frontend: Arc<MqttFrontend>, router: Rc<Router>) {
     let broker = &frontend.broker;
     while !broker.is_stopping() {
         drop(frontend.rules_changed.take());
@@ -37,7 +36,7 @@ pub(crate) async fn keep_active<R: Runtime>(frontend: Arc<MqttFrontend<R>>, rout
 
 /// Returns `true` if the configured rules are active in every partition. Otherwise tries once to
 /// activate them, if this broker is the controller.
-pub(crate) async fn activate<R: Runtime>(router: &Router<R>) -> bool {
+pub(crate) async fn activate(router: &Router) -> bool {
     let broker = router.broker();
     let (rules, metadata) = (&broker.settings().mqtt_mapping_rules, broker.metadata());
     let partitions = metadata.state().partitions_to_map(rules);
@@ -58,8 +57,8 @@ pub(crate) async fn activate<R: Runtime>(router: &Router<R>) -> bool {
 
 /// Asks the leaders of `partitions` concurrently for their committed log end offsets, and returns
 /// those that arrive within `limit`.
-pub(crate) async fn fetch_end_offsets<R: Runtime>(
-    router: &Router<R>,
+pub(crate) async fn fetch_end_offsets(
+    router: &Router,
     partitions: &[PartitionKey],
     limit: Duration,
 ) -> EndOffsets {
@@ -84,7 +83,7 @@ pub(crate) async fn fetch_end_offsets<R: Runtime>(
 }
 
 /// Handles `AdminCall::DescribeMapping`.
-pub(crate) fn describe<R: Runtime>(broker: &Broker<R>) -> Reply {
+pub(crate) fn describe(broker: &Broker) -> Reply {
     let (state, mut pending) = (broker.metadata().state(), Vec::new());
     for (topic, history) in state.mapped_topics() {
         let partitions = history.pending_partitions();

@@ -11,7 +11,6 @@ use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules, TopicHistory};
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
 use highwater_record::{Flags, FrameView};
-use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
 use crate::mapping::{Message, as_topic_name};
@@ -33,7 +32,7 @@ impl RecordMapper {
     /// Why a record that no rule applies to is not a message.
     pub(crate) const UNMAPPED: &str = "no mapping rule used its topic when it was written";
 
-    pub(crate) fn new<R: Runtime>(broker: &Broker<R>, partition: PartitionKey) -> Self {
+    pub(crate) fn new(broker: &Broker, partition: PartitionKey) -> Self {
         Self::of(&broker.metadata().state(), partition)
     }
 
@@ -152,8 +151,8 @@ impl RecordMapper {
 
 /// Like [`Router::read`], but skips the offsets at which the topic was not mapped, without reading
 /// them: the result then has no records, and ends after those offsets.
-pub(crate) async fn read<R: Runtime>(
-    router: &Router<R>,
+pub(crate) async fn read(
+    router: &Router,
     partition: PartitionKey,
     from: Offset,
     bytes_max: u32,
@@ -174,8 +173,8 @@ pub(crate) async fn read<R: Runtime>(
 
 /// Like [`read`], for a reader that waits for new records. While none can become a message, it
 /// pauses and returns [`ReadFailure::Unavailable`].
-pub(crate) async fn follow<R: Runtime>(
-    router: &Router<R>,
+pub(crate) async fn follow(
+    router: &Router,
     partition: PartitionKey,
     from: Offset,
     bytes_max: u32,

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use highwater_coordinator::sessions::SessionCoordinator;
 use highwater_protocol_mqtt::FixedHeader;
-use highwater_runtime::Runtime;
 use highwater_runtime::metrics::{Counter, PerCore};
 
 use crate::MqttFrontend;
@@ -114,7 +113,7 @@ impl SysCounters {
 }
 
 /// The current values of this broker.
-pub(crate) fn values<R: Runtime>(frontend: &MqttFrontend<R>) -> SysValues {
+pub(crate) fn values(frontend: &MqttFrontend) -> SysValues {
     let (sys, stats) = (&frontend.sys, &frontend.stats);
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let number = |value: u64| Some(value.to_string());

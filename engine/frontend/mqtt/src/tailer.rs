@@ -14,7 +14,7 @@ use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
 use highwater_runtime::task::yield_now;
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
 use highwater_types::Offset;
 
 use crate::dispatch::{Reader, dispatch};
@@ -60,12 +60,7 @@ impl Tailer {
     }
 
     /// Follows `partition` from `from`, unless it is followed already.
-    pub(crate) fn follow<R: Runtime>(
-        &self,
-        hub: &Rc<Hub<R>>,
-        partition: PartitionKey,
-        from: Offset,
-    ) {
+    pub(crate) fn follow(&self, hub: &Rc<Hub>, partition: PartitionKey, from: Offset) {
         self.deferred.borrow_mut().remove(&partition);
         self.positions
             .borrow_mut()
@@ -95,7 +90,7 @@ impl Tailer {
     }
 }
 
-async fn tail<R: Runtime>(hub: Rc<Hub<R>>, partition: PartitionKey, position: Rc<Cell<Offset>>) {
+async fn tail(hub: Rc<Hub>, partition: PartitionKey, position: Rc<Cell<Offset>>) {
     let runtime = hub.runtime();
     loop {
         let from = position.get();
@@ -147,8 +142,8 @@ async fn tail<R: Runtime>(hub: Rc<Hub<R>>, partition: PartitionKey, position: Rc
 
 /// Dispatches the `frames` below `end`, which are all that matter there. Returns the offset at which
 /// to continue, and the number of messages that were queued.
-pub(crate) fn deliver<'a, R: Runtime>(
-    hub: &Hub<R>,
+pub(crate) fn deliver<'a>(
+    hub: &Hub,
     (partition, frames): (PartitionKey, impl Iterator<Item = FrameView<'a>>),
     end: Offset,
     trie: &SubscriptionTrie<Rc<Subscription>>,
@@ -170,8 +165,8 @@ pub(crate) fn deliver<'a, R: Runtime>(
 
 /// Reports that the offsets `[from, start)` were deleted before `reader` read them: a client id, a
 /// shared subscription, or `None` for the tailer.
-pub(crate) fn report_deleted<R: Runtime>(
-    frontend: &MqttFrontend<R>,
+pub(crate) fn report_deleted(
+    frontend: &MqttFrontend,
     (partition, from, start): (PartitionKey, Offset, Offset),
     reader: Option<&str>,
 ) {

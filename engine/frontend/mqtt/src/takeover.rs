@@ -48,7 +48,7 @@ impl MissedClaims {
     }
 
     /// Sends the missed claims of the open connections to the brokers that are unfenced again.
-    pub(crate) async fn resend<R: Runtime>(&self, router: &Router<R>, registry: &ClientRegistry) {
+    pub(crate) async fn resend(&self, router: &Router, registry: &ClientRegistry) {
         let brokers: Vec<BrokerId> = self.lock().keys().copied().collect();
         for broker in brokers.into_iter().filter(|it| is_live(router, *it)) {
             let oldest = self
@@ -81,8 +81,8 @@ impl MissedClaims {
 ///
 /// # Errors
 /// [`ClaimError`].
-pub(crate) async fn check_user<R: Runtime>(
-    (frontend, router): (&MqttFrontend<R>, &Router<R>),
+pub(crate) async fn check_user(
+    (frontend, router): (&MqttFrontend, &Router),
     client_id: &str,
     user: &SessionUser,
 ) -> Result<(), ClaimError> {
@@ -112,8 +112,8 @@ pub(crate) async fn check_user<R: Runtime>(
 ///
 /// # Errors
 /// [`ClaimError`].
-pub(crate) async fn claim<R: Runtime>(
-    router: &Router<R>,
+pub(crate) async fn claim(
+    router: &Router,
     missed: &MissedClaims,
     registration: &Registration,
 ) -> Result<(), ClaimError> {
@@ -141,8 +141,8 @@ pub(crate) async fn claim<R: Runtime>(
 }
 
 /// Handles `MqttCall::Takeover`.
-pub(crate) async fn handle<R: Runtime>(
-    runtime: &R,
+pub(crate) async fn handle(
+    runtime: &Runtime,
     registry: &ClientRegistry,
     claims: &[ClientIdClaim],
 ) -> Reply {
@@ -150,34 +150,31 @@ pub(crate) async fn handle<R: Runtime>(
     let (outcomes, ends): (Vec<_>, Vec<_>) = decided.unzip();
     for ended in ends.into_iter().flatten() {
         runtime.mark("mqtt.takeover-by-peer");
-        // Planted bug: the response does not wait until the old connection has saved its session.
-        if !runtime.planted_bug("bug.takeover-before-save") {
-            // The sender is never used: dropping it is the signal.
-            let _ = ended.await;
-        }
+        // The sender is never used: dropping it is the signal.
+        let _ = ended.await;
     }
     Reply::Claimed(outcomes)
 }
 
-fn other_brokers<R: Runtime>(router: &Router<R>) -> Vec<BrokerId> {
+fn other_brokers(router: &Router) -> Vec<BrokerId> {
     let metadata = router.broker().metadata();
     let state = metadata.state();
     let all = state.brokers().map(|it| it.id);
     all.filter(|id| *id != metadata.broker()).collect()
 }
 
-fn is_live<R: Runtime>(router: &Router<R>, broker: BrokerId) -> bool {
+fn is_live(router: &Router, broker: BrokerId) -> bool {
     let state = router.broker().metadata().state();
     state.broker(broker).is_some_and(|it| !it.fenced)
 }
 
 /// Sends `call` to `broker` at once. The future returns `None` if the broker is fenced or does
 /// not respond.
-fn send<'a, R: Runtime>(
-    router: &'a Router<R>,
+fn send<'a>(
+    router: &'a Router,
     broker: BrokerId,
     call: MqttCall,
-) -> impl Future<Output = Option<Vec<ClaimOutcome>>> + use<'a, R> {
+) -> impl Future<Output = Option<Vec<ClaimOutcome>>> + use<'a> {
     let call = Call::Mqtt(call);
     let response = is_live(router, broker).then(|| router.call(broker, call, RESPONSE_TIMEOUT));
     async move {

@@ -9,12 +9,10 @@ use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::{NewTopic, RETAINED_TOPIC};
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
-use highwater_runtime::Runtime;
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::{Semaphore, timeout};
 
 use crate::routes::partitions_of;
 use crate::share;
-use highwater_runtime::task::Semaphore;
 
 /// The pause before an operation on a partition or the controller is retried.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -29,9 +27,7 @@ const COMPARED_FILTERS_MAX: usize = 256;
 const RULES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The partitions that can hold messages, sorted, each with the history of its topic.
-pub(crate) fn mapped_partitions<R: Runtime>(
-    broker: &Broker<R>,
-) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
+pub(crate) fn mapped_partitions(broker: &Broker) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
     let (state, mut all) = (broker.metadata().state(), Vec::new());
     for (topic, history) in state.mapped_topics() {
         let partitions = partitions_of(broker, &state, &topic.name).into_iter();
@@ -41,7 +37,7 @@ pub(crate) fn mapped_partitions<R: Runtime>(
 }
 
 /// The keys of [`mapped_partitions`].
-pub(crate) fn message_partitions<R: Runtime>(broker: &Broker<R>) -> Vec<PartitionKey> {
+pub(crate) fn message_partitions(broker: &Broker) -> Vec<PartitionKey> {
     mapped_partitions(broker)
         .into_iter()
         .map(|it| it.0)
@@ -58,27 +54,23 @@ pub(crate) fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
 }
 
 /// The partition that stores the retained messages, if its topic exists.
-pub(crate) fn retained_partition<R: Runtime>(broker: &Broker<R>) -> Option<PartitionKey> {
+pub(crate) fn retained_partition(broker: &Broker) -> Option<PartitionKey> {
     Some((broker.catalog().named(RETAINED_TOPIC)?.id, 0))
 }
 
 /// Whether this broker serves both topics.
-pub(crate) fn exist<R: Runtime>(broker: &Broker<R>) -> bool {
+pub(crate) fn exist(broker: &Broker) -> bool {
     let catalog = broker.catalog();
     catalog.named(MESSAGES_TOPIC).is_some() && catalog.named(RETAINED_TOPIC).is_some()
 }
 
 /// Creates the topics that are missing, one caller of `turn` at a time. Returns whether both exist.
-pub(crate) async fn ensure<R: Runtime>(broker: &Arc<Broker<R>>, turn: &Semaphore) -> bool {
+pub(crate) async fn ensure(broker: &Arc<Broker>, turn: &Semaphore) -> bool {
     create_until(broker, turn, MESSAGES_TOPIC, || exist(broker)).await
 }
 
 /// Like [`ensure`], for the mapped topic `name`. Returns whether a publish to it is worth a retry.
-pub(crate) async fn ensure_target<R: Runtime>(
-    broker: &Arc<Broker<R>>,
-    turn: &Semaphore,
-    name: &str,
-) -> bool {
+pub(crate) async fn ensure_target(broker: &Arc<Broker>, turn: &Semaphore, name: &str) -> bool {
     let is_ready = || {
         let state = broker.metadata().state();
         let partitions = partitions_of(broker, &state, name);
@@ -88,8 +80,8 @@ pub(crate) async fn ensure_target<R: Runtime>(
     create_until(broker, turn, name, is_ready).await
 }
 
-async fn create_until<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+async fn create_until(
+    broker: &Arc<Broker>,
     turn: &Semaphore,
     name: &str,
     is_done: impl Fn() -> bool,
@@ -116,7 +108,7 @@ async fn create_until<R: Runtime>(
 }
 
 /// Makes one attempt to create the mapped topic `name` and `__mqtt_retained`, if one is missing.
-pub(crate) async fn create<R: Runtime>(broker: &Arc<Broker<R>>, name: &str) {
+pub(crate) async fn create(broker: &Arc<Broker>, name: &str) {
     if broker.catalog().named(name).is_some() && retained_partition(broker).is_some() {
         return;
     }
@@ -132,7 +124,7 @@ pub(crate) async fn create<R: Runtime>(broker: &Arc<Broker<R>>, name: &str) {
 }
 
 /// The retained messages outlive their source records, so their topic is at least as durable.
-pub(crate) fn new_retained_topic<R: Runtime>(broker: &Broker<R>) -> NewTopic {
+pub(crate) fn new_retained_topic(broker: &Broker) -> NewTopic {
     let metadata = broker.metadata().state();
     let sources = metadata.mapped_topics().into_iter();
     let sources = sources.filter(|(_, history)| history.is_target());

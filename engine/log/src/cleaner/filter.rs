@@ -25,7 +25,6 @@ pub(crate) struct Rules {
     pub(crate) horizon_below: Offset,
     /// The producers that have not expired.
     pub(crate) producers: BTreeMap<ProducerId, ProducerWindow>,
-    pub(crate) bugs: PlantedBugs,
 }
 
 /// The batches that a replica needs to rebuild a producer's state. They keep their producer fields,
@@ -37,17 +36,6 @@ pub(crate) struct ProducerWindow {
     pub(crate) from: Offset,
     /// The smallest producer epoch.
     pub(crate) epoch: ProducerEpoch,
-}
-
-/// Deliberately wrong decisions; all false in production.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PlantedBugs {
-    /// Aborted records are treated as committed.
-    pub(crate) keeps_aborted: bool,
-    /// Aborted records supersede committed ones.
-    pub(crate) maps_aborted: bool,
-    /// Markers are removed in their first pass.
-    pub(crate) removes_markers: bool,
 }
 
 /// The aborted transactions that overlap one segment, sorted for lookup.
@@ -98,14 +86,14 @@ impl Filter<'_> {
             tally.records_after += u64::from(record_count);
             return batch.verify().map(|()| None);
         }
-        let is_aborted = self.aborts.contains(head) && !rules.bugs.keeps_aborted;
+        let is_aborted = self.aborts.contains(head);
         let is_expired = facts.delete_horizon.is_some_and(|it| it <= rules.now_ms);
         let mut delete_horizon = None;
         for frame in batch.verified_frames() {
             let frame = frame?;
             let is_live = match facts.kind {
                 BatchKind::Records => !is_aborted && self.is_newest(&frame),
-                BatchKind::Control => !rules.bugs.removes_markers,
+                BatchKind::Control => true,
                 BatchKind::Placeholder | BatchKind::SegmentHeader => false,
             };
             if !is_live {

@@ -19,7 +19,7 @@ use highwater_runtime::DiskError;
 
 use crate::ReadError;
 
-pub(crate) use filter::{PlantedBugs, ProducerWindow, Rules};
+pub(crate) use filter::{ProducerWindow, Rules};
 pub use pass::{CleanerPass, GroupRewrite, PassInput, Tally};
 pub(crate) use reader::SegmentReader;
 pub use writer::{RewrittenSegment, SegmentId, SegmentWriter};

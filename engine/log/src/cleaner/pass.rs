@@ -4,14 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_record::{BatchKind, BatchRewriter, Check};
-use highwater_runtime::{Disk, File};
-use highwater_types::{EpochEnd, Offset};
+use highwater_types::{EpochEnd, Offset, plant};
 
 use super::filter::{Aborts, Filter};
 use super::offset_map::OffsetMap;
 use super::{CleanError, Rules, SegmentId, SegmentReader, SegmentWriter};
 use crate::AbortedTransaction;
-use crate::packed::SegmentFile;
 
 /// One pass over a log. Created by [`crate::Log::plan_cleaning`].
 pub struct CleanerPass {
@@ -30,15 +28,15 @@ pub struct CleanerPass {
 }
 
 /// A segment that a pass reads, with the aborted transactions in it.
-pub struct PassInput<F> {
-    reader: SegmentReader<SegmentFile<F>>,
+pub struct PassInput {
+    reader: SegmentReader,
     aborts: Aborts,
 }
 
 /// The progress of a pass in one group of segments.
-pub struct GroupRewrite<D: Disk> {
+pub struct GroupRewrite {
     /// The new file. Without it, the group is only probed for changes.
-    pub writer: Option<SegmentWriter<D>>,
+    pub writer: Option<SegmentWriter>,
     /// What the pass has found so far.
     pub tally: Tally,
     /// Whether any batch has changed so far.
@@ -69,20 +67,17 @@ impl Tally {
     }
 }
 
-impl<F> PassInput<F> {
-    pub(crate) fn new(
-        reader: SegmentReader<SegmentFile<F>>,
-        aborted: Vec<AbortedTransaction>,
-    ) -> Self {
+impl PassInput {
+    pub(crate) fn new(reader: SegmentReader, aborted: Vec<AbortedTransaction>) -> Self {
         let aborts = Aborts::new(aborted);
         Self { reader, aborts }
     }
 }
 
-impl<D: Disk> GroupRewrite<D> {
+impl GroupRewrite {
     /// Starts to write a group to `writer`, or to probe it.
     #[must_use]
-    pub fn new(writer: Option<SegmentWriter<D>>) -> Self {
+    pub fn new(writer: Option<SegmentWriter>) -> Self {
         Self {
             writer,
             tally: Tally::default(),
@@ -131,7 +126,7 @@ impl CleanerPass {
     ///
     /// # Errors
     /// [`CleanError::Read`].
-    pub fn map_step<F: File>(&mut self, input: &mut PassInput<F>) -> Result<bool, CleanError> {
+    pub fn map_step(&mut self, input: &mut PassInput) -> Result<bool, CleanError> {
         let (rules, aborts, mut reached) = (&mut self.rules, &input.aborts, Offset::ZERO);
         input.reader.read(|batch| {
             let (head, facts) = (&batch.head, &batch.head.facts);
@@ -145,7 +140,8 @@ impl CleanerPass {
                 let (epoch, end_offset) = (facts.leader_epoch, reached);
                 self.basis = Some(EpochEnd { epoch, end_offset });
             }
-            let is_aborted = aborts.contains(head) && !rules.bugs.maps_aborted;
+            let is_aborted = aborts.contains(head);
+            plant!(AbortedSupersedes => let is_aborted = false);
             if facts.kind != BatchKind::Records || is_aborted {
                 return Ok(());
             }
@@ -168,10 +164,10 @@ impl CleanerPass {
     ///
     /// # Errors
     /// [`CleanError::Read`], [`CleanError::Write`].
-    pub fn rewrite_step<D: Disk>(
+    pub fn rewrite_step(
         &self,
-        input: &mut PassInput<D::File>,
-        group: &mut GroupRewrite<D>,
+        input: &mut PassInput,
+        group: &mut GroupRewrite,
     ) -> Result<bool, CleanError> {
         let filter = Filter {
             rules: &self.rules,

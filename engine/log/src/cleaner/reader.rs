@@ -1,20 +1,20 @@
 //! Reads the batches of a sealed segment through a buffer, without the log's lock.
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, StoredBatch};
-use highwater_runtime::File;
+use highwater_runtime::FileBackend;
 use highwater_types::{Offset, Position};
 
 use super::SegmentId;
-use crate::ReadError;
 use crate::scan::is_zero_tail;
 use crate::segment::FIRST_BATCH_AT;
+use crate::{ReadError, SegmentFile};
 
 /// How much is read at once, unless a batch is larger.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// A sequential reader that checks that the batches cover the segment's offsets without gaps.
-pub(crate) struct SegmentReader<F> {
-    file: F,
+pub(crate) struct SegmentReader {
+    file: SegmentFile,
     path: String,
     pub(super) segment: SegmentId,
     seed: CrcSeed,
@@ -29,8 +29,8 @@ pub(crate) struct SegmentReader<F> {
     wanted: usize,
 }
 
-impl<F: File> SegmentReader<F> {
-    pub(crate) fn new(file: F, path: String, segment: SegmentId, seed: CrcSeed) -> Self {
+impl SegmentReader {
+    pub(crate) fn new(file: SegmentFile, path: String, segment: SegmentId, seed: CrcSeed) -> Self {
         Self {
             file,
             path,

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 use highwater_record::{BatchHead, CrcSeed, SegmentHeader, StoredBatch, write_placeholder};
-use highwater_runtime::{Disk, DiskError, File};
-use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo};
+use highwater_runtime::{DiskError, File};
+use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, plant};
 
 use super::CleanError;
 use crate::content::SegmentVerifier;
@@ -38,9 +38,9 @@ pub struct SegmentId {
 }
 
 /// A segment file that is being written under a temporary name. Dropping it removes the file.
-pub struct SegmentWriter<D: Disk> {
-    segment: RewrittenSegment<D>,
-    file: D::File,
+pub struct SegmentWriter {
+    segment: RewrittenSegment,
+    file: File,
     seed: CrcSeed,
     /// Checks every byte before it is written, because the inputs are removed afterwards.
     verifier: SegmentVerifier,
@@ -53,10 +53,10 @@ pub struct SegmentWriter<D: Disk> {
 
 /// A complete segment file that has not been renamed yet. Dropping it removes the file.
 #[must_use = "the inputs are replaced only by `Log::swap_segment`"]
-pub struct RewrittenSegment<D: Disk> {
+pub struct RewrittenSegment {
     pub(crate) inputs: Vec<SegmentId>,
     pub(crate) header: SegmentHeader,
-    pub(crate) temporary: TempFile<D>,
+    pub(crate) temporary: TempFile,
     pub(crate) len: u64,
     pub(crate) index: PositionIndex,
     /// `i64::MIN` while the file has no batch.
@@ -64,7 +64,7 @@ pub struct RewrittenSegment<D: Disk> {
     pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-impl<D: Disk> RewrittenSegment<D> {
+impl RewrittenSegment {
     /// The segment's offsets.
     #[must_use]
     pub fn offsets(&self) -> Range<Offset> {
@@ -79,9 +79,9 @@ impl<D: Disk> RewrittenSegment<D> {
     }
 }
 
-impl<D: Disk> SegmentWriter<D> {
+impl SegmentWriter {
     pub(crate) fn new(
-        (temporary, file): (TempFile<D>, D::File),
+        (temporary, file): (TempFile, File),
         inputs: Vec<SegmentId>,
         header: SegmentHeader,
         seed: CrcSeed,
@@ -160,22 +160,21 @@ impl<D: Disk> SegmentWriter<D> {
         Ok(())
     }
 
-    /// Completes the file, and fsyncs it if `syncs` is set, which it is except for a planted bug.
+    /// Completes the file and fsyncs it.
     ///
     /// # Errors
     /// [`CleanError::Write`].
     ///
     /// # Panics
     /// If the batches do not reach the end of the last input.
-    pub async fn finish(mut self, syncs: bool) -> Result<RewrittenSegment<D>, CleanError> {
+    pub async fn finish(mut self) -> Result<RewrittenSegment, CleanError> {
         self.buffer();
         self.flush()?;
         assert!(self.verifier.is_done(), "the file ends at {}", self.next());
         self.segment.epochs = self.verifier.epochs().to_vec();
         self.file.seal().map_err(CleanError::Write)?;
-        if syncs {
-            self.file.sync().await.map_err(CleanError::Write)?;
-        }
+        plant!(SwapWithoutFsync => return Ok(self.segment));
+        self.file.sync().await.map_err(CleanError::Write)?;
         Ok(self.segment)
     }
 

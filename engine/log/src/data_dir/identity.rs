@@ -5,7 +5,7 @@
 //! ```
 
 use bytes::{BufMut, Bytes};
-use highwater_runtime::{DirEntry, Disk, Runtime};
+use highwater_runtime::{DirEntry, Runtime};
 use highwater_types::BrokerId;
 
 use super::{DataDirError, DataDirOptions, META};
@@ -24,8 +24,8 @@ pub(super) struct Identity {
 
 /// Reads the directory's identity, or durably writes this broker's identity into an empty
 /// directory. The returned flag is true if it was written.
-pub(super) async fn load_or_create<R: Runtime>(
-    rt: &R,
+pub(super) async fn load_or_create(
+    rt: &Runtime,
     options: &DataDirOptions,
     entries: &[DirEntry],
 ) -> Result<(Identity, bool), DataDirError> {
@@ -95,7 +95,7 @@ fn check(identity: Identity, options: &DataDirOptions) -> Result<Identity, DataD
 }
 
 /// Generates a cluster id in Kafka's format: 128 random bits as 22 characters.
-fn new_cluster_id<R: Runtime>(rt: &R) -> String {
+fn new_cluster_id(rt: &Runtime) -> String {
     let (high, low) = (rt.draw("cluster-id"), rt.draw("cluster-id"));
     let bits = (u128::from(high) << 64) | u128::from(low);
     (0..22)

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use highwater_runtime::{Disk, DiskError, Runtime};
+use highwater_runtime::{Disk, DiskError};
 
 use super::{DataDir, remove_durably};
 use crate::coding::{self, Decoder, Opened};
@@ -25,7 +25,7 @@ const VERSION: u8 = 1;
 /// died before it saw the response, and this many incarnations then failed to register.
 const INCARNATIONS_MAX: usize = 64;
 
-impl<R: Runtime> DataDir<R> {
+impl DataDir {
     /// The incarnation ids in the file when the directory was opened; empty if they are unknown.
     #[must_use]
     pub fn incarnations(&self) -> &[u64] {
@@ -66,7 +66,7 @@ impl<R: Runtime> DataDir<R> {
 }
 
 /// Reads the file. Returns an empty list if it is missing or corrupt.
-pub(super) fn load<D: Disk>(disk: &D) -> Arc<[u64]> {
+pub(super) fn load(disk: &Disk) -> Arc<[u64]> {
     let content = disk.read(FILE).unwrap_or_default();
     decode(&content).into()
 }

@@ -15,7 +15,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use highwater_runtime::{Disk, DiskErrorKind, File};
+use highwater_runtime::{Disk, DiskErrorKind};
 
 /// The file's name.
 pub const FILE: &str = "no-failed-sync";
@@ -33,7 +33,7 @@ pub struct PageCacheTrust {
 impl PageCacheTrust {
     /// Records a failed fsync of a log. The page cache is untrusted until a later startup has
     /// rewritten all unsynced data.
-    pub fn sync_failed<D: Disk>(&self, disk: &D) {
+    pub fn sync_failed(&self, disk: &Disk) {
         // Set the flag first: `make` rechecks it after creating the file.
         self.failed.store(true, Ordering::SeqCst);
         // The file may not exist.
@@ -48,13 +48,13 @@ impl PageCacheTrust {
 
     /// Records a slow fsync and removes the file, because the fsync may fail after this process is
     /// killed.
-    pub fn slow_sync_started<D: Disk>(&self, disk: &D) {
+    pub fn slow_sync_started(&self, disk: &Disk) {
         self.slow.fetch_add(1, Ordering::SeqCst);
         let _ = disk.remove(FILE);
     }
 
     /// Records that a slow fsync succeeded.
-    pub fn slow_sync_finished<D: Disk>(&self, disk: &D) {
+    pub fn slow_sync_finished(&self, disk: &Disk) {
         let is_last = self.slow.fetch_sub(1, Ordering::SeqCst) == 1;
         if is_last && self.trusted.load(Ordering::SeqCst) {
             self.create_file(disk);
@@ -63,12 +63,12 @@ impl PageCacheTrust {
 
     /// Lets the next run trust the page cache. Call it once all data that earlier runs left
     /// unsynced has been rewritten.
-    pub fn mark_trusted<D: Disk>(&self, disk: &D) {
+    pub fn mark_trusted(&self, disk: &Disk) {
         self.trusted.store(true, Ordering::SeqCst);
         self.create_file(disk);
     }
 
-    fn create_file<D: Disk>(&self, disk: &D) {
+    fn create_file(&self, disk: &Disk) {
         let is_sure = || self.no_sync_failed() && self.slow.load(Ordering::SeqCst) == 0;
         if is_sure() {
             let boot = boot_of(disk);
@@ -88,16 +88,16 @@ impl PageCacheTrust {
     }
 }
 
-fn boot_of<D: Disk>(disk: &D) -> Option<[u8; 8]> {
+fn boot_of(disk: &Disk) -> Option<[u8; 8]> {
     disk.boot().map(u64::to_be_bytes)
 }
 
-fn content<D: Disk>(disk: &D) -> Option<[u8; 8]> {
+fn content(disk: &Disk) -> Option<[u8; 8]> {
     let content = disk.read(FILE).ok()?;
     content[..].try_into().ok()
 }
 
 /// Whether the previous run used the same page cache and had no failed fsync.
-pub(super) fn same_boot<D: Disk>(disk: &D) -> bool {
+pub(super) fn same_boot(disk: &Disk) -> bool {
     boot_of(disk).is_some_and(|boot| content(disk) == Some(boot))
 }

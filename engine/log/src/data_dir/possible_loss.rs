@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::MutexGuard;
 
 use bytes::{BufMut, Bytes};
-use highwater_runtime::{Disk, DiskError, Runtime};
+use highwater_runtime::{Disk, DiskError};
 use highwater_types::TopicId;
 
 use super::{DataDir, remove_durably};
@@ -24,7 +24,7 @@ const VERSION: u8 = 1;
 
 pub(super) type PossibleLosses = BTreeSet<(TopicId, u32)>;
 
-impl<R: Runtime> DataDir<R> {
+impl DataDir {
     /// Records that this partition's log was truncated at corruption. The controller must learn of
     /// this before the replica counts as a member of the ISR or ELR.
     pub async fn record_possible_loss(&self, topic: TopicId, partition: u32) {
@@ -65,7 +65,7 @@ impl<R: Runtime> DataDir<R> {
 }
 
 /// Loads the entries of earlier runs. Returns an empty set if the file is unreadable.
-pub(super) fn load<D: Disk>(disk: &D) -> PossibleLosses {
+pub(super) fn load(disk: &Disk) -> PossibleLosses {
     disk.read(FILE)
         .map_or_else(|_| PossibleLosses::new(), |content| decode(&content))
 }

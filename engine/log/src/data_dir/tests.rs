@@ -1,6 +1,5 @@
 //! Tests of the data directory: identity, rejected directories, and state after a crash.
 
-use highwater_runtime::{Disk, File};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
@@ -14,7 +13,7 @@ fn options() -> DataDirOptions {
     }
 }
 
-fn open(rt: &TestRuntime) -> Result<DataDir<TestRuntime>, DataDirError> {
+fn open(rt: &TestRuntime) -> Result<DataDir, DataDirError> {
     rt.block_on(DataDir::open(rt, options()))
 }
 
@@ -98,7 +97,7 @@ fn a_wrong_identity_a_newer_format_and_corruption_are_rejected_with_the_file_nam
             expected
         })
     );
-    rt.disk().corrupt(META, 7, 2);
+    rt.sim_disk().corrupt(META, 7, 2);
     assert_eq!(
         open(&rt).err(),
         Some(DataDirError::Corrupt { file: file() })
@@ -185,11 +184,11 @@ fn a_checkpoint_file_is_intact_or_detected_as_corrupt() {
     }
     let len = rt.disk().read(CHECKPOINT).expect("published").len() as u64;
     for bit in 0..len * 8 {
-        rt.disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
+        rt.sim_disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
         let dir = open(&rt).expect("a corrupt checkpoint is not fatal");
         assert!(dir.checkpoint_was_corrupt(), "bit {bit}");
         assert_eq!(dir.checkpoint_of(topic_id, 0), Some(entry(1)), "bit {bit}");
-        rt.disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
+        rt.sim_disk().corrupt(CHECKPOINT, bit / 8, (bit % 8) as u8);
     }
     assert_eq!(
         open(&rt).expect("ours").checkpoint_of(topic_id, 0),
@@ -293,7 +292,7 @@ fn possible_losses_survive_a_power_loss_until_cleared() {
     let rt = rt.power_loss(NOTHING_KEPT);
     let data_dir = open(&rt).expect("its own directory");
     assert_eq!(data_dir.possible_losses(), [(TopicId([7; 16]), 3)].into());
-    rt.disk().fail_dir_syncs(1);
+    rt.sim_disk().fail_dir_syncs(1);
     assert!(rt.block_on(data_dir.clear_possible_losses()).is_err());
     rt.block_on(data_dir.clear_possible_losses())
         .expect("it syncs");
@@ -330,7 +329,7 @@ fn an_old_copy_of_the_directory_lacks_later_incarnations() {
     let dir = open(&rt).expect("an empty directory");
     assert!(dir.incarnations().is_empty(), "none was registered");
     rt.block_on(dir.confirm_incarnation(5));
-    let copy = rt.disk().image();
+    let copy = rt.sim_disk().image();
     // The file lists the incarnations that may have registered before dying, and their predecessor.
     for start in 6..200 {
         rt = rt.power_loss(NOTHING_KEPT);
@@ -344,8 +343,8 @@ fn an_old_copy_of_the_directory_lacks_later_incarnations() {
     rt.block_on(open(&rt).expect("ours").confirm_incarnation(200));
     rt = rt.power_loss(NOTHING_KEPT);
     assert_eq!(open(&rt).expect("ours").incarnations(), [200]);
-    rt.disk().kill();
-    rt.disk().restore(copy);
+    rt.sim_disk().kill();
+    rt.sim_disk().restore(copy);
     assert_eq!(open(&rt.kill()).expect("ours").incarnations(), [5]);
 }
 
@@ -353,11 +352,11 @@ fn an_old_copy_of_the_directory_lacks_later_incarnations() {
 fn after_any_disk_fault_the_file_lists_the_registering_incarnation_or_none() {
     type Trouble = fn(&TestRuntime);
     let troubles: [(&str, Trouble); 5] = [
-        ("full", |rt| rt.disk().set_free(0)),
-        ("a sync fails", |rt| rt.disk().fail_syncs(1)),
-        ("directory syncs fail", |rt| rt.disk().fail_dir_syncs(3)),
+        ("full", |rt| rt.sim_disk().set_free(0)),
+        ("a sync fails", |rt| rt.sim_disk().fail_syncs(1)),
+        ("directory syncs fail", |rt| rt.sim_disk().fail_dir_syncs(3)),
         ("unreadable", |rt| {
-            assert!(rt.disk().make_unreadable("starts", 0, 1))
+            assert!(rt.sim_disk().make_unreadable("starts", 0, 1))
         }),
         ("removed in memory", |rt| drop(rt.disk().remove("starts"))),
     ];
@@ -374,7 +373,7 @@ fn after_any_disk_fault_the_file_lists_the_registering_incarnation_or_none() {
             let dir = open(&rt).expect("ours");
             while rt.block_on(dir.add_incarnation(6)).is_err() {}
             let rt = rt.power_loss(NOTHING_KEPT);
-            let is_there = rt.disk().peek("starts", |_| ()).is_some();
+            let is_there = rt.sim_disk().peek("starts", |_| ()).is_some();
             let starts = open(&rt).expect("ours").incarnations().to_vec();
             assert!(
                 !is_there || starts == [5, 6],

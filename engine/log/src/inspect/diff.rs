@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use highwater_record::{BatchKind, CrcSeed, Flags, FrameView, StoredBatch};
-use highwater_runtime::{Disk, DiskError, File};
+use highwater_runtime::{Disk, DiskError, FileBackend};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use super::{path_in, stored_crc_seed};
@@ -70,7 +70,7 @@ pub enum DifferenceKind {
 ///
 /// # Errors
 /// An I/O error on either disk.
-pub fn diff<L: Disk, R: Disk>(left: &L, right: &R, dir: &str) -> Result<Comparison, DiskError> {
+pub fn diff(left: &Disk, right: &Disk, dir: &str) -> Result<Comparison, DiskError> {
     let (left, right) = (Replica::open(left, dir)?, Replica::open(right, dir)?);
     let start = left.start.max(right.start);
     let end = left.end.min(right.end);
@@ -92,9 +92,9 @@ pub fn diff<L: Disk, R: Disk>(left: &L, right: &R, dir: &str) -> Result<Comparis
 }
 
 /// `compacted` has the offset up to which each log may lack records.
-fn first_difference<L: File, R: File>(
-    mut left: Records<L>,
-    mut right: Records<R>,
+fn first_difference(
+    mut left: Records,
+    mut right: Records,
     compacted: [Offset; 2],
 ) -> Result<Option<Difference>, DiskError> {
     // By key, the records that one log lacks and that are not superseded so far.
@@ -156,27 +156,27 @@ fn boundaries(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset,
 }
 
 /// The live segments of one log.
-struct Replica<F> {
+struct Replica {
     seed: CrcSeed,
     start: Offset,
     end: Offset,
     /// The log may lack records below this offset.
     compacted_end: Offset,
-    segments: Vec<Part<F>>,
+    segments: Vec<Part>,
 }
 
 /// One segment, with the offsets `[start, end)`.
-struct Part<F> {
-    file: F,
+struct Part {
+    file: SegmentFile,
     start: Offset,
     end: Offset,
 }
 
-impl<F: File> Replica<SegmentFile<F>> {
-    fn open<D: Disk<File = F>>(disk: &D, dir: &str) -> Result<Self, DiskError> {
+impl Replica {
+    fn open(disk: &Disk, dir: &str) -> Result<Self, DiskError> {
         let files = Files::of(&disk.list(dir)?);
         let seed = stored_crc_seed(disk, dir)?;
-        let mut segments: Vec<Part<_>> = Vec::new();
+        let mut segments: Vec<Part> = Vec::new();
         let mut merged_to = None;
         for (no, _) in &files.segments {
             if Some(*no) <= merged_to {
@@ -229,7 +229,7 @@ impl<F: File> Replica<SegmentFile<F>> {
         starts.filter(|at| *at > start && *at <= end).collect()
     }
 
-    fn records(self, start: Offset, end: Offset, compacted_end: Offset) -> Records<SegmentFile<F>> {
+    fn records(self, start: Offset, end: Offset, compacted_end: Offset) -> Records {
         let segments = self.segments.into_iter();
         let segments = segments.filter(|segment| segment.end > start && segment.start < end);
         Records {
@@ -245,7 +245,7 @@ impl<F: File> Replica<SegmentFile<F>> {
 }
 
 /// The end offset of the last complete batch in `segment`.
-fn end_of<F: File>(segment: &Part<F>, seed: CrcSeed) -> Result<Offset, DiskError> {
+fn end_of(segment: &Part, seed: CrcSeed) -> Result<Offset, DiskError> {
     let mut hops = BatchScanner::new(&segment.file, FIRST_BATCH_AT, segment.file.len(), seed);
     let mut end = segment.start;
     loop {
@@ -279,18 +279,18 @@ impl Record {
 }
 
 /// Iterates in order over the records in `[start, end)`, skipping corrupt ones.
-struct Records<F> {
+struct Records {
     seed: CrcSeed,
     start: Offset,
     end: Offset,
     /// Placeholders below this offset are skipped.
     compacted_end: Offset,
-    segments: std::vec::IntoIter<Part<F>>,
-    scanner: Option<BatchScanner<F>>,
+    segments: std::vec::IntoIter<Part>,
+    scanner: Option<BatchScanner>,
     frames: std::vec::IntoIter<Record>,
 }
 
-impl<F: File> Records<F> {
+impl Records {
     fn next(&mut self) -> Result<Option<Record>, DiskError> {
         loop {
             if let Some(record) = self.frames.next() {

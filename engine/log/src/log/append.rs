@@ -2,7 +2,7 @@
 //! assigns offsets, writes the batch and updates the log's state.
 
 use highwater_record::{BatchHead, Producer, StagedBatch};
-use highwater_runtime::{DiskError, DiskErrorKind, File, Runtime};
+use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{LeaderEpoch, Offset};
 
 use super::Log;
@@ -26,7 +26,7 @@ pub struct Appended {
     pub rolled: bool,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Appends `batch` as the leader of `epoch`, assigning offsets from the log end offset.
     ///
     /// A duplicate batch of an idempotent producer is not written again; its original offsets are

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_runtime::Runtime;
-use highwater_types::{CleanOffsets, CompactionState, Offset, ProducerId};
+use highwater_types::{CleanOffsets, CompactionState, Offset, ProducerId, plant};
 
+use super::Log;
 use super::roll::SEGMENT_OFFSETS_MAX;
-use super::{DiskFileOf, FileOf, Log};
 use crate::cleaner::{
-    self, CleanError, CleanerPass, PassInput, PlantedBugs, ProducerWindow, Rules, SegmentId,
-    SegmentReader, SegmentWriter, Tally,
+    self, CleanError, CleanerPass, PassInput, ProducerWindow, Rules, SegmentId, SegmentReader,
+    SegmentWriter, Tally,
 };
 use crate::config::CompactionConfig;
 use crate::segment::Segment;
@@ -48,7 +48,7 @@ struct Due {
     dirty_ppm: u32,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Returns the dirty ratio in parts per million if a pass is due, else `None`. A pass is due if
     /// the ratio exceeds `min.cleanable.dirty.ratio`, a dirty record exceeds
     /// `max.compaction.lag.ms`, another replica has cleaned further, or a tombstone may be removed.
@@ -60,7 +60,7 @@ impl<R: Runtime> Log<R> {
     /// Plans a pass if one is due. Its offset map takes at most `map_bytes_max` bytes.
     pub fn plan_cleaning(
         &self,
-        rt: &R,
+        rt: &Runtime,
         limits: &CleanLimits,
         map_bytes_max: u64,
     ) -> Option<CleanerPass> {
@@ -76,17 +76,12 @@ impl<R: Runtime> Log<R> {
                 true => self.purge_below(limits),
                 false => Offset::MAX,
             },
-            // Planted bug: a producer's last batches are removed with their sequence numbers.
-            producers: match rt.planted_bug("bug.cleaner-forgets-producers") {
-                true => BTreeMap::new(),
-                false => self.producer_windows(),
-            },
-            bugs: PlantedBugs {
-                keeps_aborted: rt.planted_bug("bug.cleaner-keeps-aborted"),
-                maps_aborted: rt.planted_bug("bug.aborted-supersedes"),
-                removes_markers: rt.planted_bug("bug.marker-removed-early"),
-            },
+            producers: self.producer_windows(),
         };
+        plant!(CleanerForgetsProducers => let rules = Rules {
+            producers: BTreeMap::new(),
+            ..rules
+        });
         let secret = (rt.draw("cleaner.hash"), rt.draw("cleaner.hash"));
         Some(CleanerPass::new(
             Arc::clone(&self.compaction.version),
@@ -101,11 +96,7 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// [`CleanError::Changed`], [`CleanError::Read`].
-    pub fn open_input(
-        &self,
-        pass: &CleanerPass,
-        id: SegmentId,
-    ) -> Result<PassInput<DiskFileOf<R>>, CleanError> {
+    pub fn open_input(&self, pass: &CleanerPass, id: SegmentId) -> Result<PassInput, CleanError> {
         self.check_version(pass)?;
         let segment = &self.segments[self.position_of(&[id])?];
         let file = self.healthy_file(segment)?;
@@ -118,10 +109,7 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// [`CleanError::Changed`], [`CleanError::Write`].
-    pub fn cleaner_output(
-        &self,
-        group: &[SegmentId],
-    ) -> Result<SegmentWriter<R::Disk>, CleanError> {
+    pub fn cleaner_output(&self, group: &[SegmentId]) -> Result<SegmentWriter, CleanError> {
         self.segment_writer(group, cleaner::SUFFIX)
     }
 
@@ -173,7 +161,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// The sealed segments that have records at or above the log start offset.
-    fn live_sealed(&self) -> &[Segment<FileOf<R>>] {
+    fn live_sealed(&self) -> &[Segment] {
         &self.segments[self.segment_at(self.start)..self.segments.len() - 1]
     }
 
@@ -186,9 +174,9 @@ impl<R: Runtime> Log<R> {
             return None;
         }
         let (clean, dirty) = stable.split_at(stable.partition_point(|it| it.end <= dirty_from));
-        let is_old = |segment: &&Segment<_>| self.is_past_min_lag(segment, &config, limits.now_ms);
+        let is_old = |segment: &&Segment| self.is_past_min_lag(segment, &config, limits.now_ms);
         let dirty = &dirty[..dirty.iter().take_while(is_old).count()];
-        let bytes = |segments: &[Segment<_>]| segments.iter().map(|it| it.len).sum::<u64>();
+        let bytes = |segments: &[Segment]| segments.iter().map(|it| it.len).sum::<u64>();
         let total = u128::from(bytes(clean) + bytes(dirty)).max(1);
         let dirty_ppm = (u128::from(bytes(dirty)) * 1_000_000).div_ceil(total) as u32;
         let mut end = dirty.last().map_or(dirty_from, |last| last.end);
@@ -209,12 +197,7 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    fn is_past_min_lag(
-        &self,
-        segment: &Segment<FileOf<R>>,
-        config: &CompactionConfig,
-        now_ms: i64,
-    ) -> bool {
+    fn is_past_min_lag(&self, segment: &Segment, config: &CompactionConfig, now_ms: i64) -> bool {
         config.lag_ms_min == 0 || {
             let newest = self.max_timestamp_of(segment).ok().filter(|it| *it >= 0);
             // No record arrived after the roll. A later timestamp, or the upper bound that a failed
@@ -227,7 +210,7 @@ impl<R: Runtime> Log<R> {
     /// Whether the batch at `from` in `segment` is older than `max.compaction.lag.ms` (KIP-354).
     fn is_past_max_lag(
         &self,
-        segment: &Segment<FileOf<R>>,
+        segment: &Segment,
         from: Offset,
         config: &CompactionConfig,
         now_ms: i64,

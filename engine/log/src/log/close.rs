@@ -1,12 +1,11 @@
 //! Shutdown and checkpointing: the final producer snapshot, and the log's checkpoint entry.
 
-use highwater_runtime::Runtime;
 use highwater_types::LeaderEpoch;
 
 use super::Log;
 use crate::checkpoint::LogCheckpoint;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Prepares a clean shutdown. The caller then runs sync jobs until [`Log::begin_sync`] returns
     /// `None`. From then on [`Log::checkpoint`] is clean until the next append.
     pub fn close(&mut self) {

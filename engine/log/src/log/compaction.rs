@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use highwater_record::{
     BatchEdit, BatchHead, BatchKind, BatchRewriter, StoredBatch, write_placeholder,
 };
-use highwater_runtime::{File, Runtime};
+use highwater_runtime::FileBackend;
 use highwater_types::{CompactionState, EpochEnd, Offset, Position};
 
 use super::Log;
@@ -51,7 +51,7 @@ impl Compaction {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// What compaction has done to this log. `clean` counts only once it is durable.
     #[must_use]
     pub fn compaction(&self) -> CompactionState {
@@ -194,7 +194,7 @@ impl<R: Runtime> Log<R> {
         from
     }
 
-    fn has_frame_from(&self, found: &LocatedBatch<super::FileOf<R>>, from: Offset) -> bool {
+    fn has_frame_from(&self, found: &LocatedBatch, from: Offset) -> bool {
         let head = &found.head;
         if head.facts.kind == BatchKind::Placeholder {
             return false;

@@ -1,10 +1,10 @@
 //! Creation of a new partition's directory, and of segments.
 
 use highwater_record::{CrcSeed, SegmentHeader};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
-use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
+use highwater_runtime::{DiskError, DiskErrorKind, Kv, Runtime};
+use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition, plant};
 
-use super::{Active, Compaction, FileOf, Log, Snapshots, SyncPoint, dir_of};
+use super::{Active, Compaction, Log, Snapshots, SyncPoint, dir_of};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
@@ -14,7 +14,7 @@ use crate::producer_state::ProducerState;
 use crate::segment::{FIRST_BATCH_AT, Segment, path};
 use crate::verified::VerifiedRanges;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Creates the directory and first segment of a new partition. Durable after the first sync
     /// job. The topic id is stored in the segment header, before any data.
     ///
@@ -22,8 +22,8 @@ impl<R: Runtime> Log<R> {
     /// `Exists` if the directory already has files: open the log instead. After `Full`, `ReadOnly`
     /// and other errors nothing usable was created: retry later.
     pub fn create(
-        rt: &R,
-        kv: Option<&R::Kv>,
+        rt: &Runtime,
+        kv: Option<&Kv>,
         name: &TopicPartition,
         topic_id: TopicId,
         config: LogConfig,
@@ -53,7 +53,7 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// An I/O error.
-    pub fn exists(rt: &R, name: &TopicPartition) -> Result<bool, LogError> {
+    pub fn exists(rt: &Runtime, name: &TopicPartition) -> Result<bool, LogError> {
         match rt.disk().list(&dir_of(name)) {
             Ok(entries) => Ok(!entries.is_empty()),
             Err(error) if error.kind == DiskErrorKind::NotFound => Ok(false),
@@ -63,17 +63,14 @@ impl<R: Runtime> Log<R> {
 
     /// Returns a log without segments. The caller must add one before using it.
     pub(super) fn without_segments(
-        rt: &R,
-        kv: Option<&R::Kv>,
+        rt: &Runtime,
+        kv: Option<&Kv>,
         name: &TopicPartition,
         topic_id: TopicId,
         config: LogConfig,
     ) -> Self {
-        // Planted bug: all partitions of a topic accept each other's batches.
-        let partition = match rt.planted_bug("bug.crc-ignores-partition") {
-            true => 0,
-            false => name.partition,
-        };
+        let partition = name.partition;
+        plant!(CrcIgnoresPartition => let partition = 0);
         Self {
             crc_seed: CrcSeed::new(topic_id, partition),
             disk: rt.disk().clone(),
@@ -152,7 +149,7 @@ impl<R: Runtime> Log<R> {
         no: SegmentNo,
         start: Offset,
         now_ms: i64,
-    ) -> Result<FileOf<R>, DiskError> {
+    ) -> Result<SegmentFile, DiskError> {
         let path = path(&self.dir, no);
         let file = self.disk.create(&path)?;
         // The file now exists, so its number is never reused, even if the next step fails.

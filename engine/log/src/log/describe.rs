@@ -1,7 +1,7 @@
 //! Accessors for a log's size, segments and producers.
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::DiskError;
 use highwater_types::{Offset, ProducerId, SegmentNo, TopicId, TopicPartition};
 
 use super::Log;
@@ -30,7 +30,7 @@ pub struct SegmentInfo {
     pub broken: bool,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The topic name and partition index.
     #[must_use]
     pub fn name(&self) -> &TopicPartition {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
+use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::{Offset, SegmentNo};
 
 use super::{Leftover, LeftoverKind, Log};
@@ -10,7 +10,7 @@ use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::producer_state::ProducerState;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Discards all records, epochs and producer state, and resets the log to `start`. Used when
     /// the leader's log starts after this log's end. Kafka: `truncateFullyAndStartAt` (kafka rule
     /// 39).

@@ -1,15 +1,15 @@
 //! Leftovers: bytes and files that recovery and truncation leave after the log end, and the
 //! operations that must wait for their removal.
 
-use highwater_runtime::{DiskErrorKind, File, Runtime};
+use highwater_runtime::{DiskErrorKind, FileBackend};
 use highwater_types::{Offset, SegmentNo};
 
 use super::recover::Recovery;
-use super::{FileOf, Leftover, LeftoverKind, Log};
+use super::{Leftover, LeftoverKind, Log};
 use crate::error::LogError;
 use crate::segment::Segment;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Whether the active segment may be rolled. It may not while a crash could restore truncated
     /// records: if a power loss then dropped only the active segment, the next segment would appear
     /// to follow those records.
@@ -82,7 +82,7 @@ impl<R: Runtime> Log<R> {
 
     /// Schedules the file of `segment`, which is no longer in the log, for removal once its
     /// replacement is durable. A power loss before that restores the old log.
-    pub(super) fn discard_segment(&mut self, segment: &Segment<FileOf<R>>) {
+    pub(super) fn discard_segment(&mut self, segment: &Segment) {
         self.leftovers.push(Leftover {
             kind: LeftoverKind::Segment {
                 path: segment.path(&self.dir),

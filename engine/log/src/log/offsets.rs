@@ -1,15 +1,16 @@
 //! Offset lookups: log start and end, by timestamp, and by leader epoch.
 
 use highwater_record::{BatchHead, BatchKind, StoredBatch};
-use highwater_runtime::{File, Runtime};
+use highwater_runtime::FileBackend;
 use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position};
 
-use super::{FileOf, Log};
+use super::Log;
+use crate::SegmentFile;
 use crate::error::ReadError;
 use crate::index::delta;
 use crate::segment::Segment;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The log start offset: the first offset that is served.
     #[must_use]
     pub fn start(&self) -> Offset {
@@ -124,8 +125,8 @@ impl<R: Runtime> Log<R> {
     /// `>= timestamp`.
     fn record_for_time(
         &self,
-        segment: &Segment<FileOf<R>>,
-        file: &FileOf<R>,
+        segment: &Segment,
+        file: &SegmentFile,
         at: u64,
         head: &BatchHead,
         timestamp: i64,
@@ -187,7 +188,7 @@ impl<R: Runtime> Log<R> {
     fn newest(
         &self,
         limit: Offset,
-        of: impl Fn(&Segment<FileOf<R>>) -> Result<i64, ReadError>,
+        of: impl Fn(&Segment) -> Result<i64, ReadError>,
     ) -> Result<i64, ReadError> {
         let mut newest = -1;
         for segment in &self.segments {
@@ -205,11 +206,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// The largest timestamp of the batches of `segment` between the log start and `limit`.
-    fn max_timestamp_in(
-        &self,
-        segment: &Segment<FileOf<R>>,
-        limit: Offset,
-    ) -> Result<i64, ReadError> {
+    fn max_timestamp_in(&self, segment: &Segment, limit: Offset) -> Result<i64, ReadError> {
         let from = if segment.start >= self.start {
             limit
         } else {
@@ -244,8 +241,8 @@ impl<R: Runtime> Log<R> {
     /// The largest timestamp of the records of the batch `head` from the log start on.
     fn max_from_start(
         &self,
-        segment: &Segment<FileOf<R>>,
-        file: &FileOf<R>,
+        segment: &Segment,
+        file: &SegmentFile,
         at: u64,
         head: &BatchHead,
     ) -> Result<i64, ReadError> {

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use highwater_record::{Corrupt, CorruptReason};
-use highwater_runtime::{DirEntry, Disk, DiskError, DiskErrorKind, File, Runtime};
+use highwater_runtime::{DirEntry, DiskError, DiskErrorKind, FileBackend, Kv, Runtime};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, TopicPartition};
 
 use super::recover::Recovery;
-use super::{FileOf, Leftover, LeftoverKind, Log, SyncPoint, snapshots};
+use super::{Leftover, LeftoverKind, Log, SyncPoint, snapshots};
 use crate::checkpoint::LogCheckpoint;
 use crate::config::OpenOptions;
 use crate::epochs::LeaderEpochCache;
@@ -17,7 +17,7 @@ use crate::report::RecoveryReport;
 use crate::scan::{BatchScanner, ScanError, has_batch_at};
 use crate::segment::{FIRST_BATCH_AT, Segment, parse_name, read_header};
 use crate::verified::VerifiedRanges;
-use crate::{cleaner, packed};
+use crate::{SegmentFile, cleaner, packed};
 
 /// The files in a partition directory, grouped by kind and sorted by number.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl Files {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Opens and recovers a log. Synced records are kept; unsynced batches are kept up to the first
     /// torn or corrupt one. Recovery's changes are not durable yet: run [`Log::begin_sync`] before
     /// acknowledging anything above [`Log::synced`].
@@ -67,8 +67,8 @@ impl<R: Runtime> Log<R> {
     /// [`LogError::Disk`] with `NotFound` if the directory does not exist: create the log. After
     /// any other error the partition stays offline; see [`LogError`].
     pub fn open(
-        rt: &R,
-        kv: Option<&R::Kv>,
+        rt: &Runtime,
+        kv: Option<&Kv>,
         name: &TopicPartition,
         options: OpenOptions,
         now_ms: i64,
@@ -104,7 +104,7 @@ impl<R: Runtime> Log<R> {
 
         log.pinned_checkpoint = checkpoint;
         let mut recovery = Recovery::new(checkpoint, page_cache_trusted, now_ms, report);
-        recovery.checks = !rt.planted_bug("bug.recovery-unchecked");
+
         if log.is_clean(clean, checkpoint.as_ref()) {
             recovery.report.clean = true;
             recovery.snapshots_synced = Offset::MAX;
@@ -353,7 +353,7 @@ impl<R: Runtime> Log<R> {
         no: SegmentNo,
         len: u64,
         is_last: bool,
-    ) -> Result<Result<Segment<FileOf<R>>, Corrupt>, LogError> {
+    ) -> Result<Result<Segment, Corrupt>, LogError> {
         let path = crate::segment::path(&self.dir, no);
         let file = self.open_segment_file(no)?;
         let len = file.packed_len().map_or(len, |_| file.len());
@@ -409,7 +409,7 @@ impl<R: Runtime> Log<R> {
         len: u64,
         corrupt: Corrupt,
         epochs: Option<&LeaderEpochCache>,
-    ) -> Result<Segment<FileOf<R>>, LogError> {
+    ) -> Result<Segment, LogError> {
         let file = match self.open_segment_file(no) {
             Ok(file) => file,
             // The first sector is unreadable. The format is detected again after a repair.
@@ -557,7 +557,7 @@ impl<R: Runtime> Log<R> {
     /// The length of segment `at`'s file, including leftover bytes; 0 if the file is not open.
     pub(super) fn file_len(&mut self, at: usize) -> u64 {
         let cache = self.segments[at].cache_mut();
-        cache.file.as_ref().map_or(0, File::len)
+        cache.file.as_ref().map_or(0, SegmentFile::len)
     }
 }
 

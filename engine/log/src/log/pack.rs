@@ -9,10 +9,9 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::{Disk, Runtime};
 use highwater_types::Offset;
 
-use super::{FileOf, Log, TempFile};
+use super::{Log, TempFile};
 use crate::cleaner::{CleanError, SegmentId};
 use crate::config::SegmentCompression;
 use crate::packed::{self, PackedSegment, SegmentFile, SegmentPacker};
@@ -35,7 +34,7 @@ const LATE_ROLL_SHARE: u64 = 4;
 /// long. A broker that has no time to pack thus exceeds the limit only by its latest writes.
 const UNCOUNTED_MS_MAX: u64 = 300_000;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Whether a sealed segment that ends at or below `committed` is due for packing.
     #[must_use]
     pub fn has_segment_to_pack(&self, committed: Offset, now_ms: i64) -> bool {
@@ -51,7 +50,7 @@ impl<R: Runtime> Log<R> {
         &self,
         committed: Offset,
         now_ms: i64,
-    ) -> Result<Option<SegmentPacker<R::Disk>>, CleanError> {
+    ) -> Result<Option<SegmentPacker>, CleanError> {
         let Some(segment) = self.segment_to_pack(committed, now_ms) else {
             return Ok(None);
         };
@@ -70,10 +69,7 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// [`CleanError::Changed`], [`CleanError::Write`].
-    pub fn create_packed_file(
-        &self,
-        packer: &mut SegmentPacker<R::Disk>,
-    ) -> Result<(), CleanError> {
+    pub fn create_packed_file(&self, packer: &mut SegmentPacker) -> Result<(), CleanError> {
         self.unchanged(packer.id, &packer.version)?;
         if packer.output.is_none() {
             let created = TempFile::create(&self.disk, &self.dir, packer.id.no, packed::SUFFIX);
@@ -84,7 +80,7 @@ impl<R: Runtime> Log<R> {
 
     /// Excludes the segment of `packer` from packing until it is repaired, the settings change or
     /// the log is reopened.
-    pub fn keep_plain(&mut self, packer: &SegmentPacker<R::Disk>) {
+    pub fn keep_plain(&mut self, packer: &SegmentPacker) {
         if let Ok(at) = self.unchanged(packer.id, &packer.version) {
             self.segments[at].stays_plain = true;
         }
@@ -95,7 +91,7 @@ impl<R: Runtime> Log<R> {
     /// # Errors
     /// [`CleanError::Changed`]. After [`CleanError::Write`] the log is offline, because it is
     /// unknown which file has the name.
-    pub fn swap_packed(&mut self, mut new: PackedSegment<R::Disk>) -> Result<(), CleanError> {
+    pub fn swap_packed(&mut self, mut new: PackedSegment) -> Result<(), CleanError> {
         let at = self.unchanged(new.id, &new.version)?;
         let path = self.segments[at].path(&self.dir);
         let file = new.temporary.rename().and_then(|()| self.disk.open(&path));
@@ -151,7 +147,7 @@ impl<R: Runtime> Log<R> {
     pub(super) fn retained_bytes_after_first(&self, now_ms: i64) -> u64 {
         let config = &self.config.packing;
         let uncounted_ms = config.delay_ms.saturating_mul(2).min(UNCOUNTED_MS_MAX);
-        let counted = |pair: &[Segment<_>]| {
+        let counted = |pair: &[Segment]| {
             let (segment, age_ms) = (&pair[0], now_ms.abs_diff(pair[1].created_ms));
             let is_known = config.compression == SegmentCompression::Zstd
                 || segment.arrived_compressed.is_some();
@@ -164,7 +160,7 @@ impl<R: Runtime> Log<R> {
         rest.windows(2).map(counted).sum::<u64>() + rest.last().map_or(0, |active| active.len)
     }
 
-    fn awaits_packing(&self, segment: &Segment<FileOf<R>>) -> bool {
+    fn awaits_packing(&self, segment: &Segment) -> bool {
         let is_wanted = match self.config.packing.compression {
             SegmentCompression::Producer => segment.arrived_compressed != Some(false),
             SegmentCompression::Zstd => true,
@@ -173,7 +169,7 @@ impl<R: Runtime> Log<R> {
         is_wanted && segment.packed.is_none() && !segment.stays_plain
     }
 
-    fn segment_to_pack(&self, committed: Offset, now_ms: i64) -> Option<&Segment<FileOf<R>>> {
+    fn segment_to_pack(&self, committed: Offset, now_ms: i64) -> Option<&Segment> {
         let delay_ms = i64::try_from(self.config.packing.delay_ms).unwrap_or(i64::MAX);
         let due = self.segments.windows(2).find(|pair| {
             let (segment, sealed_ms) = (&pair[0], pair[1].created_ms);
@@ -188,7 +184,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Whether `segment` and the header of the next one are durable, and no truncation is pending.
-    fn is_settled(&self, segment: &Segment<FileOf<R>>) -> bool {
+    fn is_settled(&self, segment: &Segment) -> bool {
         segment.last_no < self.synced.segment
             && self.synced.position > 0
             && segment.broken.is_none()

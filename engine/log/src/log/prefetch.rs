@@ -6,11 +6,12 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use highwater_runtime::{DiskError, File, Runtime};
+use highwater_runtime::{DiskError, FileBackend, Runtime};
 use highwater_types::{Offset, SegmentNo};
 
+use super::Log;
 use super::read::PACKED_BYTES_MAX;
-use super::{FileOf, Log};
+use crate::SegmentFile;
 use crate::index::{PositionIndex, delta};
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
@@ -33,11 +34,11 @@ pub type Prefetch = Pin<Box<dyn Future<Output = Result<(), DiskError>>>>;
 #[derive(Debug)]
 pub struct MaxTimestamps(Vec<(SegmentNo, u64, i64)>);
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Loads the bytes that [`Log::find`] would read at `from` into the page cache, or for a packed
     /// segment into the block cache. Returns `None` if they are already cached or there is nothing
     /// to read.
-    pub fn prefetch(&self, rt: &R, from: Offset, max_bytes: usize) -> Option<Prefetch> {
+    pub fn prefetch(&self, rt: &Runtime, from: Offset, max_bytes: usize) -> Option<Prefetch> {
         if from < self.start || from >= self.end() {
             return None;
         }
@@ -70,8 +71,8 @@ impl<R: Runtime> Log<R> {
     /// log's lock.
     pub fn load_max_timestamps(
         &self,
-        rt: &R,
-    ) -> Option<impl Future<Output = MaxTimestamps> + use<R>> {
+        rt: &Runtime,
+    ) -> Option<impl Future<Output = MaxTimestamps> + use<>> {
         let (kv, kv_index) = (self.kv.clone()?, self.kv_index);
         let unknown = self.segments.iter();
         let unknown = unknown.filter(|it| self.known_max_timestamp(it).is_none());
@@ -102,7 +103,7 @@ impl<R: Runtime> Log<R> {
     /// Like [`Log::prefetch`], for [`Log::offset_for_time`] with `timestamp`, or for
     /// [`Log::max_timestamp`] without. The first call may load only the segment's index; a second
     /// one then loads the batches.
-    pub fn prefetch_time(&self, rt: &R, timestamp: Option<i64>) -> Option<Prefetch> {
+    pub fn prefetch_time(&self, rt: &Runtime, timestamp: Option<i64>) -> Option<Prefetch> {
         let live = self.segments.iter();
         let mut live = live.filter(|it| it.end > self.start && !it.is_empty());
         let largest = || (live.clone().filter_map(|it| self.known_max_timestamp(it))).max();
@@ -127,7 +128,7 @@ impl<R: Runtime> Log<R> {
         self.prefetch(rt, from.max(self.start), 0)
     }
 
-    fn known_max_timestamp(&self, segment: &Segment<FileOf<R>>) -> Option<i64> {
+    fn known_max_timestamp(&self, segment: &Segment) -> Option<i64> {
         match segment.no == self.last().no {
             true => Some(self.active.max_timestamp),
             false => segment.cache().max_timestamp,
@@ -139,9 +140,9 @@ impl<R: Runtime> Log<R> {
     /// limit. Returns `None` if the entries are in memory.
     fn load_index(
         &self,
-        rt: &R,
-        segment: &Segment<FileOf<R>>,
-        file: &FileOf<R>,
+        rt: &Runtime,
+        segment: &Segment,
+        file: &SegmentFile,
         read: Option<(u32, usize)>,
     ) -> Option<Prefetch> {
         let slot = {
@@ -183,7 +184,7 @@ fn read_range(index: &PositionIndex, (wanted, max_bytes): (u32, usize), len: u64
 
 /// Reads `range` and discards the bytes. Unlike a view, this is safe while the file is truncated.
 /// It stops at an error, which the read that follows reports.
-fn fill_page_cache<F: File>(file: &F, range: Range<u64>) {
+fn fill_page_cache(file: &SegmentFile, range: Range<u64>) {
     let len = range.end.saturating_sub(range.start);
     let mut buffer = vec![0; len.min(STEP_BYTES as u64) as usize];
     for at in range.step_by(STEP_BYTES) {

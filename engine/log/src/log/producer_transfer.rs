@@ -1,13 +1,12 @@
 //! Copies the producer state from the leader's log to a follower's log that cannot derive it from
 //! its own snapshots and batches (`docs/format/log.md`).
 
-use highwater_runtime::Runtime;
 use highwater_types::{Offset, ProducerId, ProducerPage};
 
 use super::Log;
 use crate::producer_state::{self, Transactions};
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The first producer id whose state this log may lack; `None` if the state is complete.
     #[must_use]
     pub fn missing_producers(&self) -> Option<ProducerId> {

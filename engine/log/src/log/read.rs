@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use highwater_record::{CrcSeed, StoredBatch};
-use highwater_runtime::{File, Runtime};
+use highwater_runtime::FileBackend;
 use highwater_types::{Offset, Position, SegmentNo};
 
+use super::Log;
 use super::seek::LocatedBatch;
-use super::{FileOf, Log};
 use crate::error::ReadError;
 use crate::index::delta;
 use crate::scan::BatchScanner;
@@ -52,7 +52,7 @@ pub struct ReadSlice {
     pub position: Position,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Like [`Log::find`], but also verifies the batches.
     ///
     /// # Errors
@@ -158,8 +158,8 @@ impl<R: Runtime> Log<R> {
     /// The end of the last batch from `first` on that fits, as position and offset.
     fn extent(
         &self,
-        segment: &Segment<FileOf<R>>,
-        first: &LocatedBatch<FileOf<R>>,
+        segment: &Segment,
+        first: &LocatedBatch,
         limit: Offset,
         max_bytes: usize,
     ) -> (u64, Offset) {
@@ -216,9 +216,9 @@ impl UnverifiedSlice {
 
     /// Makes [`UnverifiedSlice::verify`] verify all bytes, even those already verified in
     /// `segment`.
-    pub(super) fn force_verification<F: File>(
+    pub(super) fn force_verification(
         mut self,
-        segment: &Segment<F>,
+        segment: &Segment,
         dir: &str,
         seed: CrcSeed,
     ) -> Self {

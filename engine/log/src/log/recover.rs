@@ -1,12 +1,11 @@
 //! Crash recovery: verifies batches from the recovery point up to the first corruption.
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason};
-use highwater_runtime::Runtime;
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use super::open::Files;
 use super::rewrite::{Rewriter, rewrite_header};
-use super::{Active, FileOf, Leftover, LeftoverKind, Log, SyncPoint};
+use super::{Active, Leftover, LeftoverKind, Log, SyncPoint};
 use crate::checkpoint::LogCheckpoint;
 use crate::error::{LogError, ReadError};
 use crate::report::RecoveryReport;
@@ -19,8 +18,6 @@ pub(super) struct Recovery {
     pub(super) checkpoint: Option<LogCheckpoint>,
     /// See [`crate::OpenOptions`]. If false, valid batches are rewritten.
     page_cache_trusted: bool,
-    /// Whether checksums are verified; false only for a planted bug.
-    pub(super) checks: bool,
     pub(super) now_ms: i64,
     pub(super) report: RecoveryReport,
     /// The replay adds the epochs of batches from this offset on.
@@ -59,7 +56,7 @@ impl Recovery {
         Self {
             checkpoint,
             page_cache_trusted,
-            checks: true,
+
             now_ms,
             report,
             epochs_from,
@@ -79,7 +76,7 @@ impl Recovery {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Verifies the log from the recovery point and truncates it at the first corruption. If the
     /// page cache is not trusted, the valid batches are rewritten: see `rewrite`.
     pub(super) fn recover(
@@ -97,7 +94,7 @@ impl<R: Runtime> Log<R> {
             None => !files.meta,
         };
         let is_behind_loss =
-            |first: &Segment<_>| first.start > self.start && first.no >= self.synced_below;
+            |first: &Segment| first.start > self.start && first.no >= self.synced_below;
         if never_synced && self.segments.first().is_some_and(is_behind_loss) {
             self.drop_segments_from(0, recovery)?;
         }
@@ -179,7 +176,7 @@ impl<R: Runtime> Log<R> {
     /// one. Such a segment is newer than the checkpoint's segment, and starts before its synced
     /// offset.
     fn truncation_since(&self, checkpoint: &LogCheckpoint) -> Option<usize> {
-        let is_behind_cut = |segment: &Segment<_>| {
+        let is_behind_cut = |segment: &Segment| {
             segment.no > checkpoint.segment
                 && segment.start < checkpoint.synced
                 && segment.broken.is_none()
@@ -191,7 +188,7 @@ impl<R: Runtime> Log<R> {
 
     /// The end position and end offset of a sealed segment's last live batch. Truncated batches may
     /// follow it in the file.
-    fn content_end(&self, segment: &Segment<FileOf<R>>) -> Result<(u64, Offset), ReadError> {
+    fn content_end(&self, segment: &Segment) -> Result<(u64, Offset), ReadError> {
         let last = segment.end.0.checked_sub(1).map(Offset);
         let Some(last) = last.filter(|last| *last >= segment.start) else {
             return Ok((FIRST_BATCH_AT.min(segment.len), segment.start));
@@ -265,7 +262,7 @@ impl<R: Runtime> Log<R> {
         };
         // Segment numbers increase with offsets. But if the checkpoint's segment is missing, an
         // older one may have reappeared and received new records.
-        let may_be_unsynced = |segment: &Segment<_>| {
+        let may_be_unsynced = |segment: &Segment| {
             segment.no >= checkpoint.segment
                 || (segment.start >= checkpoint.synced && segment.broken.is_none())
         };
@@ -329,16 +326,16 @@ impl<R: Runtime> Log<R> {
             active.kv_due = good;
             // An earlier recovery found synced records missing, and continued the log after the
             // gap.
-            let is_behind_loss = |next: &Segment<_>| {
+            let is_behind_loss = |next: &Segment| {
                 let synced = synced_in.filter(|point| point.segment < next.no);
                 next.start > offset && synced.is_some_and(|point| point.synced == next.start)
             };
-            let joins = |next: &Segment<_>| {
+            let joins = |next: &Segment| {
                 next.broken.is_none() && (next.start == offset || is_behind_loss(next))
             };
             let goes_on = self.segments.get(at + 1).is_some_and(joins);
             // A power loss may restore some files of deleted segments but not others.
-            let is_deleted = |next: &Segment<_>| next.start <= self.start;
+            let is_deleted = |next: &Segment| next.start <= self.start;
             if !goes_on && self.segments.get(at + 1).is_some_and(is_deleted) {
                 for old in self.segments.drain(..=at).collect::<Vec<_>>() {
                     self.discard_segment(&old);
@@ -395,9 +392,8 @@ impl<R: Runtime> Log<R> {
             return Ok((segment.len, offset, None));
         }
         let file = segment.file(&self.disk, &self.dir)?;
-        let (writes, checks) = (!recovery.page_cache_trusted, recovery.checks);
-        let mut rewriter =
-            Rewriter::new(&file, position, segment.len, self.crc_seed, writes, checks);
+        let writes = !recovery.page_cache_trusted;
+        let mut rewriter = Rewriter::new(&file, position, segment.len, self.crc_seed, writes);
         let mut epoch = LeaderEpoch(0);
         let corruption = loop {
             let batch_at = rewriter.at();

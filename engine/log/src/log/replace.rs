@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend};
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 
 use super::Log;
@@ -46,40 +46,40 @@ pub enum ReplaceError {
 }
 
 /// A replacement segment file that is being received. Dropping it removes the file.
-pub struct Replacement<D: Disk> {
+pub struct Replacement {
     topic_id: TopicId,
     partition: u32,
     expected: SealedSegment,
     verifier: SegmentVerifier,
-    temporary: TempFile<D>,
-    file: D::File,
+    temporary: TempFile,
+    file: File,
 }
 
 /// A complete, fsynced replacement file that has not been renamed yet.
 #[must_use = "the corrupt file is replaced only when this file is renamed"]
-pub struct SyncedReplacement<D: Disk> {
+pub struct SyncedReplacement {
     expected: SealedSegment,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    temporary: TempFile<D>,
+    temporary: TempFile,
 }
 
 /// The name of a file that is to replace segment `no`. Dropping it removes the file.
-pub(crate) struct TempFile<D: Disk> {
-    disk: D,
+pub(crate) struct TempFile {
+    disk: Disk,
     dir: String,
     no: SegmentNo,
     suffix: &'static str,
     exists: bool,
 }
 
-impl<D: Disk> Replacement<D> {
+impl Replacement {
     /// Creates a temporary file in the partition's directory for the segment `wanted`. Its batches
     /// are verified with `seed`.
     ///
     /// # Errors
     /// An I/O error.
     pub fn new(
-        disk: &D,
+        disk: &Disk,
         dir: &str,
         (topic_id, partition): (TopicId, u32),
         wanted: SealedSegment,
@@ -130,7 +130,7 @@ impl<D: Disk> Replacement<D> {
     ///
     /// # Errors
     /// [`ReplaceError`]: start again with another replica.
-    pub async fn finish(self) -> Result<SyncedReplacement<D>, ReplaceError> {
+    pub async fn finish(self) -> Result<SyncedReplacement, ReplaceError> {
         let bytes = self.at();
         let epochs = self.verifier.epochs().to_vec();
         let content = self.verifier.finish()?;
@@ -152,7 +152,7 @@ impl<D: Disk> Replacement<D> {
     }
 }
 
-impl<D: Disk> SyncedReplacement<D> {
+impl SyncedReplacement {
     /// Renames the file to the segment's name. Durable once the directory is fsynced.
     ///
     /// # Errors
@@ -162,14 +162,14 @@ impl<D: Disk> SyncedReplacement<D> {
     }
 }
 
-impl<D: Disk> TempFile<D> {
+impl TempFile {
     /// Creates the empty file `{no}{suffix}`, in place of any that an earlier attempt left.
     pub(crate) fn create(
-        disk: &D,
+        disk: &Disk,
         dir: &str,
         no: SegmentNo,
         suffix: &'static str,
-    ) -> Result<(Self, D::File), DiskError> {
+    ) -> Result<(Self, File), DiskError> {
         let mut temporary = Self {
             disk: disk.clone(),
             dir: dir.to_owned(),
@@ -199,7 +199,7 @@ impl<D: Disk> TempFile<D> {
     }
 }
 
-impl<D: Disk> Drop for TempFile<D> {
+impl Drop for TempFile {
     fn drop(&mut self) {
         if self.exists {
             // If this fails, the next startup removes the file.
@@ -208,12 +208,12 @@ impl<D: Disk> Drop for TempFile<D> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Starts a replacement file for the corrupt segment that the metadata describes as `wanted`.
     ///
     /// # Errors
     /// [`ReplaceError::Changed`], [`ReplaceError::Disk`].
-    pub fn replacement(&self, wanted: SealedSegment) -> Result<Replacement<R::Disk>, ReplaceError> {
+    pub fn replacement(&self, wanted: SealedSegment) -> Result<Replacement, ReplaceError> {
         if !self.may_replace_file(&wanted) {
             return Err(ReplaceError::Changed(wanted.no));
         }
@@ -232,7 +232,7 @@ impl<R: Runtime> Log<R> {
     ///
     /// # Errors
     /// [`ReplaceError::Changed`], [`ReplaceError::Disk`].
-    pub fn replace(&mut self, new: SyncedReplacement<R::Disk>) -> Result<(), ReplaceError> {
+    pub fn replace(&mut self, new: SyncedReplacement) -> Result<(), ReplaceError> {
         let wanted = new.expected;
         if !self.may_replace_file(&wanted) {
             return Err(ReplaceError::Changed(wanted.no));
@@ -255,7 +255,7 @@ impl<R: Runtime> Log<R> {
             .open_segment_file(no)
             .map(|it| it.packed_len().is_some());
         // After I/O errors during a swap or a repair, the format may have been mistaken.
-        let is_mistaken = |one: &Segment<_>| is_packed == Ok(one.packed.is_none());
+        let is_mistaken = |one: &Segment| is_packed == Ok(one.packed.is_none());
         let broken =
             segments.find(|one| one.no == no && (one.broken.is_some() || is_mistaken(one)));
         if let Some((len, start, end)) = broken.map(|one| (one.len, one.start, one.end)) {

@@ -2,7 +2,7 @@
 //! after it.
 
 use highwater_record::BatchHead;
-use highwater_runtime::{Disk, File, Runtime};
+use highwater_runtime::FileBackend;
 use highwater_types::Offset;
 
 use super::Log;
@@ -24,7 +24,7 @@ enum Step<'a> {
     Unreadable(Offset, Offset),
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Loads the newest producer snapshot that matches the log. The replay continues from its
     /// offset (kafka rule 25).
     pub(super) fn load_producers(

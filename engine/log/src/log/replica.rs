@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use highwater_record::{BatchHead, BatchKind, Corrupt, CorruptReason, CrcSeed, StoredBatch};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
+use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentBoundary, SegmentNo};
 
 use super::Log;
@@ -38,7 +38,7 @@ pub struct ReplicaAppended {
     pub batches: usize,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Reads complete batches of one segment for a follower fetch: up to `max_bytes`, but at least
     /// one batch. `from` is a batch boundary or the log start offset. Followers read up to the log
     /// end offset, not the high watermark.

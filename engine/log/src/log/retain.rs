@@ -4,7 +4,7 @@
 //! passed and `partition.meta` with the new log start offset is durable. A power loss may restore
 //! any of the removed files; recovery ignores records below the log start.
 
-use highwater_runtime::{Disk, DiskErrorKind, Runtime};
+use highwater_runtime::{Disk, DiskErrorKind};
 use highwater_types::Offset;
 
 use super::{Log, PendingDelete};
@@ -36,7 +36,7 @@ enum Cause {
     Time,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Expires producers that were idle for longer than `producer.id.expiration.ms`, and returns
     /// their number. An expired producer may continue at any sequence number.
     /// Idle time counts from the first call after an append; `mono_ms` is the monotonic time.
@@ -315,7 +315,7 @@ impl<R: Runtime> Log<R> {
 }
 
 /// Removes a file. Returns true if it no longer exists.
-pub(super) fn try_remove<D: Disk>(disk: &D, path: &str) -> bool {
+pub(super) fn try_remove(disk: &Disk, path: &str) -> bool {
     match disk.remove(path) {
         Ok(()) => true,
         Err(error) => error.kind == DiskErrorKind::NotFound,

@@ -12,17 +12,18 @@
 //! Overwriting bytes with identical bytes is safe even if a power loss tears the write.
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, SegmentHeader, StoredBatch};
-use highwater_runtime::{DiskError, DiskErrorKind, File};
-use highwater_types::Position;
+use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
+use highwater_types::{Position, plant};
 
+use crate::SegmentFile;
 use crate::scan::{Probe, ScanError, probe};
 
 /// The number of bytes read, verified and rewritten at once, unless a batch is larger.
 const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Verifies, and optionally rewrites, the batches in `[at, end)` of a file.
-pub(super) struct Rewriter<'a, F> {
-    file: &'a F,
+pub(super) struct Rewriter<'a> {
+    file: &'a SegmentFile,
     end: u64,
     seed: CrcSeed,
     /// The file's bytes from `chunk_at` on.
@@ -36,18 +37,15 @@ pub(super) struct Rewriter<'a, F> {
     no_space: bool,
     /// Whether accepted batches are rewritten.
     writes: bool,
-    /// Whether checksums are verified; false only for a planted bug.
-    checks: bool,
 }
 
-impl<'a, F: File> Rewriter<'a, F> {
+impl<'a> Rewriter<'a> {
     pub(super) fn new(
-        file: &'a F,
+        file: &'a SegmentFile,
         at: u64,
         end: u64,
         seed: CrcSeed,
         writes: bool,
-        checks: bool,
     ) -> Self {
         Self {
             file,
@@ -59,7 +57,6 @@ impl<'a, F: File> Rewriter<'a, F> {
             written: at,
             no_space: false,
             writes,
-            checks,
         }
     }
 
@@ -90,11 +87,14 @@ impl<'a, F: File> Rewriter<'a, F> {
 
     /// Verifies every frame of the batch that [`Rewriter::next`] returned, and advances past it.
     pub(super) fn accept(&mut self, head: &BatchHead) -> Result<(), ScanError> {
-        let (at, len, checks) = (self.at, head.len() as u64, self.checks);
+        let (at, len) = (self.at, head.len() as u64);
         let seed = self.seed;
         match StoredBatch::parse(self.bytes(len)?, Position(at), seed)? {
-            Some(batch) if checks => batch.verify()?,
-            Some(_) => {}
+            Some(batch) => {
+                let verified = batch.verify();
+                plant!(RecoveryUnchecked => let verified = Ok(()));
+                verified?;
+            }
             None => {
                 let reason = CorruptReason::Lengths;
                 return Err(Corrupt {
@@ -142,7 +142,7 @@ impl<'a, F: File> Rewriter<'a, F> {
 
 /// Rewrites `bytes` in place. Returns false if the disk is full; only some file systems need free
 /// space for this.
-fn rewrite<F: File>(file: &F, at: u64, bytes: &[u8]) -> Result<bool, DiskError> {
+fn rewrite(file: &SegmentFile, at: u64, bytes: &[u8]) -> Result<bool, DiskError> {
     match file.rewrite(at, bytes) {
         Ok(()) => Ok(true),
         Err(error) if error.kind == DiskErrorKind::Full => Ok(false),
@@ -152,7 +152,7 @@ fn rewrite<F: File>(file: &F, at: u64, bytes: &[u8]) -> Result<bool, DiskError> 
 
 /// Rewrites the header of a segment file. Returns false if the disk is full. A corrupt header is
 /// left for the next startup to handle.
-pub(super) fn rewrite_header<F: File>(file: &F) -> Result<bool, DiskError> {
+pub(super) fn rewrite_header(file: &SegmentFile) -> Result<bool, DiskError> {
     let mut header = [0; SegmentHeader::LEN];
     let found = file.read_at(0, &mut header)?;
     match SegmentHeader::decode(&header[..found]) {

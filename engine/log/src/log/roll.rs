@@ -6,7 +6,7 @@
 //! segment that will be packed rolls earlier: see `pack`.
 
 use highwater_record::StagedBatch;
-use highwater_runtime::{DiskError, File, Runtime};
+use highwater_runtime::{DiskError, FileBackend};
 use highwater_types::SegmentNo;
 
 use super::Log;
@@ -18,7 +18,7 @@ const CHECK_OFFSETS: u64 = 10_000;
 /// The index stores offsets in 32 bits, relative to the segment's start offset.
 pub(super) const SEGMENT_OFFSETS_MAX: u64 = i32::MAX as u64;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Whether the active segment must be rolled before `batch` is appended.
     pub(super) fn roll_is_due(&mut self, batch: &StagedBatch, now_ms: i64) -> bool {
         let segment = self.last();

@@ -2,10 +2,10 @@
 
 use std::future::Future;
 
-use highwater_runtime::{Disk, DiskError, File, Runtime};
+use highwater_runtime::{DiskError, File, FileBackend, Runtime};
 use highwater_types::{Offset, Position, SegmentNo};
 
-use super::{DiskFileOf, FileOf, Log};
+use super::Log;
 use crate::content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 use crate::packed::{BlockCache, SegmentFile};
 use crate::segment::Segment;
@@ -16,14 +16,14 @@ const CHUNK_BYTES: u64 = 1 << 20;
 
 /// A scrub that verifies every byte of one sealed segment. It does not need the log's lock.
 #[must_use = "a segment is verified only after every chunk has been read"]
-pub struct SegmentScrub<R: Runtime> {
-    runtime: R,
-    file: DiskFileOf<R>,
+pub struct SegmentScrub {
+    runtime: Runtime,
+    file: File,
     path: String,
     /// A cache of its own, so that every block of a packed file is read from the file.
     blocks: BlockCache,
     /// `file` in the format that its first bytes show, after the first step.
-    detected: Option<FileOf<R>>,
+    detected: Option<SegmentFile>,
     start: Offset,
     len: u64,
     at: u64,
@@ -31,12 +31,16 @@ pub struct SegmentScrub<R: Runtime> {
     chunk: Vec<u8>,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Starts a scrub of the sealed segment `no`. Returns `None` if it does not exist or is active.
     ///
     /// # Errors
     /// The file cannot be opened.
-    pub fn begin_scrub(&self, rt: &R, no: SegmentNo) -> Result<Option<SegmentScrub<R>>, DiskError> {
+    pub fn begin_scrub(
+        &self,
+        rt: &Runtime,
+        no: SegmentNo,
+    ) -> Result<Option<SegmentScrub>, DiskError> {
         let Some(segment) = self.sealed(no) else {
             return Ok(None);
         };
@@ -44,7 +48,7 @@ impl<R: Runtime> Log<R> {
             runtime: rt.clone(),
             file: self.disk.open(&segment.path(&self.dir))?,
             path: segment.path(&self.dir),
-            blocks: self.config.packing.blocks.private(),
+            blocks: BlockCache::default(),
             detected: None,
             start: segment.start,
             len: segment.len,
@@ -73,11 +77,11 @@ impl<R: Runtime> Log<R> {
     #[allow(clippy::type_complexity, reason = "a future inside a result")]
     pub fn read_chunk(
         &self,
-        rt: &R,
+        rt: &Runtime,
         (no, start, end): (SegmentNo, Offset, Offset),
         at: u64,
-    ) -> Result<Option<impl Future<Output = Result<Vec<u8>, DiskError>> + use<R>>, DiskError> {
-        let same = |segment: &&Segment<FileOf<R>>| (segment.start, segment.end) == (start, end);
+    ) -> Result<Option<impl Future<Output = Result<Vec<u8>, DiskError>> + use<>>, DiskError> {
+        let same = |segment: &&Segment| (segment.start, segment.end) == (start, end);
         let Some(segment) = self.sealed(no).filter(same) else {
             return Ok(None);
         };
@@ -98,13 +102,13 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Returns segment `no` if it is sealed.
-    pub(super) fn sealed(&self, no: SegmentNo) -> Option<&Segment<FileOf<R>>> {
+    pub(super) fn sealed(&self, no: SegmentNo) -> Option<&Segment> {
         let (_, sealed) = self.segments.split_last()?;
         sealed.iter().find(|segment| segment.no == no)
     }
 }
 
-impl<R: Runtime> SegmentScrub<R> {
+impl SegmentScrub {
     /// Reads and verifies the next MiB without blocking the executor on I/O. Returns `Some` after
     /// the last chunk if every frame is valid.
     ///
@@ -131,7 +135,7 @@ impl<R: Runtime> SegmentScrub<R> {
     }
 
     /// Finds out whether the file is packed, and if so verifies its block table.
-    async fn detect_format(&mut self) -> Result<FileOf<R>, Corruption> {
+    async fn detect_format(&mut self) -> Result<SegmentFile, Corruption> {
         if let Some(cold) = self.file.prefetch(0, self.file.len().min(1) as usize) {
             cold.await.map_err(|error| self.io_corruption(error))?;
         }
@@ -159,9 +163,9 @@ impl<R: Runtime> SegmentScrub<R> {
 
 /// Fills `into` from `at` without blocking the executor on I/O or on unpacking. It is shortened at
 /// the end of the file.
-async fn prefetch_and_read<R: Runtime>(
-    rt: &R,
-    file: FileOf<R>,
+async fn prefetch_and_read(
+    rt: &Runtime,
+    file: SegmentFile,
     at: u64,
     mut into: Vec<u8>,
 ) -> Result<Vec<u8>, DiskError> {

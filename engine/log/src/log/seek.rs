@@ -1,10 +1,11 @@
 //! Finds the batch that contains an offset: a floor lookup in the index, then a short scan.
 
 use highwater_record::{BatchHead, Corrupt, CrcSeed};
-use highwater_runtime::{DiskError, File, Kv, Runtime};
+use highwater_runtime::DiskError;
 use highwater_types::Offset;
 
-use super::{FileOf, Log};
+use super::Log;
+use crate::SegmentFile;
 use crate::error::ReadError;
 use crate::index::{IndexEntry, KV_BYTES, PositionIndex, delta};
 use crate::scan::{BatchScanner, ScanError};
@@ -15,19 +16,19 @@ use crate::segment::{FIRST_BATCH_AT, Segment};
 const AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// A batch header with its file and position.
-pub(super) struct LocatedBatch<F> {
-    pub(super) file: F,
+pub(super) struct LocatedBatch {
+    pub(super) file: SegmentFile,
     pub(super) at: u64,
     pub(super) head: BatchHead,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The first batch of `segment` that ends after `offset`.
     pub(super) fn seek(
         &self,
-        segment: &Segment<FileOf<R>>,
+        segment: &Segment,
         offset: Offset,
-    ) -> Result<LocatedBatch<FileOf<R>>, ReadError> {
+    ) -> Result<LocatedBatch, ReadError> {
         let wanted = delta(offset, segment.start);
         let found = |index: &PositionIndex| index.floor_offset(wanted);
         let (mut hops, _) = self.scanner_from(segment, found)?;
@@ -52,9 +53,9 @@ impl<R: Runtime> Log<R> {
     /// batch, the index is rebuilt first.
     pub(super) fn scanner_from(
         &self,
-        segment: &Segment<FileOf<R>>,
+        segment: &Segment,
         pick: impl Fn(&PositionIndex) -> Option<IndexEntry>,
-    ) -> Result<(BatchScanner<FileOf<R>>, Option<IndexEntry>), ReadError> {
+    ) -> Result<(BatchScanner, Option<IndexEntry>), ReadError> {
         let file = self.healthy_file(segment)?;
         match self.ensure_index(segment, &file) {
             // Batches before the unreadable sector can still be found.
@@ -77,10 +78,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// Returns the segment's file, or an error if its header is corrupt.
-    pub(super) fn healthy_file(
-        &self,
-        segment: &Segment<FileOf<R>>,
-    ) -> Result<FileOf<R>, ReadError> {
+    pub(super) fn healthy_file(&self, segment: &Segment) -> Result<SegmentFile, ReadError> {
         if let Some(corrupt) = segment.broken {
             return Err(ReadError::Corrupt {
                 segment: segment.no,
@@ -94,8 +92,8 @@ impl<R: Runtime> Log<R> {
     /// Whether a batch with the entry's offset starts at its position.
     pub(super) fn entry_is_valid(
         &self,
-        segment: &Segment<FileOf<R>>,
-        file: &FileOf<R>,
+        segment: &Segment,
+        file: &SegmentFile,
         entry: IndexEntry,
     ) -> Result<bool, DiskError> {
         let position = u64::from(entry.position);
@@ -117,8 +115,8 @@ impl<R: Runtime> Log<R> {
     /// `Disk` if a sector is unreadable. The index then covers the data before that sector.
     pub(super) fn ensure_index(
         &self,
-        segment: &Segment<FileOf<R>>,
-        file: &FileOf<R>,
+        segment: &Segment,
+        file: &SegmentFile,
     ) -> Result<(), ReadError> {
         let (known, is_partial) = {
             let mut cache = segment.cache();
@@ -158,8 +156,8 @@ impl<R: Runtime> Log<R> {
     /// later batches are not found, and reads that reach the corruption report its position.
     fn build_index(
         &self,
-        segment: &Segment<FileOf<R>>,
-        file: &FileOf<R>,
+        segment: &Segment,
+        file: &SegmentFile,
         mut index: PositionIndex,
     ) -> Result<(), ReadError> {
         let is_active = segment.no == self.last().no;
@@ -209,7 +207,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// The time at which `segment` was sealed: the creation time of the next segment.
-    pub(super) fn sealed_ms(&self, segment: &Segment<FileOf<R>>) -> i64 {
+    pub(super) fn sealed_ms(&self, segment: &Segment) -> i64 {
         let next = self.segments.iter().find(|next| next.no > segment.no);
         next.map_or(segment.created_ms, |next| next.created_ms)
     }
@@ -217,7 +215,7 @@ impl<R: Runtime> Log<R> {
     /// An upper bound for the timestamps in `segment`. The records of a sealed segment arrived
     /// before the next segment was created, and their timestamps were checked against the clock
     /// then.
-    pub(super) fn newest_possible_ms(&self, segment: &Segment<FileOf<R>>) -> i64 {
+    pub(super) fn newest_possible_ms(&self, segment: &Segment) -> i64 {
         if segment.no == self.last().no {
             return self.active.max_timestamp;
         }
@@ -226,7 +224,7 @@ impl<R: Runtime> Log<R> {
     }
 
     /// The largest timestamp in `segment`, -1 for none.
-    pub(super) fn max_timestamp_of(&self, segment: &Segment<FileOf<R>>) -> Result<i64, ReadError> {
+    pub(super) fn max_timestamp_of(&self, segment: &Segment) -> Result<i64, ReadError> {
         if segment.no == self.last().no {
             return Ok(self.active.max_timestamp);
         }
@@ -251,12 +249,7 @@ impl<R: Runtime> Log<R> {
         Ok(segment.cache().max_timestamp.unwrap_or(-1))
     }
 
-    pub(super) fn missing(
-        &self,
-        segment: &Segment<FileOf<R>>,
-        at: u64,
-        offset: Offset,
-    ) -> ReadError {
+    pub(super) fn missing(&self, segment: &Segment, at: u64, offset: Offset) -> ReadError {
         ReadError::Missing {
             segment: segment.no,
             file: segment.path(&self.dir),
@@ -265,14 +258,14 @@ impl<R: Runtime> Log<R> {
         }
     }
 
-    pub(super) fn read_error(&self, segment: &Segment<FileOf<R>>, error: ScanError) -> ReadError {
+    pub(super) fn read_error(&self, segment: &Segment, error: ScanError) -> ReadError {
         match error {
             ScanError::Disk(error) => error.into(),
             ScanError::Corrupt(corrupt) => self.corrupt(segment, corrupt),
         }
     }
 
-    pub(super) fn corrupt(&self, segment: &Segment<FileOf<R>>, mut corrupt: Corrupt) -> ReadError {
+    pub(super) fn corrupt(&self, segment: &Segment, mut corrupt: Corrupt) -> ReadError {
         if let Some(file) = &segment.cache().file {
             corrupt.reason = file.cause_of(corrupt.reason);
         }
@@ -285,12 +278,12 @@ impl<R: Runtime> Log<R> {
 }
 
 /// Returns a scanner of `segment` that starts at the batch of `entry`, or at the first batch.
-fn walk<F: File>(
-    segment: &Segment<F>,
-    file: &F,
+fn walk(
+    segment: &Segment,
+    file: &SegmentFile,
     entry: Option<IndexEntry>,
     seed: CrcSeed,
-) -> BatchScanner<F> {
+) -> BatchScanner {
     let Some(entry) = entry else {
         return BatchScanner::new(file, FIRST_BATCH_AT, segment.len, seed).until(segment.end);
     };

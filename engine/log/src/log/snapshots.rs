@@ -4,10 +4,10 @@
 //! were appended since the last one. A failed snapshot write is not an error; it only lengthens the
 //! replay.
 
-use highwater_runtime::{Disk, DiskErrorKind, File, Runtime};
+use highwater_runtime::{DiskErrorKind, File};
 use highwater_types::Offset;
 
-use super::{DiskFileOf, Log};
+use super::Log;
 use crate::producer_state;
 
 pub(crate) const SUFFIX: &str = ".producers";
@@ -19,16 +19,16 @@ const PRODUCER_BYTES: u64 = 200;
 const KEPT: usize = 2;
 
 /// The snapshot files of a log.
-pub(crate) struct Snapshots<F> {
+pub(crate) struct Snapshots {
     /// The offsets of durable snapshots, in ascending order.
     pub(crate) durable: Vec<Offset>,
     /// Files that a sync job must make durable.
-    pub(crate) pending: Vec<(Offset, F)>,
+    pub(crate) pending: Vec<(Offset, File)>,
     /// Bytes appended since the last snapshot.
     pub(crate) since_bytes: u64,
 }
 
-impl<F> Default for Snapshots<F> {
+impl Default for Snapshots {
     fn default() -> Self {
         Self {
             durable: Vec::new(),
@@ -38,7 +38,7 @@ impl<F> Default for Snapshots<F> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Whether enough was appended since the last snapshot that the next sync job must write one.
     /// An empty producer state is unchanged by appends, so its snapshot can wait until the roll.
     pub(super) fn snapshot_is_due(&self) -> bool {
@@ -52,7 +52,7 @@ impl<R: Runtime> Log<R> {
     pub(super) fn take_snapshot(&mut self) {
         self.snapshots.since_bytes = 0;
         let offset = self.end();
-        let known = |file: &(Offset, DiskFileOf<R>)| file.0 == offset;
+        let known = |file: &(Offset, File)| file.0 == offset;
         if self.producers.missing_from.is_some()
             || (offset == Offset::ZERO && self.producers.never_wrote())
             || self.snapshots.durable.contains(&offset)

@@ -13,7 +13,6 @@
 use std::sync::Arc;
 
 use highwater_record::SegmentHeader;
-use highwater_runtime::{Disk, Runtime};
 use highwater_types::SegmentNo;
 
 use super::{Leftover, LeftoverKind, Log, TempFile};
@@ -21,12 +20,12 @@ use crate::cleaner::{CleanError, RewrittenSegment, SegmentId, SegmentWriter};
 use crate::packed::SegmentFile;
 use crate::segment::Segment;
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Creates the file that replaces the corrupt sealed segment `no` of a compacted log.
     ///
     /// # Errors
     /// [`CleanError::Changed`], [`CleanError::Write`].
-    pub fn repair_output(&self, no: SegmentNo) -> Result<SegmentWriter<R::Disk>, CleanError> {
+    pub fn repair_output(&self, no: SegmentNo) -> Result<SegmentWriter, CleanError> {
         let segment = self.sealed(no).ok_or(CleanError::Changed)?;
         self.segment_writer(&[segment.id()], super::replace::SUFFIX)
     }
@@ -34,7 +33,7 @@ impl<R: Runtime> Log<R> {
     /// Whether [`Log::swap_segment`] may be called for `new`: its inputs and the header of the next
     /// segment are durable, and no earlier swap or truncation is pending. If not, run a sync job.
     #[must_use]
-    pub fn may_swap(&self, new: &RewrittenSegment<R::Disk>) -> bool {
+    pub fn may_swap(&self, new: &RewrittenSegment) -> bool {
         let is_synced = new.header.last_no < self.synced.segment && self.synced.position > 0;
         is_synced && self.leftovers.is_empty() && self.pinned_checkpoint.is_none()
     }
@@ -50,7 +49,7 @@ impl<R: Runtime> Log<R> {
     /// Unless [`Log::may_swap`].
     pub fn swap_segment(
         &mut self,
-        mut new: RewrittenSegment<R::Disk>,
+        mut new: RewrittenSegment,
         is_repair: bool,
     ) -> Result<(), CleanError> {
         assert!(self.may_swap(&new), "the inputs of a swap are not durable");
@@ -102,7 +101,7 @@ impl<R: Runtime> Log<R> {
         &self,
         inputs: &[SegmentId],
         suffix: &'static str,
-    ) -> Result<SegmentWriter<R::Disk>, CleanError> {
+    ) -> Result<SegmentWriter, CleanError> {
         let at = self.position_of(inputs)?;
         let (first, next) = (&self.segments[at], &self.segments[at + inputs.len()]);
         let header = SegmentHeader {

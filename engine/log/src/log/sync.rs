@@ -7,22 +7,23 @@
 //! loss could drop.
 
 use bytes::Bytes;
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Kv, KvOp, Runtime};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend, Kv, KvOp};
 use highwater_types::{Offset, SegmentNo};
 
-use super::{DiskFileOf, FileOf, Log, SyncPoint};
+use super::{Log, SyncPoint};
+use crate::SegmentFile;
 use crate::meta::PartitionMeta;
 
 /// The I/O that must finish before `synced` may advance. A log has at most one job in progress.
 #[must_use = "appended records are durable only after the job has run"]
-pub struct SyncJob<R: Runtime> {
-    disk: R::Disk,
-    kv: Option<R::Kv>,
+pub struct SyncJob {
+    disk: Disk,
+    kv: Option<Kv>,
     dir: String,
     sync_dir: bool,
     sync_root: bool,
-    files: Vec<FileOf<R>>,
-    snapshots: Vec<(Offset, DiskFileOf<R>)>,
+    files: Vec<SegmentFile>,
+    snapshots: Vec<(Offset, File)>,
     meta: Option<(Bytes, Offset, SegmentNo)>,
     /// The log was reset, so nothing is durable without `partition.meta`. A full disk is then an
     /// error.
@@ -52,7 +53,7 @@ impl SyncDone {
     }
 }
 
-impl<R: Runtime> SyncJob<R> {
+impl SyncJob {
     /// The log end offset when the job was created, which becomes the new `synced`.
     #[must_use]
     pub fn end(&self) -> Offset {
@@ -111,7 +112,7 @@ impl<R: Runtime> SyncJob<R> {
     }
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Whether the log has changes that a sync job would make durable.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
@@ -138,7 +139,7 @@ impl<R: Runtime> Log<R> {
     /// Returns a job that makes everything appended so far durable. Returns `None` if there is
     /// nothing to sync, the log is offline, or another job is in progress; in the last case call it
     /// again after [`Log::finish_sync`].
-    pub fn begin_sync(&mut self) -> Option<SyncJob<R>> {
+    pub fn begin_sync(&mut self) -> Option<SyncJob> {
         let is_blocked = self.failed.is_some() || self.tail_unverified;
         if self.sync_in_flight || is_blocked || !self.needs_sync() {
             return None;

@@ -28,7 +28,6 @@ mod truncation;
 use highwater_record::{
     BatchBuilder, CrcSeed, Flags, NewRecord, Producer, StagedBatch, StoredBatch,
 };
-use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
 use highwater_types::{
     LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
@@ -36,7 +35,7 @@ use highwater_types::{
 
 use crate::{Appended, Log, LogCheckpoint, LogConfig, OpenOptions, RecoveryReport, SegmentDigest};
 
-pub(super) type TestLog = Log<TestRuntime>;
+pub(super) type TestLog = Log;
 
 pub(super) const TOPIC: TopicId = TopicId([7; 16]);
 pub(super) const NOW_MS: i64 = 1_000_000;
@@ -218,6 +217,6 @@ pub(super) fn values(log: &TestLog) -> Vec<String> {
 
 /// Asserts that the simulated disk detected no contract violation.
 pub(super) fn assert_no_violations(rt: &TestRuntime) {
-    let violations = rt.disk().take_violations();
+    let violations = rt.sim_disk().take_violations();
     assert!(violations.is_empty(), "{violations:#?}");
 }

@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::Runtime;
 use highwater_types::{Offset, ProducerId, SegmentNo};
 
-use super::{FileOf, Log};
+use super::Log;
 use crate::error::{LogError, ReadError};
 use crate::producer_state::{AbortIndex, AbortedTransaction, ProducerEntry, Transactions};
 use crate::segment::Segment;
@@ -24,7 +23,7 @@ pub(crate) struct SegmentAborts {
     stable: Offset,
 }
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// The state of the producer `id`, if it has appended and has not expired.
     #[must_use]
     pub fn producer(&self, id: ProducerId) -> Option<&ProducerEntry> {
@@ -105,10 +104,7 @@ impl<R: Runtime> Log<R> {
         })
     }
 
-    fn segment_aborts(
-        &self,
-        segment: &Segment<FileOf<R>>,
-    ) -> Result<Arc<SegmentAborts>, ReadError> {
+    fn segment_aborts(&self, segment: &Segment) -> Result<Arc<SegmentAborts>, ReadError> {
         let (start, end) = (segment.start.max(self.transactions_start()), segment.end);
         let cached = segment.cache().aborts.clone();
         if let Some(cached) = cached.filter(|it| it.index.from <= start && it.end == end) {

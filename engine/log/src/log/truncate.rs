@@ -12,10 +12,10 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::{DiskErrorKind, File, Runtime};
+use highwater_runtime::{DiskErrorKind, FileBackend};
 use highwater_types::Offset;
 
-use super::{Active, FileOf, Leftover, LeftoverKind, Log, SyncPoint};
+use super::{Active, Leftover, LeftoverKind, Log, SyncPoint};
 use crate::error::LogError;
 use crate::producer_state::ProducerState;
 use crate::scan::BatchScanner;
@@ -44,7 +44,7 @@ struct Timestamps {
 
 const NO_TIMESTAMPS: Timestamps = Timestamps { max: -1, first: -1 };
 
-impl<R: Runtime> Log<R> {
+impl Log {
     /// Truncates the log to the last batch boundary at or before `end`, or to `end` itself if
     /// corruption hides that boundary. Returns the new log end offset.
     ///
@@ -321,7 +321,7 @@ impl<R: Runtime> Log<R> {
 
     /// The timestamps of the batches of `segment` before `position`. If the segment is corrupt or
     /// unreadable, `max` is an upper bound and `first` is -1.
-    fn timestamps_before(&self, segment: &Segment<FileOf<R>>, position: u64) -> Timestamps {
+    fn timestamps_before(&self, segment: &Segment, position: u64) -> Timestamps {
         let unknown = Timestamps {
             max: self.newest_possible_ms(segment),
             first: -1,

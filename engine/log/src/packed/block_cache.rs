@@ -15,8 +15,6 @@ pub(super) type BlockKey = (u64, usize);
 #[derive(Clone, Debug)]
 pub struct BlockCache {
     state: Arc<Mutex<State>>,
-    /// Whether the checksums of blocks are verified; false only for a planted bug.
-    pub(super) checks: bool,
 }
 
 #[derive(Debug, Default)]
@@ -42,25 +40,13 @@ impl BlockCache {
         };
         Self {
             state: Arc::new(Mutex::new(state)),
-            checks: true,
         }
     }
 
-    /// Creates a cache of 64 MiB. `checks` is false only for a planted bug.
+    /// Creates a cache of 64 MiB.
     #[must_use]
-    pub fn for_broker(checks: bool) -> Self {
-        Self {
-            checks,
-            ..Self::new(BROKER_BYTES)
-        }
-    }
-
-    /// Creates a cache of one block for a reader that must not get this cache's blocks.
-    pub(crate) fn private(&self) -> Self {
-        Self {
-            checks: self.checks,
-            ..Self::default()
-        }
+    pub fn for_broker() -> Self {
+        Self::new(BROKER_BYTES)
     }
 
     /// Drops the blocks that were not used since the last call.

@@ -12,7 +12,7 @@
 use std::ops::Range;
 
 use bytes::BufMut;
-use highwater_runtime::{DiskError, File};
+use highwater_runtime::{DiskError, File, FileBackend};
 use highwater_types::Offset;
 
 use super::decompress_batches;
@@ -139,7 +139,7 @@ pub(crate) struct Table {
 
 impl Table {
     /// Reads the table of `file`, or rebuilds it.
-    pub(super) fn load<F: File>(file: &F) -> Result<Self, DiskError> {
+    pub(super) fn load(file: &File) -> Result<Self, DiskError> {
         let stored = Self::read(file);
         if let Ok(Some(table)) = stored {
             return Ok(table);
@@ -148,21 +148,24 @@ impl Table {
             blocks: Vec::new(),
             is_rebuilt: true,
         };
-        while let Some(entry) = BlockEntry::decode(&read(file, table.stored_end(), ENTRY_BYTES)?)
+        while let Some(entry) = BlockEntry::decode(&read(&**file, table.stored_end(), ENTRY_BYTES)?)
             && table.push(entry)
         {}
         Ok(table)
     }
 
-    fn read<F: File>(file: &F) -> Result<Option<Self>, DiskError> {
+    fn read(file: &File) -> Result<Option<Self>, DiskError> {
         let count_at = file.len().saturating_sub(4);
-        let count = Decoder(&read(file, count_at, 4)?).u32().unwrap_or(0);
+        let count = Decoder(&read(&**file, count_at, 4)?).u32().unwrap_or(0);
         // Each entry is in the file twice.
         let len = u64::from(count) * ENTRY_BYTES as u64;
         if count == 0 || 2 * len > count_at {
             return Ok(None);
         }
-        let (mut table, bytes) = (Self::default(), read(file, count_at - len, len as usize)?);
+        let (mut table, bytes) = (
+            Self::default(),
+            read(&**file, count_at - len, len as usize)?,
+        );
         let mut entries = bytes.chunks(ENTRY_BYTES).map(BlockEntry::decode);
         let is_valid = entries.all(|entry| entry.is_some_and(|entry| table.push(entry)));
         Ok((is_valid && table.stored_end() == count_at - len).then_some(table))
@@ -226,7 +229,7 @@ impl Table {
 }
 
 /// Reads `len` bytes at `at`, or fewer at the end of the file.
-pub(super) fn read<F: File>(file: &F, at: u64, len: usize) -> Result<Vec<u8>, DiskError> {
+pub(super) fn read(file: &dyn FileBackend, at: u64, len: usize) -> Result<Vec<u8>, DiskError> {
     let mut bytes = vec![0; file.len().saturating_sub(at).min(len as u64) as usize];
     let found = file.read_at(at, &mut bytes)?;
     bytes.truncate(found);

@@ -7,10 +7,9 @@ use bytes::{Bytes, BytesMut};
 use highwater_record::{BatchHead, Corrupt, CorruptReason, FIXED_BYTES};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, File, Runtime};
-use highwater_types::{Offset, Position};
+use highwater_types::{Offset, Position, plant};
 
-use super::codec::decompress_unchecked;
-use super::format::{BlockEntry, ENTRY_BYTES, PREAMBLE_BYTES, decode_preamble, read};
+use super::format::{BlockEntry, PREAMBLE_BYTES, decode_preamble, read};
 use super::{BlockCache, Table};
 use crate::Prefetch;
 use crate::segment::FIRST_BATCH_AT;
@@ -31,8 +30,8 @@ pub fn corrupt_blocks_len(bytes: &[u8]) -> Option<usize> {
 }
 
 /// An open packed file. It never changes.
-pub(crate) struct PackedFile<F> {
-    pub(crate) file: F,
+pub(crate) struct PackedFile {
+    pub(crate) file: File,
     pub(super) path: String,
     pub(super) plain_len: u64,
     pub(crate) cache: BlockCache,
@@ -41,8 +40,8 @@ pub(crate) struct PackedFile<F> {
     table: OnceLock<Arc<Table>>,
 }
 
-impl<F: File> PackedFile<F> {
-    pub(super) fn new(file: F, path: &str, plain_len: u64, cache: &BlockCache) -> Self {
+impl PackedFile {
+    pub(super) fn new(file: File, path: &str, plain_len: u64, cache: &BlockCache) -> Self {
         Self {
             file,
             path: path.to_owned(),
@@ -63,7 +62,7 @@ impl<F: File> PackedFile<F> {
 
     /// Returns the corruption in the preamble or the block table, which reads tolerate.
     pub(super) fn layout_corruption(&self) -> Result<Option<Corrupt>, DiskError> {
-        let (table, preamble) = (self.table()?, read(&self.file, 0, PREAMBLE_BYTES)?);
+        let (table, preamble) = (self.table()?, read(&*self.file, 0, PREAMBLE_BYTES)?);
         let is_intact = !table.is_rebuilt && decode_preamble(&preamble) == Some(table.plain_end());
         Ok((!is_intact).then_some(Corrupt {
             at: Position(0),
@@ -78,7 +77,7 @@ impl<F: File> PackedFile<F> {
         if range.start < FIRST_BATCH_AT {
             let wanted = len.min((FIRST_BATCH_AT - range.start) as usize);
             let at = PREAMBLE_BYTES as u64 + range.start;
-            out.extend_from_slice(&read(&self.file, at, wanted)?);
+            out.extend_from_slice(&read(&*self.file, at, wanted)?);
             out.resize(wanted, CORRUPT_FILL);
         }
         if out.len() < len {
@@ -110,9 +109,9 @@ impl<F: File> PackedFile<F> {
 
     /// Starts to unpack the blocks of a read of `max_bytes` at offset `from` into the cache, on the
     /// compute pool. Returns `None` if they are cached.
-    pub(crate) fn unpack_ahead<R: Runtime>(
+    pub(crate) fn unpack_ahead(
         self: &Arc<Self>,
-        rt: &R,
+        rt: &Runtime,
         from: Offset,
         max_bytes: usize,
     ) -> Option<Prefetch> {
@@ -132,9 +131,9 @@ impl<F: File> PackedFile<F> {
     }
 
     /// Fails only if the table cannot be loaded. The read that follows reports any other error.
-    async fn unpack<R: Runtime>(
+    async fn unpack(
         self: Arc<Self>,
-        rt: R,
+        rt: Runtime,
         from: Offset,
         max_bytes: usize,
     ) -> Result<(), DiskError> {
@@ -197,14 +196,12 @@ impl<F: File> PackedFile<F> {
             return Ok(Some(block));
         }
         let (at, entry) = table.blocks[index];
-        let stored = read(&self.file, at, entry.len())?;
-        let block = match self.cache.checks {
-            true => entry.unpack(&stored),
-            // Planted bug: modified records get valid CRCs when they are unpacked.
-            false => stored.get(ENTRY_BYTES..).and_then(|block| {
-                decompress_unchecked(block, entry.plain_len as usize).map(|(batches, _)| batches)
-            }),
-        };
+        let stored = read(&*self.file, at, entry.len())?;
+        let block = entry.unpack(&stored);
+        plant!(PackedBlockUnchecked => let block = {
+            let block = stored.get(super::format::ENTRY_BYTES..).unwrap_or_default();
+            super::codec::decompress_unchecked(block, entry.plain_len as usize).map(|it| it.0)
+        });
         let block = block.filter(|it| it.len() == entry.plain_len as usize);
         let block = block.map(Bytes::from);
         if let Some(block) = &block {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_record::{BatchKind, Corrupt, CorruptReason, CrcSeed, SegmentHeader};
-use highwater_runtime::{Disk, File, Runtime};
+use highwater_runtime::{File, Runtime};
 use highwater_types::{Offset, Position};
 
 use super::format::{BlockEntry, encode_preamble, read};
@@ -39,13 +39,13 @@ pub enum PackStep {
 }
 
 /// The packing of one segment. Dropping it removes its file.
-pub struct SegmentPacker<D: Disk> {
+pub struct SegmentPacker {
     pub(crate) id: SegmentId,
     pub(crate) version: Arc<()>,
-    input: SegmentFile<D::File>,
+    input: SegmentFile,
     path: String,
     seed: CrcSeed,
-    reader: SegmentReader<SegmentFile<D::File>>,
+    reader: SegmentReader,
     block_bytes: usize,
     /// The first batches must show that the producers compress.
     must_probe: bool,
@@ -55,25 +55,25 @@ pub struct SegmentPacker<D: Disk> {
     table: Table,
     /// Output that is not written yet.
     pending: Vec<u8>,
-    pub(crate) output: Option<(TempFile<D>, D::File)>,
+    pub(crate) output: Option<(TempFile, File)>,
     synced_len: u64,
 }
 
 /// A complete packed file that has not been renamed yet. Dropping it removes the file.
 #[must_use = "the plain file is replaced only by `Log::swap_packed`"]
-pub struct PackedSegment<D: Disk> {
+pub struct PackedSegment {
     /// The segment that the file replaces.
     pub id: SegmentId,
     pub(crate) version: Arc<()>,
-    pub(crate) temporary: TempFile<D>,
+    pub(crate) temporary: TempFile,
     /// The lengths of the plain and the packed file, in bytes.
     pub bytes: (u64, u64),
 }
 
-impl<D: Disk> SegmentPacker<D> {
+impl SegmentPacker {
     pub(crate) fn new(
         (id, version): (SegmentId, Arc<()>),
-        (input, path): (SegmentFile<D::File>, String),
+        (input, path): (SegmentFile, String),
         seed: CrcSeed,
         block_bytes: usize,
         must_probe: bool,
@@ -148,7 +148,7 @@ impl<D: Disk> SegmentPacker<D> {
     ///
     /// # Errors
     /// [`CleanError::Write`].
-    pub async fn write<R: Runtime>(&mut self, rt: &R) -> Result<(), CleanError> {
+    pub async fn write(&mut self, rt: &Runtime) -> Result<(), CleanError> {
         let (_, file) = self.output.as_ref().expect("the file was created");
         let (output, pending) = (file.clone(), std::mem::take(&mut self.pending));
         let appended = rt.compute(move || output.append(&[&pending])).await;
@@ -160,18 +160,16 @@ impl<D: Disk> SegmentPacker<D> {
         Ok(())
     }
 
-    /// Fsyncs the complete file. `syncs` is false only for a planted bug.
+    /// Fsyncs the complete file.
     ///
     /// # Errors
     /// [`CleanError::Write`].
-    pub async fn finish(self, syncs: bool) -> Result<PackedSegment<D>, CleanError> {
+    pub async fn finish(self) -> Result<PackedSegment, CleanError> {
         let is_complete = self.pending.is_empty() && self.table.plain_end() == self.id.len;
         assert!(is_complete, "{} is not packed completely", self.path);
         let (temporary, file) = self.output.expect("the file was created");
         file.seal().map_err(CleanError::Write)?;
-        if syncs {
-            file.sync().await.map_err(CleanError::Write)?;
-        }
+        file.sync().await.map_err(CleanError::Write)?;
         Ok(PackedSegment {
             id: self.id,
             version: self.version,

@@ -1,11 +1,10 @@
 //! A segment's file, plain or packed, read by the positions of the plain file.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_record::{Corrupt, CorruptReason};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, DiskFuture, File, FileBackend};
 use highwater_types::{Offset, Position};
 
 use super::format::{PREAMBLE_BYTES, decode_preamble, read};
@@ -17,26 +16,26 @@ use crate::{Corruption, CorruptionKind};
 /// A packed file is immutable: appending and truncating fail with `ReadOnly`. Reading it unpacks
 /// the blocks that are not cached, about 1 ms each. A corrupt block reads as invalid frames.
 #[derive(Clone)]
-pub struct SegmentFile<F>(Format<F>);
+pub struct SegmentFile(Format);
 
 #[derive(Clone)]
-enum Format<F> {
-    Plain(F),
-    Packed(Arc<PackedFile<F>>),
+enum Format {
+    Plain(File),
+    Packed(Arc<PackedFile>),
 }
 
-impl<F: File> SegmentFile<F> {
+impl SegmentFile {
     /// Opens the segment at `path` for one sequential reader, which shares no cache.
     ///
     /// # Errors
     /// An I/O error.
-    pub fn open<D: Disk<File = F>>(disk: &D, path: &str) -> Result<Self, DiskError> {
+    pub fn open(disk: &Disk, path: &str) -> Result<Self, DiskError> {
         Self::detect(disk.open(path)?, path, &BlockCache::default())
     }
 
     /// Reads the format from the first bytes of `file`.
-    pub(crate) fn detect(file: F, path: &str, cache: &BlockCache) -> Result<Self, DiskError> {
-        let preamble = read(&file, 0, PREAMBLE_BYTES)?;
+    pub(crate) fn detect(file: File, path: &str, cache: &BlockCache) -> Result<Self, DiskError> {
+        let preamble = read(&*file, 0, PREAMBLE_BYTES)?;
         if !is_packed(&preamble) {
             return Ok(Self::plain(file));
         }
@@ -47,11 +46,11 @@ impl<F: File> SegmentFile<F> {
         Ok(Self::packed(file, path, plain_len, cache))
     }
 
-    pub(crate) fn plain(file: F) -> Self {
+    pub(crate) fn plain(file: File) -> Self {
         Self(Format::Plain(file))
     }
 
-    pub(crate) fn packed(file: F, path: &str, plain_len: u64, cache: &BlockCache) -> Self {
+    pub(crate) fn packed(file: File, path: &str, plain_len: u64, cache: &BlockCache) -> Self {
         let packed = PackedFile::new(file, path, plain_len, cache);
         Self(Format::Packed(Arc::new(packed)))
     }
@@ -95,21 +94,21 @@ impl<F: File> SegmentFile<F> {
         }
     }
 
-    pub(crate) fn as_packed(&self) -> Option<&Arc<PackedFile<F>>> {
+    pub(crate) fn as_packed(&self) -> Option<&Arc<PackedFile>> {
         match &self.0 {
             Format::Plain(_) => None,
             Format::Packed(packed) => Some(packed),
         }
     }
 
-    fn on_disk(&self) -> &F {
+    fn on_disk(&self) -> &File {
         match &self.0 {
             Format::Plain(file) => file,
             Format::Packed(packed) => &packed.file,
         }
     }
 
-    fn writable(&self, op: &'static str) -> Result<&F, DiskError> {
+    fn writable(&self, op: &'static str) -> Result<&File, DiskError> {
         match &self.0 {
             Format::Plain(file) => Ok(file),
             Format::Packed(packed) => Err(DiskError {
@@ -121,7 +120,7 @@ impl<F: File> SegmentFile<F> {
     }
 }
 
-impl<F: File> File for SegmentFile<F> {
+impl FileBackend for SegmentFile {
     fn len(&self) -> u64 {
         match &self.0 {
             Format::Plain(file) => file.len(),
@@ -158,11 +157,7 @@ impl<F: File> File for SegmentFile<F> {
         }
     }
 
-    fn prefetch(
-        &self,
-        position: u64,
-        len: usize,
-    ) -> Option<impl Future<Output = Result<(), DiskError>> + 'static + use<F>> {
+    fn prefetch(&self, position: u64, len: usize) -> Option<DiskFuture> {
         let (position, len) = match &self.0 {
             Format::Plain(_) => (position, len),
             Format::Packed(packed) => packed.stored_range(position..position + len as u64)?,
@@ -174,7 +169,7 @@ impl<F: File> File for SegmentFile<F> {
         self.writable("truncate")?.truncate(len)
     }
 
-    fn sync(&self) -> impl Future<Output = Result<(), DiskError>> + 'static {
+    fn sync(&self) -> DiskFuture {
         self.on_disk().sync()
     }
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use highwater_runtime::{Runtime, error, warn};
-use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport, TopicId};
+use highwater_runtime::{error, warn};
+use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, plant};
 
 use super::{CommitError, Metadata};
 use crate::settings::Durability;
@@ -18,7 +18,7 @@ use crate::state_machine::Draft;
 /// One result for each command, in order.
 pub type PerItem<E> = Vec<Result<(), E>>;
 
-impl<R: Runtime> Metadata<R> {
+impl Metadata {
     /// Whether this node leads the quorum: it is the controller.
     #[must_use]
     pub fn is_controller(&self) -> bool {
@@ -50,12 +50,8 @@ impl<R: Runtime> Metadata<R> {
     #[must_use]
     pub fn is_deposed_after(&self, broker: BrokerId, index: u64) -> bool {
         let inner = self.shared.state_machine.lock();
-        // Planted bug: a snapshot is assumed to depose no broker.
-        let is_in_snapshot = inner.snapshot_index > index
-            && !self
-                .shared
-                .runtime
-                .planted_bug("bug.lease-ignores-snapshot");
+        let is_in_snapshot = inner.snapshot_index > index;
+        plant!(LeaseIgnoresSnapshot => let is_in_snapshot = false);
         is_in_snapshot || inner.is_deposed_after(broker, index)
     }
 
@@ -102,35 +98,34 @@ impl<R: Runtime> Metadata<R> {
             if known.is_some_and(|known| known.incarnation == registration.broker.incarnation) {
                 return Ok(());
             }
-            // Planted bug: the clean shutdown marker is trusted even in an old copy of the data
-            // directory.
-            let is_old_copy = known.is_some_and(|known| registration.is_old_copy(known))
-                && !self.shared.runtime.planted_bug("bug.stale-copy-trusted");
+            let is_old_copy = known.is_some_and(|known| registration.is_old_copy(known));
             let may_have_lost = (!registration.clean || is_old_copy) && known.is_some();
-            let is_bug = |name| self.shared.runtime.planted_bug(name);
-            let mut lost = {
+            let lost = {
                 let state = draft.state();
-                // Planted bug: as in Kafka before KIP-966, for topics that have no ELR.
-                let is_ignored = |topic: &Topic| {
-                    let layers = || state.layers(self.broker(), self.statics());
-                    is_bug("bug.lossy-replica-stays-in-isr")
-                        && layers().topic_settings(topic).min_insync_replicas == 1
+                let replicated = |topic: &Topic, _| {
+                    plant!(LossyReplicaStaysInIsr => {
+                        let layers = state.layers(self.broker(), self.statics());
+                        if layers.topic_settings(topic).min_insync_replicas == 1 {
+                            return false;
+                        }
+                    });
+                    self.acks_before_fsync(state, topic)
                 };
-                let replicated =
-                    |topic: &Topic, _| self.acks_before_fsync(state, topic) && !is_ignored(topic);
                 match (is_old_copy, may_have_lost) {
                     (true, _) => state.remove_lost_replicas(id, Loss::Total, &|_, _| true),
                     (false, true) => state.remove_lost_replicas(id, Loss::Partial, &replicated),
                     (false, false) => Vec::new(),
                 }
             };
-            if is_bug("bug.outage-loss-not-recorded") {
+            plant!(OutageLossNotRecorded => let lost = {
+                let mut lost = lost;
                 for record in &mut lost {
                     if let MetadataRecord::PartitionChanged { state, .. } = record {
                         state.unclean = Default::default();
                     }
                 }
-            }
+                lost
+            });
             if is_old_copy {
                 self.shared.runtime.mark("broker.stale-copy");
                 warn!(
@@ -143,19 +138,12 @@ impl<R: Runtime> Metadata<R> {
                     self.log_data_loss(draft.state(), id, record);
                 }
             }
-            let mut registration = registration.clone();
-            let goes_on = self
-                .shared
-                .runtime
-                .planted_bug("bug.keeps-leadership-after-restart");
-            registration.broker.fenced &= !goes_on;
-            let record = draft.state().register(&registration);
+            let record = draft.state().register(registration);
             draft.add(record);
             lost.into_iter().for_each(|record| draft.add(record));
-            self.reconcile(draft, (!goes_on).then_some(id));
-            // Planted bug: the first replica that starts after a crash leads.
-            let compares = !is_bug("bug.log-ends-not-compared");
-            if registration.is_unverified && registration.broker.fenced && compares {
+            self.reconcile(draft, Some(id));
+            plant!(LogEndsNotCompared => return Ok(()));
+            if registration.is_unverified && registration.broker.fenced {
                 let records = self
                     .with_draft_context(draft, |state, rulers| state.mark_unverified(id, rulers));
                 records.into_iter().for_each(|record| draft.add(record));
@@ -481,8 +469,8 @@ impl<R: Runtime> Metadata<R> {
             let layers = state.layers(self.broker(), self.statics());
             let settings = layers.topic_settings(topic);
             let min = usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX);
-            let unclean = self.shared.runtime.planted_bug("bug.elects-outside-isr");
-            (min, settings.unclean_leader_election || unclean)
+            plant!(ElectsOutsideIsr => return (min, true));
+            (min, settings.unclean_leader_election)
         };
         decide(&ElectionContext {
             broker_status: status,

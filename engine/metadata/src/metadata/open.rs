@@ -65,14 +65,14 @@ pub enum OpenError {
     },
 }
 
-impl<R: Runtime> Metadata<R> {
+impl Metadata {
     /// Recovers the metadata from the data directory. An empty directory bootstraps a single-node
     /// cluster.
     ///
     /// # Errors
     /// [`OpenError`], which names the file. The operator must act; nothing is lost.
     pub async fn open(
-        runtime: R,
+        runtime: Runtime,
         statics: StaticSettings,
         options: MetadataOptions,
     ) -> Result<(Self, Recovery), OpenError> {
@@ -84,17 +84,15 @@ impl<R: Runtime> Metadata<R> {
     /// # Errors
     /// As [`Metadata::open`].
     pub async fn open_with_transport(
-        runtime: R,
+        runtime: Runtime,
         statics: StaticSettings,
         options: MetadataOptions,
         transport: Arc<dyn Transport>,
     ) -> Result<(Self, Recovery), OpenError> {
         let broker = BrokerId(Layers::of_statics(&statics).broker_settings().node_id);
         let changes = Arc::new(ChangeQueue::default());
-        let mut ledger = MetadataStateMachine::new(broker, Arc::clone(&changes));
-        ledger.omits_acls = runtime.planted_bug("bug.snapshot-omits-acls");
-        let ledger = Arc::new(ledger);
-        let found = Quorum::<R, MetadataStateMachine>::exists(&runtime)?;
+        let ledger = Arc::new(MetadataStateMachine::new(broker, Arc::clone(&changes)));
+        let found = Quorum::<MetadataStateMachine>::exists(&runtime)?;
         let begin = if found {
             StartMode::Existing
         } else if options.joins {
@@ -143,8 +141,8 @@ impl<R: Runtime> Metadata<R> {
     ///
     /// # Errors
     /// [`DiskError`] if the directory cannot be read.
-    pub fn exists(runtime: &R) -> Result<bool, DiskError> {
-        Quorum::<R, MetadataStateMachine>::exists(runtime)
+    pub fn exists(runtime: &Runtime) -> Result<bool, DiskError> {
+        Quorum::<MetadataStateMachine>::exists(runtime)
     }
 }
 
@@ -165,7 +163,7 @@ impl Transport for NullTransport {
 
 /// Generates a cluster id in Kafka's format, 22 URL-safe base64 characters. The first is
 /// alphanumeric, because Kafka's tools parse a leading dash as an option.
-fn cluster_id<R: Runtime>(runtime: &R) -> String {
+fn cluster_id(runtime: &Runtime) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let high = runtime.draw("metadata.cluster-id") ^ runtime.incarnation();
     let bits = (u128::from(high) << 64) | u128::from(runtime.draw("metadata.cluster-id"));

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::sync::MutexGuard;
 
-use highwater_runtime::Runtime;
 use highwater_types::ProducerId;
 
 use super::{CommitError, Metadata};
@@ -13,7 +12,7 @@ use crate::state_machine::Draft;
 /// How far producer ids in the logs may be ahead of metadata.
 const SKIPPED_MAX: i64 = 1 << 40;
 
-impl<R: Runtime> Metadata<R> {
+impl Metadata {
     /// A producer id that was never used, from this broker's block. `None` when the block is used
     /// up: then call [`Metadata::allocate_producer_ids`] on the controller and
     /// [`Metadata::set_producer_id_block`] here.

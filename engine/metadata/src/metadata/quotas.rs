@@ -3,13 +3,11 @@
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 
-use highwater_runtime::Runtime;
-
 use super::{CommitError, Metadata};
 use crate::quotas::{QuotaAlteration, QuotaError};
 use crate::state_machine::Draft;
 
-impl<R: Runtime> Metadata<R> {
+impl Metadata {
     /// A number that grows whenever the quotas in [`Metadata::state`] may have changed; 0 if there
     /// have never been any. Takes no lock, so it can be read for every request.
     #[inline]

@@ -3,15 +3,13 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use highwater_runtime::Runtime;
-
 use super::{CommitError, Metadata};
 use crate::CredentialChange;
 use crate::acl::{Acl, AclFilter};
 use crate::state::MetadataRecord;
 use crate::state_machine::Draft;
 
-impl<R: Runtime> Metadata<R> {
+impl Metadata {
     /// Adds those of `acls` that do not exist. Each must have passed [`Acl::check`].
     ///
     /// # Errors

@@ -8,17 +8,17 @@ use super::*;
 use crate::codec::VERSION;
 use crate::state::ConfigOpKind;
 
-fn open(world: &TestRuntime) -> Metadata<TestRuntime> {
+fn open(world: &TestRuntime) -> Metadata {
     let statics = StaticSettings::default();
     let opened = world.block_on(Metadata::open(
-        world.clone(),
+        world.handle(),
         statics,
         MetadataOptions::default(),
     ));
     opened.expect("the directory is valid").0
 }
 
-fn create(world: &TestRuntime, metadata: &Metadata<TestRuntime>, name: &str) -> Arc<Topic> {
+fn create(world: &TestRuntime, metadata: &Metadata, name: &str) -> Arc<Topic> {
     let topics = [NewTopic::named(name)];
     let (mut responses, _) = world
         .block_on(metadata.create_topics(&topics, false))
@@ -130,7 +130,7 @@ fn a_commit_of_a_newer_version_stays_in_the_log_for_that_version() {
     let world = world.kill();
     let before = journal(&world);
     let (statics, options) = (StaticSettings::default(), MetadataOptions::default());
-    let opened = world.block_on(Metadata::open(world.clone(), statics, options));
+    let opened = world.block_on(Metadata::open(world.handle(), statics, options));
     let error = opened
         .expect_err("this version cannot know the state")
         .to_string();

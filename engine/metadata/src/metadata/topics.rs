@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 
 use super::{Applied, CommitError, Metadata};
@@ -24,7 +23,7 @@ pub enum ConfigsChange<'a> {
     Replace(&'a [(String, Option<String>)]),
 }
 
-impl<R: Runtime> Metadata<R> {
+impl Metadata {
     /// Makes `rules` the active MQTT mapping rules: see [`crate::MetadataState::mapping_with`].
     ///
     /// # Errors

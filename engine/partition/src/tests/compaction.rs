@@ -143,7 +143,7 @@ fn aborted_and_open_transactions_supersede_nothing_and_markers_go_last() {
     assert_eq!(world.at(0).with_log(Log::compaction).purged, Offset(4));
     // The snapshots that list the abort must not be used once `clean` is unknown.
     world.restart(0, |rt| {
-        assert!(rt.disk().lose_file("orders-0/partition.meta"));
+        assert!(rt.sim_disk().lose_file("orders-0/partition.meta"));
         rt.kill()
     });
     let aborted = world
@@ -239,12 +239,12 @@ fn a_restored_directory_that_missed_a_tombstone_is_fetched_again() {
     let mut world = World::new(1, 2, 1 << 20);
     world.write(None, "a=1");
     world.catch_up(1);
-    let image = world.replicas[1].rt.disk().image();
+    let image = world.replicas[1].rt.sim_disk().image();
     write_segment(&mut world, &["a", "b=1"]);
     world.clean_fully(&[0, 1]);
     world.restart(1, |rt| {
-        rt.disk().kill();
-        rt.disk().restore(image);
+        rt.sim_disk().kill();
+        rt.sim_disk().restore(image);
         rt.kill()
     });
     world.catch_up(1);

@@ -38,7 +38,7 @@ impl SyncMarker {
     ///
     /// # Errors
     /// [`DiskError`]; either marker may survive a crash, so the new bytes must not be acknowledged.
-    pub async fn write<D: Disk>(self, disk: &D) -> Result<(), DiskError> {
+    pub async fn write(self, disk: &Disk) -> Result<(), DiskError> {
         match Self::find(&disk.list(DIR_NAME)?) {
             Some(current) => disk.rename(&current.path(), &self.path())?,
             None => drop(disk.create(&self.path())?),

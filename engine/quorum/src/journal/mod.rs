@@ -40,12 +40,12 @@ pub(crate) fn number_of(name: &str) -> Option<u64> {
 }
 
 /// The single writer of the journal.
-pub(crate) struct Journal<D: Disk> {
-    disk: D,
+pub(crate) struct Journal {
+    disk: Disk,
     /// The number of the newest complete journal; 0 if there is none.
     number: u64,
     /// The file to append to; `None` if the next write must create a new journal.
-    open: Option<Open<D::File>>,
+    open: Option<Open>,
     /// The content recovered at startup, kept until this process has created a journal.
     found: Option<Bytes>,
     /// Whether the journal directory's own directory entry is durable.
@@ -54,17 +54,17 @@ pub(crate) struct Journal<D: Disk> {
     growth_max: u64,
 }
 
-struct Open<F> {
-    file: F,
+struct Open {
+    file: File,
     /// The number of durable bytes.
     synced: u64,
     /// The file length at which a new journal is created.
     full_at: u64,
 }
 
-impl<D: Disk> Journal<D> {
+impl Journal {
     /// Creates the writer; `found` is the journal recovered at startup, if any.
-    pub fn new(disk: D, found: Option<RecoveredJournal>, growth_max: u64) -> Self {
+    pub fn new(disk: Disk, found: Option<RecoveredJournal>, growth_max: u64) -> Self {
         Self {
             disk,
             number: found.as_ref().map_or(0, |found| found.number),
@@ -138,7 +138,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    fn opened(&self, file: D::File, synced: u64) -> Open<D::File> {
+    fn opened(&self, file: File, synced: u64) -> Open {
         Open {
             file,
             synced,
@@ -146,7 +146,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    async fn publish(&mut self, path: &str, content: Bytes) -> Result<D::File, DiskError> {
+    async fn publish(&mut self, path: &str, content: Bytes) -> Result<File, DiskError> {
         self.disk.publish(path, content).await?;
         if !self.is_dir_durable {
             self.disk.sync_dir("").await?;
@@ -183,7 +183,7 @@ impl<D: Disk> Journal<D> {
     /// Makes the recovered journal durable in place, when there is no space for a new one. An fsync
     /// may have failed in the previous process, and the next fsync only flushes pages that were
     /// written again.
-    async fn rewrite_in_place(&self, found: &Bytes) -> Result<Open<D::File>, DiskError> {
+    async fn rewrite_in_place(&self, found: &Bytes) -> Result<Open, DiskError> {
         let file = self.disk.open(&journal_path(self.number))?;
         let len = found.len() as u64;
         if file.len() > len {

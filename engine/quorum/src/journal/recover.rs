@@ -35,7 +35,7 @@ pub(crate) struct RecoveredJournal {
 ///
 /// # Errors
 /// [`OpenError`], which names the file.
-pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Option<RecoveredJournal>, OpenError> {
+pub(crate) fn recover(disk: &Disk) -> Result<Option<RecoveredJournal>, OpenError> {
     let entries = match disk.list(DIR_NAME) {
         Ok(entries) => entries,
         Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(None),

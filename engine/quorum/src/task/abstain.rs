@@ -1,6 +1,6 @@
 //! Handles a node that must abstain from voting, or stop participating in the quorum.
 
-use highwater_runtime::{DiskError, DiskErrorKind, Runtime, error};
+use highwater_runtime::{DiskError, DiskErrorKind, error};
 use highwater_types::BrokerId;
 
 use super::Task;
@@ -12,7 +12,7 @@ use crate::message::{Content, Message};
 /// The advice logged when the state machine cannot decode a snapshot or entry of a newer version.
 pub(super) const OTHER_VERSION: &str = "run the same version as the other nodes";
 
-impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
+impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     /// Whether `message` shows that this node's log is a stale copy: the log lists this node as the
     /// only voter, but another leader refers to entries that it does not contain.
     ///

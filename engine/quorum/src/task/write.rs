@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use highwater_runtime::{DiskError, Runtime, error};
+use highwater_runtime::{DiskError, error};
+use highwater_types::plant;
 
 use super::Task;
 use super::writes::{HeldOutput, Next, WriteOutcome};
@@ -12,7 +13,7 @@ use crate::journal::Journal;
 use crate::journal::frame::{Delta, FullState};
 use crate::machine::Machine;
 
-impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
+impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     /// Takes a snapshot of the state machine at the last applied entry.
     pub(super) fn snapshot(&self) -> Snapshot {
         let place = self.applier.applied();
@@ -29,11 +30,11 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
     /// Starts the next journal write if there is unwritten state. Returns whether more work is now
     /// known to be durable, which may produce new work.
     pub(super) fn write(&mut self) -> bool {
-        let mut hard = self.consensus.hard_state();
-        // Planted bug: a vote for another node is kept in memory only.
-        if self.runtime.planted_bug("bug.vote-not-persisted") {
-            hard.vote = hard.vote.filter(|vote| *vote == self.me);
-        }
+        let hard = self.consensus.hard_state();
+        plant!(VoteNotPersisted => let hard = crate::entry::HardState {
+            vote: hard.vote.filter(|vote| *vote == self.me),
+            ..hard
+        });
         match self.writes.next(self.runtime.mono()) {
             Next::Wait => return false,
             Next::Durable {
@@ -76,11 +77,7 @@ impl<R: Runtime, M: Machine, C: Consensus + 'static> Task<R, M, C> {
         false
     }
 
-    pub(super) fn write_ended(
-        &mut self,
-        journal: Journal<R::Disk>,
-        outcome: Result<(), DiskError>,
-    ) {
+    pub(super) fn write_ended(&mut self, journal: Journal, outcome: Result<(), DiskError>) {
         let covers = self.covers.take();
         match self.writes.ended(journal, outcome, self.runtime.mono()) {
             WriteOutcome::Durable {

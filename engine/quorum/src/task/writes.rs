@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
+use highwater_runtime::DiskError;
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Disk, DiskError};
 
 use crate::error::ChangeError;
 use crate::journal::Journal;
@@ -60,9 +60,9 @@ impl Unwritten {
 }
 
 /// The journal and the state of its writes.
-pub(super) struct Writes<D: Disk> {
+pub(super) struct Writes {
     /// `None` while a write is in flight.
-    journal: Option<Journal<D>>,
+    journal: Option<Journal>,
     in_flight: Option<InFlight>,
     unwritten: Unwritten,
     /// The numbers of the last recorded work and of the last work known to be durable.
@@ -89,7 +89,7 @@ struct Backoff {
 }
 
 /// The next action for the task.
-pub(super) enum Next<D: Disk> {
+pub(super) enum Next {
     /// Do nothing: everything is written, a write is in flight, or the backoff has not elapsed.
     Wait,
     /// No write is needed: all work up to `number` is durable.
@@ -98,12 +98,9 @@ pub(super) enum Next<D: Disk> {
         released: Vec<HeldOutput>,
     },
     /// Append the unwritten state to the journal.
-    Append {
-        journal: Journal<D>,
-        from: Option<u64>,
-    },
+    Append { journal: Journal, from: Option<u64> },
     /// Write the full state to a new journal.
-    Rotate { journal: Journal<D> },
+    Rotate { journal: Journal },
 }
 
 /// The outcome of a write.
@@ -122,9 +119,9 @@ pub(super) enum WriteOutcome {
     Failed { error: DiskError, is_first: bool },
 }
 
-impl<D: Disk> Writes<D> {
+impl Writes {
     /// Creates the scheduler for `journal`; initially the whole state counts as unwritten.
-    pub fn new(journal: Journal<D>) -> Self {
+    pub fn new(journal: Journal) -> Self {
         Self {
             journal: Some(journal),
             in_flight: None,
@@ -178,7 +175,7 @@ impl<D: Disk> Writes<D> {
 
     /// Returns the action to take at `now`. The caller hands the journal back with
     /// [`Writes::ended`].
-    pub fn next(&mut self, now: Duration) -> Next<D> {
+    pub fn next(&mut self, now: Duration) -> Next {
         if self.in_flight.is_some() {
             return Next::Wait;
         }
@@ -216,7 +213,7 @@ impl<D: Disk> Writes<D> {
     /// Records that the write in flight completed at `now`.
     pub fn ended(
         &mut self,
-        journal: Journal<D>,
+        journal: Journal,
         outcome: Result<(), DiskError>,
         now: Duration,
     ) -> WriteOutcome {

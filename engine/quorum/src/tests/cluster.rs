@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use highwater_runtime::Runtime;
 use highwater_sim_disk::Tear;
 use highwater_types::BrokerId;
 
@@ -25,8 +24,8 @@ fn heal(cluster: &mut Cluster) {
     cluster.set_bad(false);
     for at in 0..cluster.nodes.len() {
         let node = &cluster.nodes[at];
-        node.machine.disk().fail_syncs(0);
-        node.machine.disk().set_free(1 << 30);
+        node.machine.sim_disk().fail_syncs(0);
+        node.machine.sim_disk().set_free(1 << 30);
         let id = node.id;
         if node.ledger.is_none() {
             cluster.start(id, StartMode::Existing);
@@ -50,13 +49,13 @@ fn disturb(cluster: &mut Cluster) {
         2 | 3 => cluster.kill(id, Some(tear)),
         4 | 5 => cluster.isolate(id),
         6 => cluster.heal_network(),
-        7 => cluster.node(id).machine.disk().fail_syncs(count),
+        7 => cluster.node(id).machine.sim_disk().fail_syncs(count),
         8 => cluster
             .node(id)
             .machine
-            .disk()
+            .sim_disk()
             .set_free(u64::from(count) * 40),
-        9 => cluster.node(id).machine.disk().set_free(1 << 30),
+        9 => cluster.node(id).machine.sim_disk().set_free(1 << 30),
         10 => cluster
             .quorum(id)
             .expect("it runs")
@@ -126,7 +125,7 @@ fn the_same_seed_gives_the_same_run() {
 fn a_leader_that_cannot_write_is_replaced() {
     let mut cluster = Cluster::new(1, 3, 4 << 20);
     let old = cluster.leaders()[0];
-    cluster.node(old).machine.disk().set_free(0);
+    cluster.node(old).machine.sim_disk().set_free(0);
     cluster.propose();
     cluster.world.advance(Duration::from_secs(4));
     let leaders = cluster.leaders();

@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_runtime::{Disk, File, Runtime};
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
@@ -44,7 +43,11 @@ fn lose_power_after(steps: u32, tear: Tear) {
         numbers.len() + 1,
         "{at}"
     );
-    assert_eq!(world.disk().take_violations(), Vec::<String>::new(), "{at}");
+    assert_eq!(
+        world.sim_disk().take_violations(),
+        Vec::<String>::new(),
+        "{at}"
+    );
 }
 
 #[test]
@@ -68,7 +71,14 @@ fn bootstrap_is_atomic_under_power_loss() {
         world.spawn("opening", async move {
             let snapshot = Bytes::new();
             let (begin, transport) = (StartMode::Bootstrap { snapshot }, Arc::new(NoTransport));
-            let opened = Quorum::open(opening, me, begin, transport, ledger, Options::default());
+            let opened = Quorum::open(
+                opening.handle(),
+                me,
+                begin,
+                transport,
+                ledger,
+                Options::default(),
+            );
             drop(opened.await);
         });
         world.advance(Duration::from_micros(seed * 40));
@@ -180,7 +190,7 @@ fn corruption_or_loss_of_an_acknowledged_last_frame_is_detected() {
             let file = world.disk().open(&path).expect("it is there");
             file.truncate(at).expect("a healthy disk");
         } else {
-            assert!(world.disk().corrupt(&path, at, 0));
+            assert!(world.sim_disk().corrupt(&path, at, 0));
         }
         let error = Node::open(&world, &witness, 1 << 20).err();
         assert!(

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Buf, BufMut, Bytes};
 use highwater_runtime::DiskError;
-use highwater_sim_disk::TestRuntime;
 use highwater_types::BrokerId;
 
 use crate::{Committed, Machine, Quorum, Role};
@@ -111,7 +110,7 @@ impl TestMachine {
 
     /// Proposes the next number if this node is the leader; holds the state machine's lock, as real
     /// users do.
-    pub fn propose(&self, quorum: &Quorum<TestRuntime, Self>) -> Option<u64> {
+    pub fn propose(&self, quorum: &Quorum<Self>) -> Option<u64> {
         let mut state = self.state();
         let term = state.leads()?;
         let ticket = state.ticket;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use highwater_runtime::Runtime;
 use highwater_sim_disk::Tear;
 use highwater_types::BrokerId;
 
@@ -171,7 +170,7 @@ fn a_stale_single_node_copy_does_not_disrupt_the_grown_quorum() {
         let mut cluster = Cluster::new(seed, 1, if seed % 2 == 0 { 400 } else { 4 << 20 });
         assert!(cluster.converges());
         cluster.kill(ONE, None);
-        let copy = cluster.node(ONE).machine.disk().image();
+        let copy = cluster.node(ONE).machine.sim_disk().image();
         cluster.start(ONE, StartMode::Existing);
         for id in [TWO, THREE] {
             assert_eq!(cluster.add(StartMode::Join), id);
@@ -182,8 +181,8 @@ fn a_stale_single_node_copy_does_not_disrupt_the_grown_quorum() {
         if seed % 4 < 2 {
             cluster.world.advance(Duration::from_secs(5));
         }
-        cluster.node(ONE).machine.disk().kill();
-        cluster.node(ONE).machine.disk().restore(copy);
+        cluster.node(ONE).machine.sim_disk().kill();
+        cluster.node(ONE).machine.sim_disk().restore(copy);
         cluster.kill(ONE, None);
         cluster.start(ONE, StartMode::Existing);
         cluster.world.advance(Duration::from_secs(10));

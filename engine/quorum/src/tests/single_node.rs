@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_runtime::{Disk, DiskErrorKind, Runtime};
+use highwater_runtime::DiskErrorKind;
 use highwater_sim_disk::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
@@ -25,7 +25,7 @@ const NOTHING_KEPT: Tear = Tear {
 pub struct Node {
     pub world: TestRuntime,
     pub machine: Arc<TestMachine>,
-    pub quorum: Quorum<TestRuntime, TestMachine>,
+    pub quorum: Quorum<TestMachine>,
     pub recovery: Recovery,
 }
 
@@ -36,7 +36,7 @@ impl Node {
         witness: &Arc<Mutex<Witness>>,
         journal_bytes_max: u64,
     ) -> Result<Self, OpenError> {
-        let begin = match Quorum::<_, TestMachine>::exists(world)? {
+        let begin = match Quorum::<TestMachine>::exists(world)? {
             true => StartMode::Existing,
             false => StartMode::Bootstrap {
                 snapshot: Bytes::new(),
@@ -45,7 +45,7 @@ impl Node {
         let ledger = TestMachine::new(ME, witness);
         let options = Options { journal_bytes_max };
         let opened = Quorum::open(
-            world.clone(),
+            world.handle(),
             ME,
             begin,
             Arc::new(NoTransport),
@@ -70,7 +70,7 @@ impl Node {
     }
 
     /// Proposes a number and waits until it is applied.
-    fn commit(&self) {
+    pub(super) fn commit(&self) {
         let number = self.propose();
         self.world.advance(SYNC * 3);
         assert!(self.machine.state().numbers.contains(&number));
@@ -81,7 +81,7 @@ impl Node {
 fn count_syncs(world: &TestRuntime) -> Arc<Mutex<u32>> {
     let count = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&count);
-    world.disk().observe(Arc::new(move |event| {
+    world.sim_disk().observe(Arc::new(move |event| {
         if event.op.starts_with("sync") {
             *counted.lock().expect("no panic") += 1;
         }
@@ -156,7 +156,7 @@ fn a_failed_fsync_transparently_rotates_the_journal() {
     let witness = Arc::default();
     let node = Node::start(&world, &witness);
     node.commit();
-    world.disk().fail_syncs(1);
+    world.sim_disk().fail_syncs(1);
     node.commit();
     assert_eq!(node.machine.state().disk, None);
     let node = Node::start(&world.power_loss(NOTHING_KEPT), &witness);
@@ -169,7 +169,7 @@ fn repeated_disk_failures_are_reported_and_the_proposal_commits_later() {
         let world = TestRuntime::new(failures);
         let witness = Arc::default();
         let node = Node::start(&world, &witness);
-        world.disk().fail_syncs(failures as u32);
+        world.sim_disk().fail_syncs(failures as u32);
         node.propose();
         world.advance(SYNC);
         assert!(node.machine.state().disk.is_some(), "{failures} failures");
@@ -186,13 +186,13 @@ fn a_full_disk_is_reported_and_the_proposal_commits_once_there_is_space() {
     let world = TestRuntime::new(1);
     let node = Node::start(&world, &Arc::default());
     (0..100).for_each(|_| node.commit());
-    world.disk().set_free(3);
+    world.sim_disk().set_free(3);
     node.propose();
     world.advance(SYNC);
     let failure = node.machine.state().disk.clone().expect("reported");
     assert_eq!(failure.kind, DiskErrorKind::Full);
     // This is less space than a new journal needs.
-    world.disk().set_free(200);
+    world.sim_disk().set_free(200);
     world.advance(Duration::from_secs(1));
     assert_eq!(node.machine.state().disk, None);
     assert_eq!(node.machine.state().numbers.len(), 101);
@@ -205,7 +205,7 @@ fn startup_on_a_full_disk_applies_everything_and_leads_once_there_is_space() {
         let witness = Arc::default();
         let node = Node::start(&world, &witness);
         (0..20).for_each(|_| node.commit());
-        world.disk().set_free(free);
+        world.sim_disk().set_free(free);
         let world = world.kill();
         let node = Node::start(&world, &witness);
         assert_eq!(node.machine.state().numbers.len(), 20, "{free} free");
@@ -215,11 +215,11 @@ fn startup_on_a_full_disk_applies_everything_and_leads_once_there_is_space() {
         let world = world.power_loss(NOTHING_KEPT);
         let node = Node::start(&world, &witness);
         assert_eq!(node.machine.state().numbers.len(), 20, "{free} free");
-        world.disk().set_free(200);
+        world.sim_disk().set_free(200);
         world.advance(Duration::from_secs(10));
         assert_eq!(node.machine.state().disk, None);
         node.commit();
-        assert_eq!(world.disk().take_violations(), Vec::<String>::new());
+        assert_eq!(world.sim_disk().take_violations(), Vec::<String>::new());
     }
 }
 
@@ -231,11 +231,11 @@ fn state_recovered_on_a_full_disk_survives_a_power_loss() {
         let witness = Arc::default();
         let node = Node::start(&world, &witness);
         node.commit();
-        world.disk().fail_syncs(100);
+        world.sim_disk().fail_syncs(100);
         node.propose();
         world.advance(SYNC);
-        world.disk().fail_syncs(0);
-        world.disk().set_free(0);
+        world.sim_disk().fail_syncs(0);
+        world.sim_disk().set_free(0);
         let world = world.kill();
         let shown = Node::start(&world, &witness)
             .machine
@@ -264,10 +264,10 @@ fn long_journals_are_rotated_and_old_ones_removed() {
 #[test]
 fn bootstrap_fails_on_a_full_disk_and_succeeds_later() {
     let world = TestRuntime::new(1);
-    world.disk().set_free(10);
+    world.sim_disk().set_free(10);
     let rejected = Node::open(&world, &Arc::default(), 300).err();
     assert!(matches!(rejected, Some(OpenError::Disk(error)) if error.kind == DiskErrorKind::Full));
-    world.disk().set_free(1 << 20);
+    world.sim_disk().set_free(1 << 20);
     Node::start(&world, &Arc::default()).commit();
 }
 
@@ -276,7 +276,7 @@ fn start_modes_that_do_not_match_the_data_directory_are_rejected() {
     let open = |world: &TestRuntime, begin| {
         let ledger = TestMachine::new(ME, &Arc::default());
         let (transport, options) = (Arc::new(NoTransport), Options::default());
-        let opened = Quorum::open(world.clone(), ME, begin, transport, ledger, options);
+        let opened = Quorum::open(world.handle(), ME, begin, transport, ledger, options);
         world.block_on(opened).err()
     };
     let world = TestRuntime::new(1);

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_runtime::Runtime;
 use highwater_sim_disk::{Tear, TestRuntime, stream};
 use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
@@ -35,7 +34,7 @@ struct Network {
     lost_snapshots: u32,
     /// Nodes that are isolated from all others.
     isolated: BTreeSet<BrokerId>,
-    ends: BTreeMap<BrokerId, Quorum<TestRuntime, TestMachine>>,
+    ends: BTreeMap<BrokerId, Quorum<TestMachine>>,
     sent: u64,
 }
 
@@ -190,7 +189,14 @@ impl Cluster {
             journal_bytes_max: self.journal_bytes_max,
         };
         let machine = self.node(id).machine.clone();
-        let opened = Quorum::open(machine, id, begin, transport, Arc::clone(&ledger), options);
+        let opened = Quorum::open(
+            machine.handle(),
+            id,
+            begin,
+            transport,
+            Arc::clone(&ledger),
+            options,
+        );
         let (quorum, _) = self.world.block_on(opened).expect("the log is intact");
         lock(&self.network).ends.insert(id, quorum);
         self.node(id).ledger = Some(ledger);
@@ -217,7 +223,7 @@ impl Cluster {
         self.start(id, StartMode::Join);
     }
 
-    pub fn quorum(&self, id: BrokerId) -> Option<Quorum<TestRuntime, TestMachine>> {
+    pub fn quorum(&self, id: BrokerId) -> Option<Quorum<TestMachine>> {
         lock(&self.network).ends.get(&id).cloned()
     }
 
@@ -329,7 +335,7 @@ impl Cluster {
         let undead: Vec<_> = witness.dropped.intersection(&there).collect();
         assert!(undead.is_empty(), "seed {seed}: dropped {undead:?}");
         for node in &self.nodes {
-            let violations = node.machine.disk().take_violations();
+            let violations = node.machine.sim_disk().take_violations();
             assert_eq!(violations, Vec::<String>::new(), "seed {seed}");
         }
     }

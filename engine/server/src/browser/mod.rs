@@ -18,13 +18,11 @@ mod records;
 mod scan;
 
 use std::cell::Cell;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::Semaphore;
 use serde::Serialize;
 
@@ -41,54 +39,6 @@ pub const LIMIT_MAX: u32 = 500;
 
 /// How many requests scan at once, which bounds their memory. The others wait.
 const SCANS_MAX: usize = 4;
-
-/// The result of a request. The future is not `Send`.
-pub type Browsed<'a, T> = Pin<Box<dyn Future<Output = Result<T, BrowseError>> + 'a>>;
-
-/// Reads and writes the records of Kafka topics with the rights of `who`.
-pub trait RecordBrowser {
-    /// Reads committed records. Needs READ on the topic.
-    fn read<'a>(&'a self, who: &'a Identity, query: RecordQuery) -> Browsed<'a, RecordPage>;
-
-    /// Writes `record` as a Kafka producer with acks=all does. Without `partition`, the key chooses
-    /// it as in Kafka's Java client. Needs WRITE on the topic, which must exist.
-    fn produce<'a>(
-        &'a self,
-        who: &'a Identity,
-        topic: &'a str,
-        partition: Option<u32>,
-        record: SingleRecord,
-    ) -> Browsed<'a, Written>;
-}
-
-/// Publishes, and shows the MQTT state, with the rights of `who`.
-pub trait MqttBrowser {
-    /// Publishes `message` as an MQTT client does.
-    fn publish<'a>(&'a self, who: &'a Identity, message: SingleMessage) -> Browsed<'a, Written>;
-
-    /// Lists the sessions after the client id `after` whose client ids contain `filter`. Needs
-    /// DESCRIBE on the cluster.
-    fn sessions<'a>(
-        &'a self,
-        who: &'a Identity,
-        after: String,
-        filter: String,
-        limit: u32,
-    ) -> Browsed<'a, SessionList>;
-
-    /// Describes one session. Needs DESCRIBE on the cluster.
-    fn session<'a>(&'a self, who: &'a Identity, client_id: String) -> Browsed<'a, SessionView>;
-
-    /// Returns the children of `path`, or of the root, after the level `after`. Both may be empty
-    /// levels.
-    fn tree<'a>(
-        &'a self,
-        who: &'a Identity,
-        path: Option<String>,
-        after: Option<String>,
-        limit: u32,
-    ) -> Browsed<'a, TreeView>;
-}
 
 /// Where a read starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,38 +110,29 @@ pub struct Written {
     pub offset: u64,
 }
 
-/// Implements both traits. It has peer connections of its own, so that large reads do not delay
-/// heartbeats.
-struct Browser<R: Runtime> {
-    server: Server<R>,
-    router: Rc<Router<R>>,
+/// Reads and writes records, publishes, and shows the MQTT state, with the rights of `who`. It has
+/// peer connections of its own, so that large reads do not delay heartbeats.
+pub struct Browser {
+    server: Server,
+    router: Rc<Router>,
     scans: Semaphore,
     /// Spreads the records without a key over the partitions.
     keyless_count: Cell<usize>,
 }
 
-impl<R: Runtime> Server<R> {
+impl Server {
     /// Creates a browser that belongs to the calling core, whose event loop must be running.
-    pub fn record_browser(&self) -> Box<dyn RecordBrowser> {
-        Browser::new(self)
-    }
-
-    /// Like [`Server::record_browser`].
-    pub fn mqtt_browser(&self) -> Box<dyn MqttBrowser> {
-        Browser::new(self)
+    pub fn browser(&self) -> Browser {
+        Browser {
+            server: self.clone(),
+            router: Router::new(self.broker.clone()),
+            scans: Semaphore::new(SCANS_MAX),
+            keyless_count: Cell::new(0),
+        }
     }
 }
 
-impl<R: Runtime> Browser<R> {
-    fn new(server: &Server<R>) -> Box<Self> {
-        Box::new(Self {
-            server: server.clone(),
-            router: Router::new(server.broker.clone()),
-            scans: Semaphore::new(SCANS_MAX),
-            keyless_count: Cell::new(0),
-        })
-    }
-
+impl Browser {
     /// Checks the ACLs, and logs a denial.
     fn authorize(
         &self,

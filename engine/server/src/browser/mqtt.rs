@@ -8,15 +8,14 @@ use highwater_frontend_mqtt::RetainedMessage;
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_peer::{TreeChild, TreeLevel, TreeSubscriber};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use serde::Serialize;
 
 use super::record_view::{FIELD_BYTES, RecordRenderer, StoredRecord, origin};
 use super::records::SEEK_TIMEOUT;
 use super::{
-    Browsed, Browser, BytesView, KafkaView, MqttBrowser, MqttView, RecordView, SessionList,
-    SessionView, SingleMessage, Written, check_limit,
+    BrowseError, Browser, BytesView, KafkaView, MqttView, RecordView, SessionList, SessionView,
+    SingleMessage, Written, check_limit,
 };
 
 const CLUSTER: (ResourceType, &str) = (ResourceType::Cluster, CLUSTER_NAME);
@@ -68,78 +67,81 @@ pub struct ChildView {
     pub preview: Option<BytesView>,
 }
 
-impl<R: Runtime> MqttBrowser for Browser<R> {
-    fn publish<'a>(&'a self, who: &'a Identity, message: SingleMessage) -> Browsed<'a, Written> {
-        Box::pin(async move {
-            let published = self.server.mqtt.publish_single(&self.router, who, message);
-            let ((topic, partition), offset) = published.await?;
-            let state = self.server.broker.metadata().state();
-            let name = state.topic_by_id(topic).map(|it| it.name.to_string());
-            let is_visible =
-                |name: &String| self.allows(who, Operation::Describe, (ResourceType::Topic, name));
-            Ok(Written {
-                topic: name.filter(is_visible),
-                partition,
-                offset: offset.0,
-            })
+impl Browser {
+    /// Publishes `message` as an MQTT client does.
+    pub async fn publish(
+        &self,
+        who: &Identity,
+        message: SingleMessage,
+    ) -> Result<Written, BrowseError> {
+        let published = self.server.mqtt.publish_single(&self.router, who, message);
+        let ((topic, partition), offset) = published.await?;
+        let state = self.server.broker.metadata().state();
+        let name = state.topic_by_id(topic).map(|it| it.name.to_string());
+        let is_visible =
+            |name: &String| self.allows(who, Operation::Describe, (ResourceType::Topic, name));
+        Ok(Written {
+            topic: name.filter(is_visible),
+            partition,
+            offset: offset.0,
         })
     }
 
-    fn sessions<'a>(
-        &'a self,
-        who: &'a Identity,
+    /// Lists the sessions after the client id `after` whose client ids contain `filter`. Needs
+    /// DESCRIBE on the cluster.
+    pub async fn sessions(
+        &self,
+        who: &Identity,
         after: String,
         filter: String,
         limit: u32,
-    ) -> Browsed<'a, SessionList> {
-        Box::pin(async move {
-            self.authorize(who, Operation::Describe, CLUSTER)?;
-            check_limit(limit)?;
-            let (_permit, mqtt) = (self.scans.acquire().await, &self.server.mqtt);
-            Ok(mqtt.sessions(&self.router, (after, filter), limit).await)
-        })
+    ) -> Result<SessionList, BrowseError> {
+        self.authorize(who, Operation::Describe, CLUSTER)?;
+        check_limit(limit)?;
+        let (_permit, mqtt) = (self.scans.acquire().await, &self.server.mqtt);
+        Ok(mqtt.sessions(&self.router, (after, filter), limit).await)
     }
 
-    fn session<'a>(&'a self, who: &'a Identity, client_id: String) -> Browsed<'a, SessionView> {
-        Box::pin(async move {
-            self.authorize(who, Operation::Describe, CLUSTER)?;
-            let _permit = self.scans.acquire().await;
-            self.server.mqtt.session(&self.router, client_id).await
-        })
+    /// Describes one session. Needs DESCRIBE on the cluster.
+    pub async fn session(
+        &self,
+        who: &Identity,
+        client_id: String,
+    ) -> Result<SessionView, BrowseError> {
+        self.authorize(who, Operation::Describe, CLUSTER)?;
+        let _permit = self.scans.acquire().await;
+        self.server.mqtt.session(&self.router, client_id).await
     }
 
-    fn tree<'a>(
-        &'a self,
-        who: &'a Identity,
+    /// Returns the children of `path`, or of the root, after the level `after`. Both may be empty
+    /// levels.
+    pub async fn tree(
+        &self,
+        who: &Identity,
         path: Option<String>,
         after: Option<String>,
         limit: u32,
-    ) -> Browsed<'a, TreeView> {
-        Box::pin(async move {
-            check_limit(limit)?;
-            let quotas = (self.server.broker.runtime(), &*self.server.quotas);
-            let mut throttle = await_quota(quotas, QuotaKey::ConsumerByteRate, who).await?;
-            let _permit = self.scans.acquire().await;
-            let rights = (who, self.allows(who, Operation::Describe, CLUSTER));
-            // One more child tells whether there is a next page.
-            let level =
-                (self.server.mqtt).tree(&self.router, rights, (path.clone(), after), limit + 1);
-            let (mut level, mut buffer) = (level.await, BytesMut::new());
-            let frame = level.message.take();
-            let mut view = TreeView::new(path, level, limit as usize);
-            if let Some(it) =
-                (frame.as_ref()).and_then(|it| RetainedMessage::decode(it, &mut buffer))
-            {
-                let (topic, kafka) = self.source_of(who, &it).await.unzip();
-                view.set_message(&it, topic, kafka.flatten());
-            }
-            throttle.record(quotas.1, view.payload_len());
-            Ok(view)
-        })
+    ) -> Result<TreeView, BrowseError> {
+        check_limit(limit)?;
+        let quotas = (self.server.broker.runtime(), &*self.server.quotas);
+        let mut throttle = await_quota(quotas, QuotaKey::ConsumerByteRate, who).await?;
+        let _permit = self.scans.acquire().await;
+        let rights = (who, self.allows(who, Operation::Describe, CLUSTER));
+        // One more child tells whether there is a next page.
+        let level = (self.server.mqtt).tree(&self.router, rights, (path.clone(), after), limit + 1);
+        let (mut level, mut buffer) = (level.await, BytesMut::new());
+        let frame = level.message.take();
+        let mut view = TreeView::new(path, level, limit as usize);
+        if let Some(it) = (frame.as_ref()).and_then(|it| RetainedMessage::decode(it, &mut buffer)) {
+            let (topic, kafka) = self.source_of(who, &it).await.unzip();
+            view.set_message(&it, topic, kafka.flatten());
+        }
+        throttle.record(quotas.1, view.payload_len());
+        Ok(view)
     }
 }
 
-impl<R: Runtime> Browser<R> {
+impl Browser {
     /// Checks a right that only adds to a response, so a denial is not logged.
     fn allows(
         &self,

@@ -10,15 +10,13 @@ use highwater_metadata::quotas::QuotaKey;
 use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::{Call, Reply, SeekQuery, SeekResult, SeekTarget};
 use highwater_record::partition_for_key;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::{BrokerId, Offset};
 
 use super::cursor::Cursor;
 use super::scan::Scan;
 use super::{
-    BrowseError, Browsed, Browser, RecordBrowser, RecordPage, RecordQuery, Seek, SingleRecord,
-    Written, check_limit,
+    BrowseError, Browser, RecordPage, RecordQuery, Seek, SingleRecord, Written, check_limit,
 };
 
 /// How long a leader may take to report its positions. It is also the longest wait at the leaders,
@@ -36,68 +34,71 @@ const ROUND_PAUSE: Duration = Duration::from_millis(20);
 
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-impl<R: Runtime> RecordBrowser for Browser<R> {
-    fn read<'a>(&'a self, who: &'a Identity, query: RecordQuery) -> Browsed<'a, RecordPage> {
-        Box::pin(async move {
-            let (broker, quotas) = (&self.server.broker, &*self.server.quotas);
-            let (runtime, resource) = (broker.runtime(), (ResourceType::Topic, &*query.topic));
+impl Browser {
+    /// Reads committed records. Needs READ on the topic.
+    pub async fn read(
+        &self,
+        who: &Identity,
+        query: RecordQuery,
+    ) -> Result<RecordPage, BrowseError> {
+        let (broker, quotas) = (&self.server.broker, &*self.server.quotas);
+        let (runtime, resource) = (broker.runtime(), (ResourceType::Topic, &*query.topic));
+        self.authorize(who, Operation::Read, resource)?;
+        let mut scan = new_scan(&query, &broker.metadata().state(), runtime.wall_ms())?;
+        let throttle = await_quota((runtime, quotas), QuotaKey::ConsumerByteRate, who);
+        let mut throttle = throttle.await?;
+        let deadline = runtime.mono() + query.wait;
+        let first = match query.seek {
+            Seek::End => Some(SeekTarget::End),
+            Seek::Latest | Seek::Before(_) => Some(SeekTarget::Offset(Offset::ZERO)),
+            _ => None,
+        };
+        let mut is_done = self.scan_round(&mut scan, first).await;
+        while !is_done && runtime.mono() < deadline {
+            // The caller learns of an unavailable partition after one wait.
+            let has_unavailable = scan.has_unavailable();
+            let wait = deadline.saturating_sub(runtime.mono()).min(SEEK_TIMEOUT);
+            let seeks = Seeks::new(&scan, &broker.metadata().state(), None, Some(wait));
+            self.router.call_each(seeks.calls, wait, true).await;
+            runtime.sleep(ROUND_PAUSE).await;
+            // The right may have been revoked during the wait.
             self.authorize(who, Operation::Read, resource)?;
-            let mut scan = new_scan(&query, &broker.metadata().state(), runtime.wall_ms())?;
-            let throttle = await_quota((runtime, quotas), QuotaKey::ConsumerByteRate, who);
-            let mut throttle = throttle.await?;
-            let deadline = runtime.mono() + query.wait;
-            let first = match query.seek {
-                Seek::End => Some(SeekTarget::End),
-                Seek::Latest | Seek::Before(_) => Some(SeekTarget::Offset(Offset::ZERO)),
-                _ => None,
-            };
-            let mut is_done = self.scan_round(&mut scan, first).await;
-            while !is_done && runtime.mono() < deadline {
-                // The caller learns of an unavailable partition after one wait.
-                let has_unavailable = scan.has_unavailable();
-                let wait = deadline.saturating_sub(runtime.mono()).min(SEEK_TIMEOUT);
-                let seeks = Seeks::new(&scan, &broker.metadata().state(), None, Some(wait));
-                self.router.call_each(seeks.calls, wait, true).await;
-                runtime.sleep(ROUND_PAUSE).await;
-                // The right may have been revoked during the wait.
-                self.authorize(who, Operation::Read, resource)?;
-                is_done = self.scan_round(&mut scan, None).await || has_unavailable;
-            }
-            throttle.record(quotas, scan.response_bytes);
-            Ok(scan.finish(&broker.metadata().state(), runtime.wall_ms()))
-        })
+            is_done = self.scan_round(&mut scan, None).await || has_unavailable;
+        }
+        throttle.record(quotas, scan.response_bytes);
+        Ok(scan.finish(&broker.metadata().state(), runtime.wall_ms()))
     }
 
-    fn produce<'a>(
-        &'a self,
-        who: &'a Identity,
-        topic: &'a str,
+    /// Writes `record` as a Kafka producer with acks=all does. Without `partition`, the key chooses
+    /// it as in Kafka's Java client. Needs WRITE on the topic, which must exist.
+    pub async fn produce(
+        &self,
+        who: &Identity,
+        topic: &str,
         partition: Option<u32>,
         record: SingleRecord,
-    ) -> Browsed<'a, Written> {
-        Box::pin(async move {
-            self.authorize(who, Operation::Write, (ResourceType::Topic, topic))?;
-            let found = find_topic(&self.server.broker.metadata().state(), topic)?;
-            let partition = match (partition, &record.key) {
-                (Some(partition), _) => check_partition(&found, partition)?,
-                (None, Some(key)) => partition_for_key(key, found.partitions.len()),
-                (None, None) => {
-                    let count = self.keyless_count.replace(self.keyless_count.get() + 1);
-                    keyless_partition(&found, count)
-                }
-            };
-            let (kafka, key) = (&self.server.kafka, (found.id, partition));
-            let offset = kafka.produce_single(&self.router, who, key, record).await?;
-            Ok(Written {
-                topic: Some(topic.to_owned()),
-                partition,
-                offset: offset.0,
-            })
+    ) -> Result<Written, BrowseError> {
+        self.authorize(who, Operation::Write, (ResourceType::Topic, topic))?;
+        let found = find_topic(&self.server.broker.metadata().state(), topic)?;
+        let partition = match (partition, &record.key) {
+            (Some(partition), _) => check_partition(&found, partition)?,
+            (None, Some(key)) => partition_for_key(key, found.partitions.len()),
+            (None, None) => {
+                let count = self.keyless_count.replace(self.keyless_count.get() + 1);
+                keyless_partition(&found, count)
+            }
+        };
+        let (kafka, key) = (&self.server.kafka, (found.id, partition));
+        let offset = kafka.produce_single(&self.router, who, key, record).await?;
+        Ok(Written {
+            topic: Some(topic.to_owned()),
+            partition,
+            offset: offset.0,
         })
     }
 }
 
-impl<R: Runtime> Browser<R> {
+impl Browser {
     /// Scans what is committed now, from `first` or else from the cursor. Returns the result of
     /// [`Scan::end_round`].
     async fn scan_round(&self, scan: &mut Scan, first: Option<SeekTarget>) -> bool {

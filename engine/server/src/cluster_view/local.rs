@@ -1,4 +1,4 @@
-//! What a [`ClusterView`] needs from its own broker, without the runtime's type parameter.
+//! What a [`ClusterView`] needs from its own broker.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,117 +9,72 @@ use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, Resourc
 use highwater_metadata::{MetadataState, StaticSettings, Topic, TopicSettings};
 use highwater_protocol_peer::view::{ViewCall, ViewReply};
 use highwater_protocol_peer::{Call, Reply};
-use highwater_runtime::Runtime;
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::{BrokerId, TopicId};
 
-use super::{BoxFuture, ClusterView};
+use super::ClusterView;
 use crate::Server;
 use crate::health::Report;
 
-pub(super) trait LocalBroker {
-    fn id(&self) -> BrokerId;
-
-    fn mono(&self) -> Duration;
-
-    fn wall_ms(&self) -> i64;
-
-    fn state(&self) -> Arc<MetadataState>;
-
-    /// Whether the broker has lost contact with the controller, so that its metadata may be stale.
-    fn lease_expired(&self) -> bool;
-
-    fn controller(&self) -> Option<BrokerId>;
-
-    fn voters(&self) -> Vec<BrokerId>;
-
-    fn health(&self) -> Report;
-
-    fn statics(&self) -> &StaticSettings;
-
-    fn topic_settings(&self, topic: &Topic) -> TopicSettings;
-
-    /// The partition of `__consumer_offsets` that stores the group `id`, if that topic exists.
-    fn group_partition(&self, id: &str) -> Option<(TopicId, u32)>;
-
-    fn authorizer(&self) -> Authorizer;
-
-    /// See [`highwater_broker::Security::enforce`].
-    fn enforce(
-        &self,
-        who: &Identity,
-        operation: Operation,
-        resource: (ResourceType, &str),
-        decision: Decision<'_>,
-    ) -> bool;
-
-    /// Calls the broker `to`, which may be this one. Returns `None` if it rejects the call, or if
-    /// it is another broker and does not respond within `limit`.
-    fn call(
-        &self,
-        to: BrokerId,
-        call: ViewCall,
-        limit: Duration,
-    ) -> BoxFuture<'_, Option<ViewReply>>;
-}
-
-struct Local<R: Runtime> {
-    server: Server<R>,
+pub(super) struct LocalBroker {
+    server: Server,
     /// Has its own connections, so heartbeats never queue behind a large reply.
-    router: Rc<Router<R>>,
+    router: Rc<Router>,
 }
 
-impl<R: Runtime> Server<R> {
+impl Server {
     /// Creates a view of the cluster. Its connections to the other brokers are opened on first use
     /// and run on the calling thread's event loop.
     pub fn cluster_view(&self) -> ClusterView {
-        let local = Box::new(Local {
+        let local = LocalBroker {
             server: self.clone(),
             router: Router::new(Arc::clone(&self.broker)),
-        });
+        };
         ClusterView { local }
     }
 }
 
-impl<R: Runtime> LocalBroker for Local<R> {
-    fn id(&self) -> BrokerId {
+impl LocalBroker {
+    pub(super) fn id(&self) -> BrokerId {
         self.server.broker.metadata().broker()
     }
 
-    fn mono(&self) -> Duration {
+    pub(super) fn mono(&self) -> Duration {
         self.server.broker.runtime().mono()
     }
 
-    fn wall_ms(&self) -> i64 {
+    pub(super) fn wall_ms(&self) -> i64 {
         self.server.broker.runtime().wall_ms()
     }
 
-    fn state(&self) -> Arc<MetadataState> {
+    pub(super) fn state(&self) -> Arc<MetadataState> {
         self.server.broker.metadata().state()
     }
 
-    fn lease_expired(&self) -> bool {
+    /// Whether the broker has lost contact with the controller, so that its metadata may be stale.
+    pub(super) fn lease_expired(&self) -> bool {
         self.server.broker.lease_expired()
     }
 
-    fn controller(&self) -> Option<BrokerId> {
+    pub(super) fn controller(&self) -> Option<BrokerId> {
         self.server.broker.live_controller()
     }
 
-    fn voters(&self) -> Vec<BrokerId> {
+    pub(super) fn voters(&self) -> Vec<BrokerId> {
         let members = self.server.broker.metadata().quorum().status().members;
         let voters = members.iter().filter(|member| member.is_voter);
         voters.map(|member| member.id).collect()
     }
 
-    fn health(&self) -> Report {
+    pub(super) fn health(&self) -> Report {
         self.server.health()
     }
 
-    fn statics(&self) -> &StaticSettings {
+    pub(super) fn statics(&self) -> &StaticSettings {
         self.server.broker.metadata().statics()
     }
 
-    fn topic_settings(&self, topic: &Topic) -> TopicSettings {
+    pub(super) fn topic_settings(&self, topic: &Topic) -> TopicSettings {
         // The catalog has them parsed, except for a topic that was just created.
         match self.server.broker.catalog().with_id(topic.id) {
             Some(entry) => entry.settings.clone(),
@@ -127,15 +82,17 @@ impl<R: Runtime> LocalBroker for Local<R> {
         }
     }
 
-    fn group_partition(&self, id: &str) -> Option<(TopicId, u32)> {
+    /// The partition of `__consumer_offsets` that stores the group `id`, if that topic exists.
+    pub(super) fn group_partition(&self, id: &str) -> Option<(TopicId, u32)> {
         self.server.kafka.group_partition(id)
     }
 
-    fn authorizer(&self) -> Authorizer {
+    pub(super) fn authorizer(&self) -> Authorizer {
         self.server.security.authorizer()
     }
 
-    fn enforce(
+    /// See [`highwater_broker::Security::enforce`].
+    pub(super) fn enforce(
         &self,
         who: &Identity,
         operation: Operation,
@@ -145,12 +102,14 @@ impl<R: Runtime> LocalBroker for Local<R> {
         (self.server.security).enforce(who, operation, resource, decision)
     }
 
-    fn call(
+    /// Calls the broker `to`, which may be this one. Returns `None` if it rejects the call, or if
+    /// it is another broker and does not respond within `limit`.
+    pub(super) fn call(
         &self,
         to: BrokerId,
         call: ViewCall,
         limit: Duration,
-    ) -> BoxFuture<'_, Option<ViewReply>> {
+    ) -> LocalBoxFuture<'_, Option<ViewReply>> {
         if to == self.id() {
             return Arc::clone(&self.server.reporter).report(call);
         }

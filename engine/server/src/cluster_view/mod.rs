@@ -4,7 +4,7 @@
 //!  ClusterView -- Request (metadata, ACLs) -- ViewCall --> Reporter of each broker
 //!       '-- brokers, topics, groups: merge the metadata with the replies
 //! ```
-//! Only `local` and `reporter` are generic over the runtime. The results are the JSON of
+//! The results are the JSON of
 //! `docs/http.md`, where `None` stands for a value that is unknown or that the ACLs hide.
 
 mod assignment;
@@ -19,10 +19,9 @@ mod rights;
 mod timestamp_cache;
 mod topics;
 
-use std::pin::Pin;
-
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
 use highwater_protocol_peer::view::OffsetSelection;
+use highwater_runtime::task::LocalBoxFuture;
 
 pub use assignment::AssignedTopic;
 pub use brokers::{BrokerInfo, BrokerStatus, Cluster, ListenerInfo};
@@ -34,9 +33,6 @@ use rights::Rights;
 pub use topics::{
     GroupPosition, PartitionInfo, ReplicaInfo, Setting, TopicInfo, TopicList, TopicSummary,
 };
-
-/// Boxed, so that callers in other crates do not compile the future again.
-type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Why a topic or group cannot be described.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,12 +52,12 @@ pub enum ViewError {
 /// Every method returns within about a second, also if other brokers do not respond. Results
 /// include and count only the topics and groups on which `who` has DESCRIBE.
 pub struct ClusterView {
-    local: Box<dyn LocalBroker>,
+    local: LocalBroker,
 }
 
 impl ClusterView {
     /// The brokers, and counts of topics, partitions and groups.
-    pub fn cluster<'a>(&'a self, who: &'a Identity) -> BoxFuture<'a, Cluster> {
+    pub fn cluster<'a>(&'a self, who: &'a Identity) -> LocalBoxFuture<'a, Cluster> {
         Box::pin(async move {
             let (request, rights) = self.begin(who);
             let groups = request.groups(OffsetSelection::None, None);
@@ -71,7 +67,7 @@ impl ClusterView {
     }
 
     /// All topics, ordered by name.
-    pub fn topics<'a>(&'a self, who: &'a Identity) -> BoxFuture<'a, TopicList> {
+    pub fn topics<'a>(&'a self, who: &'a Identity) -> LocalBoxFuture<'a, TopicList> {
         Box::pin(async move {
             let (request, rights) = self.begin(who);
             let visible = rights.visible_topics(&request.state);
@@ -88,7 +84,7 @@ impl ClusterView {
         &'a self,
         who: &'a Identity,
         name: &'a str,
-    ) -> BoxFuture<'a, Result<TopicInfo, ViewError>> {
+    ) -> LocalBoxFuture<'a, Result<TopicInfo, ViewError>> {
         Box::pin(async move {
             let (request, rights) = self.begin(who);
             self.require_describe(&rights, ResourceType::Topic, name)?;
@@ -103,7 +99,7 @@ impl ClusterView {
     }
 
     /// All groups with their lag, ordered by id.
-    pub fn groups<'a>(&'a self, who: &'a Identity) -> BoxFuture<'a, GroupList> {
+    pub fn groups<'a>(&'a self, who: &'a Identity) -> LocalBoxFuture<'a, GroupList> {
         Box::pin(async move {
             let (request, rights) = self.begin(who);
             let mut found = request.groups(OffsetSelection::All, None).await;
@@ -122,7 +118,7 @@ impl ClusterView {
         &'a self,
         who: &'a Identity,
         id: &'a str,
-    ) -> BoxFuture<'a, Result<Group, ViewError>> {
+    ) -> LocalBoxFuture<'a, Result<Group, ViewError>> {
         Box::pin(async move {
             let (request, rights) = self.begin(who);
             self.require_describe(&rights, ResourceType::Group, id)?;
@@ -144,9 +140,9 @@ impl ClusterView {
 
     /// The groups that this broker coordinates, ordered by id, with their lag per topic. No ACL is
     /// applied. Omits the groups of a coordinator that is loading, but none for lack of time.
-    pub fn local_group_lags(&self) -> BoxFuture<'_, Vec<GroupLag>> {
+    pub fn local_group_lags(&self) -> LocalBoxFuture<'_, Vec<GroupLag>> {
         Box::pin(async move {
-            let request = Request::new(&*self.local);
+            let request = Request::new(&self.local);
             let only = Some(self.local.id());
             let found = request.groups(OffsetSelection::All, only).await;
             let queries = lag::queries(&request.state, &mut found.reports());
@@ -157,7 +153,7 @@ impl ClusterView {
 
     fn begin<'a>(&'a self, who: &'a Identity) -> (Request<'a>, Rights<'a>) {
         let authorizer = self.local.authorizer();
-        (Request::new(&*self.local), Rights { who, authorizer })
+        (Request::new(&self.local), Rights { who, authorizer })
     }
 
     /// Checks DESCRIBE on a resource, and logs a denial.

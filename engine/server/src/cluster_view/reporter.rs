@@ -15,12 +15,11 @@ use highwater_protocol_peer::view::{
     ReplicaQuery, ReplicaReport, StatusReport, TrafficReport, ViewCall, ViewReply,
 };
 use highwater_protocol_peer::{Call, Reply};
-use highwater_runtime::task::{timeout, yield_now};
-use highwater_runtime::{Disk, Runtime};
+use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
 use highwater_types::{Offset, TopicId};
 
+use super::group_pages;
 use super::timestamp_cache::{LogVersion, Search, TimestampCache};
-use super::{BoxFuture, group_pages};
 use crate::metrics::{ProtocolTraffic, Traffic};
 
 /// How many partitions a call visits before it yields to the other tasks of its thread.
@@ -34,19 +33,19 @@ const READ_TIME_MAX: Duration = Duration::from_millis(100);
 const READ_BYTES: [u32; 6] = [1, 4 << 10, 64 << 10, 1 << 20, 1 << 20, 1 << 20];
 
 /// Reports on the replicas and groups of one broker. Shared by all threads.
-pub(crate) struct Reporter<R: Runtime> {
-    broker: Arc<Broker<R>>,
-    kafka: Arc<KafkaFrontend<R>>,
-    mqtt: Arc<MqttFrontend<R>>,
+pub(crate) struct Reporter {
+    broker: Arc<Broker>,
+    kafka: Arc<KafkaFrontend>,
+    mqtt: Arc<MqttFrontend>,
     started_ms: i64,
     timestamps: Mutex<TimestampCache>,
 }
 
-impl<R: Runtime> Reporter<R> {
+impl Reporter {
     pub(crate) fn new(
-        broker: &Arc<Broker<R>>,
-        kafka: &Arc<KafkaFrontend<R>>,
-        mqtt: &Arc<MqttFrontend<R>>,
+        broker: &Arc<Broker>,
+        kafka: &Arc<KafkaFrontend>,
+        mqtt: &Arc<MqttFrontend>,
     ) -> Arc<Self> {
         Arc::new(Self {
             broker: Arc::clone(broker),
@@ -58,7 +57,10 @@ impl<R: Runtime> Reporter<R> {
     }
 
     /// Returns `None` if `call` is about a group that this broker does not coordinate now.
-    pub(super) fn report(self: Arc<Self>, call: ViewCall) -> BoxFuture<'static, Option<ViewReply>> {
+    pub(super) fn report(
+        self: Arc<Self>,
+        call: ViewCall,
+    ) -> LocalBoxFuture<'static, Option<ViewReply>> {
         Box::pin(async move {
             // The first poll blocks the peer connection.
             yield_now().await;
@@ -144,7 +146,7 @@ impl<R: Runtime> Reporter<R> {
     /// `Some(None)` if there is none. Returns `None` if a read fails or `deadline` passes.
     async fn first_timestamp(
         &self,
-        replica: &Arc<Partition<R>>,
+        replica: &Arc<Partition>,
         version: LogVersion,
         (from, end): (Offset, Offset),
         deadline: Duration,
@@ -196,7 +198,7 @@ async fn pace(at: usize) {
     }
 }
 
-impl<R: Runtime> Frontend for Reporter<R> {
+impl Frontend for Reporter {
     fn leadership_changed(&self) {}
 
     fn topic_deleted(&self, _: TopicId) {}

@@ -14,10 +14,11 @@ use highwater_protocol_peer::view::{
     GroupDetails, GroupReport, GroupsQuery, OffsetSelection, ReplicaQuery, ReplicaReport,
     StatusReport, ViewCall, ViewReply,
 };
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::{BrokerId, Offset};
 
+use super::ViewError;
 use super::local::LocalBroker;
-use super::{BoxFuture, ViewError};
 
 /// A call for replicas ends once it has this many partitions and committed offsets.
 const CALL_ENTRIES_MAX: usize = 4_096;
@@ -63,7 +64,7 @@ impl Groups {
 
 /// One request, which uses one snapshot of the metadata.
 pub(super) struct Request<'a> {
-    pub local: &'a dyn LocalBroker,
+    pub local: &'a LocalBroker,
     pub state: Arc<MetadataState>,
     /// Whether leaders, ISRs and topics may have changed without this broker's knowledge.
     pub is_stale: bool,
@@ -73,7 +74,7 @@ pub(super) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub fn new(local: &'a dyn LocalBroker) -> Self {
+    pub fn new(local: &'a LocalBroker) -> Self {
         Self {
             local,
             state: local.state(),
@@ -129,7 +130,7 @@ impl<'a> Request<'a> {
                 after: None,
                 offsets,
             };
-            Box::pin(self.groups_of(leader, query, limit)) as BoxFuture<'_, Groups>
+            Box::pin(self.groups_of(leader, query, limit)) as LocalBoxFuture<'_, Groups>
         });
         let (mut groups, mut is_complete) = (Vec::new(), topic.is_some() || !self.is_stale);
         for part in join_all(tasks.collect()).await {
@@ -186,7 +187,7 @@ impl<'a> Request<'a> {
         calls: Vec<(BrokerId, ViewCall)>,
     ) -> Vec<(BrokerId, Option<ViewReply>)> {
         let tasks = calls.into_iter().map(|(to, call)| {
-            Box::pin(async move { (to, self.call(to, call).await) }) as BoxFuture<'_, _>
+            Box::pin(async move { (to, self.call(to, call).await) }) as LocalBoxFuture<'_, _>
         });
         join_all(tasks.collect()).await
     }
@@ -238,7 +239,7 @@ fn replica_calls(queries: Queries) -> Vec<(BrokerId, ViewCall)> {
 /// Runs two futures concurrently.
 pub(super) async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
     let (mut first, mut second) = (None, None);
-    let tasks: Vec<BoxFuture<'_, ()>> = vec![
+    let tasks: Vec<LocalBoxFuture<'_, ()>> = vec![
         Box::pin(async { first = Some(a.await) }),
         Box::pin(async { second = Some(b.await) }),
     ];
@@ -247,7 +248,7 @@ pub(super) async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output
 }
 
 /// Runs `tasks` concurrently, and returns their results in the order of completion.
-async fn join_all<T>(mut tasks: Vec<BoxFuture<'_, T>>) -> Vec<T> {
+async fn join_all<T>(mut tasks: Vec<LocalBoxFuture<'_, T>>) -> Vec<T> {
     let mut results = Vec::with_capacity(tasks.len());
     poll_fn(|context| {
         tasks.retain_mut(|task| {

@@ -6,8 +6,7 @@ use highwater_broker::{Broker, HostedPartition};
 use highwater_metadata::state::LeaderlessPartitions;
 use highwater_metadata::{MetadataState, PartitionState, Topic};
 use highwater_partition::Status;
-use highwater_runtime::Runtime;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, plant};
 
 /// Everything that health depends on. The default of each field is its healthy value.
 #[derive(Clone, Debug, Default)]
@@ -111,7 +110,7 @@ impl PartitionFacts {
 
 impl Facts {
     /// What `broker` knows now.
-    pub fn of<R: Runtime>(broker: &Broker<R>) -> Self {
+    pub fn of(broker: &Broker) -> Self {
         let (metadata, catalog) = (broker.metadata(), broker.catalog());
         let members = metadata.quorum().status().members;
         let members: Vec<_> = members.iter().map(|it| (it.id, it.is_voter)).collect();
@@ -121,23 +120,19 @@ impl Facts {
         };
         let mut cluster = ClusterFacts::of(&metadata.state(), &members, &min_isr);
         cluster.lacks_controller = broker.live_controller().is_none();
-        let mut own = BrokerFacts::of(broker);
-        let is_planted = |name| broker.runtime().planted_bug(name);
-        // Planted bug: an isolated broker judges by its stale metadata.
-        if is_planted("bug.health-ignores-isolation") {
-            (cluster.lacks_controller, own.is_lease_expired) = (false, false);
-        }
-        // Planted bug: only the broker's own problems count.
-        if is_planted("bug.health-ignores-other-brokers") {
-            cluster = ClusterFacts::default();
-        }
-        // Planted bug: a partition is expected to have a replica on every broker.
-        if is_planted("bug.health-expects-replicas-everywhere") {
+        let own = BrokerFacts::of(broker);
+        plant!(HealthIgnoresIsolation => cluster.lacks_controller = false);
+        plant!(HealthIgnoresIsolation => let own = BrokerFacts {
+            is_lease_expired: false,
+            ..own
+        });
+        plant!(HealthIgnoresOtherBrokers => cluster = ClusterFacts::default());
+        plant!(HealthExpectsReplicasEverywhere => {
             let state = metadata.state();
             let partitions = state.topics().flat_map(|topic| topic.partitions.iter());
             let short = partitions.filter(|it| it.in_sync.len() < cluster.node_count);
             cluster.under_replicated_partitions = short.count();
-        }
+        });
         let replicas = catalog.topics().flat_map(|topic| &topic.partitions);
         let offline = replicas.filter(|replica| match replica {
             HostedPartition::Online(partition) => matches!(partition.status(), Status::Offline(_)),
@@ -156,7 +151,7 @@ impl Facts {
 }
 
 impl BrokerFacts {
-    pub(super) fn of<R: Runtime>(broker: &Broker<R>) -> Self {
+    pub(super) fn of(broker: &Broker) -> Self {
         let metadata = broker.metadata();
         let state = metadata.state();
         Self {

@@ -7,8 +7,6 @@ mod facts;
 mod report;
 mod rules;
 
-use highwater_runtime::Runtime;
-
 use crate::Server;
 pub use facts::{BrokerFacts, ClusterFacts, Facts, PartitionFacts, StorageFacts};
 pub use report::{Reason, Report, Status};
@@ -23,7 +21,7 @@ pub trait Health: Send + Sync {
     fn health(&self) -> Report;
 }
 
-impl<R: Runtime> Server<R> {
+impl Server {
     /// Whether clients should be sent to this broker.
     pub fn readiness(&self) -> Report {
         assess_readiness(&BrokerFacts::of(self.broker()))
@@ -36,7 +34,7 @@ impl<R: Runtime> Server<R> {
     }
 }
 
-impl<R: Runtime> Health for Server<R> {
+impl Health for Server {
     fn readiness(&self) -> Report {
         Server::readiness(self)
     }

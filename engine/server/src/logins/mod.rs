@@ -3,7 +3,6 @@
 mod sessions;
 
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -20,9 +19,6 @@ use sessions::Sessions;
 /// How long a session lasts, unless `connections.max.reauth.ms` is shorter.
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 
-/// A login in progress. It fails only after the failure was logged and its delay has passed.
-pub type PendingLogin<'a, T> = Pin<Box<dyn Future<Output = Result<T, LoginFailed>> + 'a>>;
-
 /// A session that [`Logins::log_in`] has created.
 pub struct NewSession {
     /// 256 random bits in hexadecimal. Only this broker accepts it, and only until it restarts.
@@ -31,46 +27,10 @@ pub struct NewSession {
     pub expires_ms: i64,
 }
 
-/// Establishes who sent a request.
-pub trait Logins: Send + Sync {
-    /// The identity of a user who has authenticated by certificate, or of
-    /// [`Identity::ANONYMOUS`].
-    fn identity(&self, user: &str, host: IpAddr) -> Identity;
-
-    /// Checks a password.
-    fn check_password<'a>(
-        &'a self,
-        peer: SocketAddr,
-        user: &'a str,
-        password: &'a [u8],
-    ) -> PendingLogin<'a, Identity>;
-
-    /// Checks a JWT as OAUTHBEARER does.
-    fn check_jwt<'a>(&'a self, peer: SocketAddr, jwt: &'a str) -> PendingLogin<'a, Identity>;
-
-    /// Checks a password and creates a session, which may displace the oldest one.
-    fn log_in<'a>(
-        &'a self,
-        peer: SocketAddr,
-        user: &'a str,
-        password: &'a [u8],
-    ) -> PendingLogin<'a, NewSession>;
-
-    /// The user of a session. `None`, which is logged, if `token` is unknown or has expired, or if
-    /// the user's credentials have changed since the login.
-    fn check_session(&self, peer: SocketAddr, token: &str) -> Option<Identity>;
-
-    /// Ends the session of `token`, if there is one.
-    fn log_out(&self, token: &str);
-
-    /// Whether `who` has DESCRIBE on the cluster. Logs a denial.
-    fn may_describe_cluster(&self, who: &Identity) -> bool;
-}
-
-impl<R: Runtime> Server<R> {
+impl Server {
     /// Creates the logins of the HTTP listeners, without any session.
-    pub fn logins(&self) -> Arc<dyn Logins> {
-        Arc::new(BrokerLogins {
+    pub fn logins(&self) -> Arc<Logins> {
+        Arc::new(Logins {
             runtime: self.broker().runtime().clone(),
             security: Arc::clone(self.security()),
             sessions: Mutex::default(),
@@ -78,72 +38,75 @@ impl<R: Runtime> Server<R> {
     }
 }
 
-struct BrokerLogins<R: Runtime> {
-    runtime: R,
-    security: Arc<Security<R>>,
+/// Establishes who sent a request. A login fails only after the failure was logged and its delay has
+/// passed.
+pub struct Logins {
+    runtime: Runtime,
+    security: Arc<Security>,
     sessions: Mutex<Sessions>,
 }
 
-impl<R: Runtime> BrokerLogins<R> {
+impl Logins {
     fn sessions(&self) -> MutexGuard<'_, Sessions> {
         self.sessions.lock().expect("the lock is not poisoned")
     }
 }
 
-impl<R: Runtime> Logins for BrokerLogins<R> {
-    fn identity(&self, user: &str, host: IpAddr) -> Identity {
+impl Logins {
+    /// The identity of a user who has authenticated by certificate, or of
+    /// [`Identity::ANONYMOUS`].
+    pub fn identity(&self, user: &str, host: IpAddr) -> Identity {
         self.security.identity(user, host)
     }
 
-    fn check_password<'a>(
-        &'a self,
+    /// Checks a password.
+    pub async fn check_password(
+        &self,
         peer: SocketAddr,
-        user: &'a str,
-        password: &'a [u8],
-    ) -> PendingLogin<'a, Identity> {
-        Box::pin(async move {
-            let client = self
-                .security
-                .check_password(Protocol::Http, peer, user, password)
-                .await?;
-            Ok(client.identity)
-        })
+        user: &str,
+        password: &[u8],
+    ) -> Result<Identity, LoginFailed> {
+        let client = self
+            .security
+            .check_password(Protocol::Http, peer, user, password)
+            .await?;
+        Ok(client.identity)
     }
 
-    fn check_jwt<'a>(&'a self, peer: SocketAddr, jwt: &'a str) -> PendingLogin<'a, Identity> {
-        Box::pin(async move {
-            let login = Login::new(Protocol::Http, Mechanism::OAuthBearer, peer);
-            match self.security.step(login, &bearer_message(jwt)).await? {
-                Step::Done(client, _) => Ok(client.identity),
-                Step::Challenge(..) => unreachable!("OAUTHBEARER has one step"),
-            }
-        })
+    /// Checks a JWT as OAUTHBEARER does.
+    pub async fn check_jwt(&self, peer: SocketAddr, jwt: &str) -> Result<Identity, LoginFailed> {
+        let login = Login::new(Protocol::Http, Mechanism::OAuthBearer, peer);
+        match self.security.step(login, &bearer_message(jwt)).await? {
+            Step::Done(client, _) => Ok(client.identity),
+            Step::Challenge(..) => unreachable!("OAUTHBEARER has one step"),
+        }
     }
 
-    fn log_in<'a>(
-        &'a self,
+    /// Checks a password and creates a session, which may displace the oldest one.
+    pub async fn log_in(
+        &self,
         peer: SocketAddr,
-        user: &'a str,
-        password: &'a [u8],
-    ) -> PendingLogin<'a, NewSession> {
-        Box::pin(async move {
-            // Read before the check, so that a change during the check also ends the session.
-            let users = self.security.users();
-            let client = self
-                .security
-                .check_password(Protocol::Http, peer, user, password)
-                .await?;
-            let lifetime = client.lifetime.unwrap_or(Duration::MAX);
-            let lifetime = lifetime.min(SESSION_LIFETIME);
-            let words = [(); 4].map(|()| format!("{:016x}", self.runtime.draw("session-token")));
-            let (token, expires) = (words.concat(), self.runtime.mono() + lifetime);
-            self.sessions().insert(&token, user, &users, expires);
-            let expires_ms = self.runtime.wall_ms() + lifetime.as_millis() as i64;
-            Ok(NewSession { token, expires_ms })
-        })
+        user: &str,
+        password: &[u8],
+    ) -> Result<NewSession, LoginFailed> {
+        // Read before the check, so that a change during the check also ends the session.
+        let users = self.security.users();
+        let client = self
+            .security
+            .check_password(Protocol::Http, peer, user, password)
+            .await?;
+        let lifetime = client.lifetime.unwrap_or(Duration::MAX);
+        let lifetime = lifetime.min(SESSION_LIFETIME);
+        let words = [(); 4].map(|()| format!("{:016x}", self.runtime.draw("session-token")));
+        let (token, expires) = (words.concat(), self.runtime.mono() + lifetime);
+        self.sessions().insert(&token, user, &users, expires);
+        let expires_ms = self.runtime.wall_ms() + lifetime.as_millis() as i64;
+        Ok(NewSession { token, expires_ms })
     }
 
-    fn check_session(&self, peer: SocketAddr, token: &str) -> Option<Identity> {
+    /// The user of a session. `None`, which is logged, if `token` is unknown or has expired, or if
+    /// the user's credentials have changed since the login.
+    pub fn check_session(&self, peer: SocketAddr, token: &str) -> Option<Identity> {
         let (users, now) = (self.security.users(), self.runtime.mono());
         let user = self.sessions().user_of(token, &users, now);
         if user.is_none() {
@@ -153,11 +116,13 @@ impl<R: Runtime> Logins for BrokerLogins<R> {
         Some(self.security.identity(&user?, peer.ip()))
     }
 
-    fn log_out(&self, token: &str) {
+    /// Ends the session of `token`, if there is one.
+    pub fn log_out(&self, token: &str) {
         self.sessions().remove(token);
     }
 
-    fn may_describe_cluster(&self, who: &Identity) -> bool {
+    /// Whether `who` has DESCRIBE on the cluster. Logs a denial.
+    pub fn may_describe_cluster(&self, who: &Identity) -> bool {
         let (operation, kind) = (Operation::Describe, ResourceType::Cluster);
         let authorizer = self.security.authorizer();
         let decision = authorizer.decide(who, operation, kind, CLUSTER_NAME);

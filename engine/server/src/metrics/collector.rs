@@ -4,19 +4,18 @@ use std::pin::Pin;
 
 use highwater_broker::TopicEntry;
 use highwater_metadata::settings::MetricsDetail;
-use highwater_runtime::{Disk, Runtime};
 
 use super::topics::{self, TopicSample};
 use super::{Metric as M, Metrics, Scrape, clients, cluster, coordinators};
 use crate::Server;
 use crate::cluster_view::{ClusterView, GroupLag};
 
-struct Collector<R: Runtime> {
-    server: Server<R>,
+struct Collector {
+    server: Server,
     view: ClusterView,
 }
 
-impl<R: Runtime> Server<R> {
+impl Server {
     /// The source of this broker's metrics. It must stay on the calling thread.
     pub fn metrics(&self) -> Box<dyn Metrics> {
         let (server, view) = (self.clone(), self.cluster_view());
@@ -24,7 +23,7 @@ impl<R: Runtime> Server<R> {
     }
 }
 
-impl<R: Runtime> Metrics for Collector<R> {
+impl Metrics for Collector {
     fn scrape(&self) -> Pin<Box<dyn Future<Output = Scrape> + '_>> {
         Box::pin(async move {
             let lags = match self.server.broker.settings().metrics.detail {
@@ -36,7 +35,7 @@ impl<R: Runtime> Metrics for Collector<R> {
     }
 }
 
-impl<R: Runtime> Collector<R> {
+impl Collector {
     fn collect(&self, lags: &[GroupLag]) -> Scrape {
         let Server {
             broker,
@@ -107,7 +106,7 @@ impl<R: Runtime> Collector<R> {
 }
 
 /// Takes each partition's lock once.
-fn sample<R: Runtime>(topic: &TopicEntry<R>, has_lease: bool) -> TopicSample {
+fn sample(topic: &TopicEntry, has_lease: bool) -> TopicSample {
     let replicas = topic.online_partitions().map(|partition| {
         let mut sample = partition.take_sample();
         sample.leader.take_if(|_| !has_lease);

@@ -4,7 +4,6 @@ use highwater_broker::Broker;
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::MqttFrontend;
 use highwater_metadata::settings::Protocol;
-use highwater_runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
 use crate::Server;
@@ -35,7 +34,7 @@ pub struct ProtocolTraffic {
     pub bytes_out: u64,
 }
 
-impl<R: Runtime> Server<R> {
+impl Server {
     /// The current load. Visits no partition.
     pub fn traffic(&self) -> Traffic {
         Traffic::of(&self.broker, &self.kafka, &self.mqtt)
@@ -43,11 +42,7 @@ impl<R: Runtime> Server<R> {
 }
 
 impl Traffic {
-    pub(crate) fn of<R: Runtime>(
-        broker: &Broker<R>,
-        kafka: &KafkaFrontend<R>,
-        mqtt: &MqttFrontend<R>,
-    ) -> Self {
+    pub(crate) fn of(broker: &Broker, kafka: &KafkaFrontend, mqtt: &MqttFrontend) -> Self {
         let counters = broker.counters();
         let (listeners, fsyncs) = (counters.listeners(), counters.partitions.fsyncs.get());
         let connections = |protocols: &[Protocol]| {

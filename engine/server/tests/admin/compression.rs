@@ -2,7 +2,6 @@
 
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch};
 use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
-use highwater_runtime::{Disk, Runtime};
 
 use super::support::start_with_tail_cache;
 use super::*;
@@ -145,7 +144,7 @@ fn a_corrupt_value_is_never_compressed() {
         let at = content.windows(7).position(|bytes| bytes == b"damaged");
         assert!(
             world
-                .disk()
+                .sim_disk()
                 .corrupt("t-0/0.msg", at.expect("the value") as u64, 3)
         );
         for (from, code, batch_count) in [(0, 0, 1), (1, 2, 0), (2, 0, 1)] {

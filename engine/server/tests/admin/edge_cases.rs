@@ -7,7 +7,6 @@ use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition,
 use highwater_protocol_kafka::message::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use highwater_runtime::Runtime;
 use kafka_protocol::protocol::Request;
 
 use super::*;

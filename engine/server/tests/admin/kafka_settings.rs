@@ -1,7 +1,5 @@
 //! Kafka's settings that Highwater translates, or accepts without effect.
 
-use highwater_runtime::Runtime;
-
 use super::*;
 
 const REPLICATED: (&str, &str) = ("durability", "replicated");

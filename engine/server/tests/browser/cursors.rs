@@ -406,7 +406,7 @@ fn invalid_and_forged_cursors_are_rejected_or_served_without_a_panic() {
         }
         world.produce("t", 1, vec![record(1, "k", "a"); 300]).await;
         let page = world.read(query("t", Seek::Latest)).await;
-        let read = |query| world.records.read(&world.admin, query);
+        let read = |query| world.browser.read(&world.admin, query);
         assert_fails(read(after("u", &page)).await, "Invalid", "another topic");
         let one = |partition, query| RecordQuery {
             partition: Some(partition),

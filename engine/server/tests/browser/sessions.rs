@@ -7,7 +7,7 @@ use super::*;
 
 async fn list(world: &World, after: &str, filter: &str, limit: u32) -> SessionList {
     let list = world
-        .mqtt
+        .browser
         .sessions(&world.admin, after.into(), filter.into(), limit);
     list.await.expect("the user is a super user")
 }
@@ -74,7 +74,7 @@ fn a_session_shows_its_connection_subscriptions_and_waiting_messages() {
             world.publish("a/1", false).await;
         }
         world.pass(500).await;
-        let session = |id: &str| world.mqtt.session(&world.admin, id.to_owned());
+        let session = |id: &str| world.browser.session(&world.admin, id.to_owned());
         let it = session("slow").await.expect("it is connected");
         assert_eq!(
             (it.in_flight, it.backlog, it.is_backlog_exact),
@@ -100,10 +100,10 @@ fn a_session_shows_its_connection_subscriptions_and_waiting_messages() {
         for id in ["slo", "", "\0$share/g/b"] {
             assert_fails(session(id).await, "NotFound", "client id");
         }
-        let denied = world.mqtt.session(&world.alice, "slow".into());
+        let denied = world.browser.session(&world.alice, "slow".into());
         assert_fails(denied.await, "Denied", "DESCRIBE");
         let denied = world
-            .mqtt
+            .browser
             .sessions(&world.alice, String::new(), String::new(), 5);
         assert_fails(denied.await, "Denied", "DESCRIBE");
     });
@@ -118,7 +118,7 @@ fn a_broker_that_does_not_respond_makes_the_results_incomplete_within_a_second()
         let began = world.runtime.mono();
         let page = list(world, "", "", 5).await;
         assert!(!page.is_complete && page.sessions.iter().map(|it| &it.client_id).eq(["near"]));
-        let tree = world.mqtt.tree(&world.admin, None, None, 5).await;
+        let tree = world.browser.tree(&world.admin, None, None, 5).await;
         assert!(!tree.expect("it is valid").is_complete);
         assert!(world.runtime.mono() - began <= Duration::from_millis(2_100));
     });

@@ -10,7 +10,7 @@ use super::*;
 
 async fn level(world: &World, who: &Identity, path: Option<&str>) -> TreeView {
     let level = world
-        .mqtt
+        .browser
         .tree(who, path.map(str::to_owned), None, 500)
         .await;
     level.expect("the limit is valid")
@@ -22,7 +22,7 @@ async fn children(world: &World, who: &Identity, path: Option<&str>) -> Vec<Stri
     let (mut all, mut after) = (Vec::new(), None);
     loop {
         let page = world
-            .mqtt
+            .browser
             .tree(who, path.map(str::to_owned), after, 2)
             .await;
         let page = page.expect("the limit is valid");
@@ -72,7 +72,7 @@ fn the_tree_merges_retained_messages_with_all_subscriptions() {
             payload: Bytes::new(),
             ..message("gone")
         };
-        assert!(world.mqtt.publish(admin, clear).await.is_ok());
+        assert!(world.browser.publish(admin, clear).await.is_ok());
         let mut live = world.connect((3, 1), clean("", "live")).await;
         live.subscribe(&["a/+", "$share/g/a/b", "#"], 0).await;
         let mut both = world.connect((1, 0), stored("", "both")).await;
@@ -171,7 +171,7 @@ fn many_retained_messages_are_counted_and_paged_without_the_expired_ones() {
         assert_eq!(children(world, &world.admin, None).await, ["site 5000 0>"]);
         world.pass(10_000).await;
         let page = world
-            .mqtt
+            .browser
             .tree(&world.admin, Some("site".into()), Some("3000".into()), 500);
         let page = page.await.expect("the limit is valid");
         let expected = (3_002..=4_000).step_by(2).map(|at| format!("site/{at}"));

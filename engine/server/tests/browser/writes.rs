@@ -19,7 +19,7 @@ fn a_record_goes_to_the_partition_of_its_key_at_the_reported_offset() {
     on_both(async |world| {
         world.create("t", (3, -1), &[]).await;
         let produce =
-            |partition, record| world.records.produce(&world.admin, "t", partition, record);
+            |partition, record| world.browser.produce(&world.admin, "t", partition, record);
         // The hash of this key is 479,470,107 in Kafka.
         let written = produce(None, keyed("abc", "v")).await.expect("it is valid");
         assert_eq!((written.partition, written.offset), (0, 0));
@@ -57,7 +57,7 @@ fn what_a_client_may_not_write_is_rejected_and_nothing_is_stored() {
             .await;
         world.publish("first", false).await;
         let produce =
-            |topic, at, record| world.records.produce(&world.admin, topic, Some(at), record);
+            |topic, at, record| world.browser.produce(&world.admin, topic, Some(at), record);
         for partition in 0..3 {
             assert_fails(
                 produce("t", partition, SingleRecord::default()).await,
@@ -118,7 +118,11 @@ fn what_a_client_may_not_write_is_rejected_and_nothing_is_stored() {
                 "mqtt.max.packet.bytes",
             ),
         ] {
-            assert_fails(world.mqtt.publish(&world.admin, message).await, name, part);
+            assert_fails(
+                world.browser.publish(&world.admin, message).await,
+                name,
+                part,
+            );
         }
         assert_eq!(
             values(&world.read(query("mqtt.messages", Seek::Latest)).await),
@@ -136,7 +140,7 @@ fn a_publish_follows_the_mapping_rules_and_is_retained_for_later_subscribers() {
                 ..message(topic)
             };
             let written = world
-                .mqtt
+                .browser
                 .publish(&world.admin, message)
                 .await
                 .expect("it is valid");
@@ -160,10 +164,10 @@ fn a_write_without_an_acknowledgement_has_an_unknown_outcome() {
                 .await;
             world.publish("site/a", false).await;
             let write = async || match is_mqtt {
-                true => failure(world.mqtt.publish(&world.admin, message("site/a")).await),
+                true => failure(world.browser.publish(&world.admin, message("site/a")).await),
                 false => failure(
                     world
-                        .records
+                        .browser
                         .produce(&world.admin, "site", None, keyed("k", "v"))
                         .await,
                 ),
@@ -183,19 +187,19 @@ fn the_acls_of_both_protocols_apply_and_a_denial_is_logged() {
     on_both(async |world| {
         world.publish("site/a", false).await;
         let alice = &world.alice;
-        let read = || world.records.read(alice, query("site", Seek::Latest));
+        let read = || world.browser.read(alice, query("site", Seek::Latest));
         let produce = || {
             world
-                .records
+                .browser
                 .produce(alice, "site", None, keyed("site/a", "v"))
         };
-        let publish = |topic| world.mqtt.publish(alice, message(topic));
+        let publish = |topic| world.browser.publish(alice, message(topic));
         assert_fails(read().await, "Denied", "READ");
-        let log = world.servers[0].broker().runtime().take_log().join("\n");
+        let log = world.machines[0].take_log().join("\n");
         assert!(log.contains("site to User:alice from 10.0.0.9"), "{log}");
         assert_fails(produce().await, "Denied", "WRITE");
         assert_fails(publish("site/a").await, "Denied", "ACLs");
-        let missing = world.records.read(alice, query("missing", Seek::Latest));
+        let missing = world.browser.read(alice, query("missing", Seek::Latest));
         assert_fails(missing.await, "Denied", "READ");
         for (operation, resource) in [(Read, "topic:site"), (Write, "topic:site"), (Write, "#")] {
             world.acl(Allow, operation, resource).await;
@@ -216,7 +220,7 @@ fn the_acls_of_both_protocols_apply_and_a_denial_is_logged() {
 fn a_publish_reveals_no_kafka_topic_that_the_user_may_not_describe() {
     on(1, async |world| {
         world.publish("site/a", false).await;
-        let publish = |topic| world.mqtt.publish(&world.alice, message(topic));
+        let publish = |topic| world.browser.publish(&world.alice, message(topic));
         let ordinary = failure(publish("site/a").await);
         assert_eq!(failure(publish("out/exposed/k").await), ordinary);
         world.acl(Allow, Write, "site/a").await;
@@ -237,14 +241,14 @@ fn the_byte_rate_quotas_of_the_user_apply() {
         }
         let produce = || {
             world
-                .records
+                .browser
                 .produce(admin, "t", None, keyed("k", &"v".repeat(9_000)))
         };
-        let read = || world.records.read(admin, query("t", Seek::Latest));
+        let read = || world.browser.read(admin, query("t", Seek::Latest));
         assert!(produce().await.is_ok() && read().await.is_ok());
         assert_fails(produce().await, "Throttled", "");
         assert_fails(
-            world.mqtt.publish(admin, message("a")).await,
+            world.browser.publish(admin, message("a")).await,
             "Throttled",
             "",
         );

@@ -196,8 +196,8 @@ fn a_tombstone_stays_while_a_broker_is_down_and_a_replaced_disk_copies_the_resul
         }
 
         let (id, runtime) = remove_follower(&mut nodes);
-        runtime.disk().kill();
-        runtime.disk().wipe();
+        runtime.sim_disk().kill();
+        runtime.sim_disk().wipe();
         let runtime = runtime.kill();
         let broker = begin(&runtime, id, 3).await.expect("it starts");
         nodes.push(Node { runtime, broker });
@@ -214,7 +214,7 @@ fn a_corrupt_compacted_segment_is_repaired_from_another_replica() {
         write(&world, &nodes, "a=1 b=1 a=2").await;
         world.sleep(PASSES).await;
         for node in &nodes {
-            assert!(node.runtime.disk().corrupt("t-0/0.msg", 170, 3));
+            assert!(node.runtime.sim_disk().corrupt("t-0/0.msg", 170, 3));
             let mut client =
                 Client::connect(&world, &format!("10.0.0.{}:9092", node.broker.node_id())).await;
             client.send_fetch("t", 0, 100).await;

@@ -7,7 +7,7 @@ use super::*;
 
 /// Returns the position of the last byte before the preallocated space of the segment at `path`.
 fn end_of(machine: &TestRuntime, path: &str) -> u64 {
-    let end = machine.disk().peek(path, |bytes| {
+    let end = machine.sim_disk().peek(path, |bytes| {
         bytes.iter().rposition(|byte| *byte != 0).expect("records")
     });
     end.expect("it is there") as u64
@@ -84,7 +84,7 @@ fn survives(
 fn a_replica_with_a_bit_flip_in_its_tail_yields_leadership() {
     for crash in [KILL, POWER_LOSS] {
         survives(43, Duration::ZERO, crash, |machine, path| {
-            assert!(machine.disk().corrupt(path, end_of(machine, path), 0));
+            assert!(machine.sim_disk().corrupt(path, end_of(machine, path), 0));
         });
     }
 }

@@ -124,8 +124,8 @@ fn other(node: BrokerId) -> BrokerId {
 pub(super) fn isolate(world: &TestRuntime, node: BrokerId) {
     let node = u8::try_from(node.0).expect("a small id");
     for other in (1..=3).filter(|other| *other != node) {
-        world.net().block(node, other);
-        world.net().block(other, node);
+        world.sim_net().block(node, other);
+        world.sim_net().block(other, node);
     }
 }
 
@@ -289,8 +289,8 @@ fn no_batch_is_forwarded_ahead_of_one_that_the_deposed_leader_appended() {
         );
         for other in (1..=3).filter(|other| *other != leader.0) {
             let (old, other) = (leader.0 as u8, other as u8);
-            world.net().unblock(old, other);
-            world.net().unblock(other, old);
+            world.sim_net().unblock(old, other);
+            world.sim_net().unblock(other, old);
         }
         let old = &nodes[leader.0 as usize - 1];
         until(&world, "the old leader learns of its successor", || {

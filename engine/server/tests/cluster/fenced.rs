@@ -20,12 +20,12 @@ fn a_fenced_broker_is_unfenced_only_after_its_metadata_has_caught_up() {
         let ways = [(silent, to), (to, silent), (silent, third), (third, silent)];
         let ways = ways.map(|(from, to)| (number(from), number(to)));
         ways.iter()
-            .for_each(|(from, to)| world.net().block(*from, *to));
+            .for_each(|(from, to)| world.sim_net().block(*from, *to));
         until(&world, "it is fenced", || is_fenced(controller, silent)).await;
         make(&world, to.0, "u").await;
         // The controller receives the fenced broker's heartbeats again, but the broker receives
         // nothing yet.
-        world.net().unblock(ways[0].0, ways[0].1);
+        world.sim_net().unblock(ways[0].0, ways[0].1);
         world.sleep(Duration::from_secs(1)).await;
         assert!(
             is_fenced(controller, silent),
@@ -33,7 +33,7 @@ fn a_fenced_broker_is_unfenced_only_after_its_metadata_has_caught_up() {
         );
         ways[1..]
             .iter()
-            .for_each(|(from, to)| world.net().unblock(*from, *to));
+            .for_each(|(from, to)| world.sim_net().unblock(*from, *to));
         until(&world, "it is unfenced", || !is_fenced(controller, silent)).await;
         let state = nodes[silent.0 as usize - 1].broker.metadata().state();
         assert!(state.topic("u").is_some());

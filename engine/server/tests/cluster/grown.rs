@@ -99,8 +99,8 @@ fn a_two_node_cluster_has_one_voter_until_a_third_node_joins() {
         set(&mut client, "3", "broker.drained", "true").await;
         let gone = nodes.pop().expect("there are three");
         drop(gone.broker);
-        gone.runtime.disk().kill();
-        gone.runtime.disk().wipe();
+        gone.runtime.sim_disk().kill();
+        gone.runtime.sim_disk().wipe();
         let machine = gone.runtime.kill();
         let state = || quorum.metadata().state();
         until(&world, "broker 3 is fenced", || {

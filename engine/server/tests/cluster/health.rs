@@ -83,7 +83,7 @@ fn an_isolated_broker_is_neither_ready_nor_healthy_once_its_lease_has_expired() 
             let links = [(1, 2), (2, 1), (1, 3), (3, 1)];
             links
                 .iter()
-                .for_each(|(from, to)| world.net().block(*from, *to));
+                .for_each(|(from, to)| world.sim_net().block(*from, *to));
             let session = nodes[0].broker.settings().session_timeout_ms;
             world.sleep(Duration::from_millis(session)).await;
             assert_eq!(nodes[0].broker.0.readiness().codes(), ["lease_expired"]);
@@ -91,7 +91,7 @@ fn an_isolated_broker_is_neither_ready_nor_healthy_once_its_lease_has_expired() 
             until_health(&world, &nodes[0], &["lease_expired", "no_controller"]).await;
             links
                 .iter()
-                .for_each(|(from, to)| world.net().unblock(*from, *to));
+                .for_each(|(from, to)| world.sim_net().unblock(*from, *to));
             until_all_ok(&world, &nodes).await;
         });
     }
@@ -102,13 +102,13 @@ fn a_full_disk_is_reported_until_space_is_free() {
     let world = TestRuntime::new(43);
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
-        nodes[1].runtime.disk().set_free(48 << 20);
+        nodes[1].runtime.sim_disk().set_free(48 << 20);
         until_health(&world, &nodes[1], &["disk_full"]).await;
         assert!(
             nodes[1].broker.0.readiness().is_ok(),
             "it still serves reads"
         );
-        nodes[1].runtime.disk().set_free(1 << 30);
+        nodes[1].runtime.sim_disk().set_free(1 << 30);
         until_all_ok(&world, &nodes).await;
     });
 }
@@ -121,10 +121,10 @@ fn a_replica_is_reported_as_offline_while_its_disk_fails() {
         let mut client = Client::connect(&world, &address).await;
         client.make("t").await;
         assert!(broker.0.health().is_ok());
-        world.disk().fail_syncs(1_000);
+        world.sim_disk().fail_syncs(1_000);
         assert_ne!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         assert_eq!(broker.0.health().codes(), ["offline_replicas"]);
-        world.disk().end_failures();
+        world.sim_disk().end_failures();
         until(&world, "it is healthy", || broker.0.health().is_ok()).await;
         broker.0.stop().await.expect("the disk works again");
         assert_eq!(broker.0.readiness().codes(), ["stopping"]);

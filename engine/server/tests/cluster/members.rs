@@ -10,7 +10,6 @@ use highwater_protocol_kafka::message::messages::{
     ApiKey, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, HeartbeatRequest,
     HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use highwater_runtime::Runtime;
 use highwater_sim_disk::TestRuntime;
 
 use super::support::Client;

@@ -6,7 +6,7 @@ use highwater_server::metrics::Metric;
 use super::*;
 use crate::metrics::cluster_sum;
 
-fn servers(nodes: &[Node]) -> Vec<Server<TestRuntime>> {
+fn servers(nodes: &[Node]) -> Vec<Server> {
     nodes.iter().map(|it| it.broker.0.clone()).collect()
 }
 

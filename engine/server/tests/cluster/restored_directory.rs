@@ -22,7 +22,7 @@ async fn only_the_third_has_all(world: &TestRuntime) -> [TestRuntime; 3] {
 
     nodes[0].broker.stop().await.expect("it stops cleanly");
     let runtime = kill(nodes.remove(0));
-    let copy = runtime.disk().image();
+    let copy = runtime.sim_disk().image();
     let broker = begin(&runtime, 1, 3).await.expect("it starts");
     nodes.insert(0, Node { runtime, broker });
     let all_know = |nodes: &[Node]| {
@@ -37,8 +37,8 @@ async fn only_the_third_has_all(world: &TestRuntime) -> [TestRuntime; 3] {
     assert_eq!(client.produce("t", &batch_of(&["b"])).await.error_code, 0);
 
     let (first, third) = (kill(nodes.remove(0)), kill(nodes.remove(0)));
-    first.disk().kill();
-    first.disk().restore(copy);
+    first.sim_disk().kill();
+    first.sim_disk().restore(copy);
     [first.kill(), second, third]
 }
 

@@ -73,7 +73,7 @@ fn file(node: &Node, path: &str) -> Vec<u8> {
 
 /// Flips bits of [`FILE`] on disk, and makes the reads of `node` miss the page cache from now on.
 fn rot(node: &Node, positions: &[u64]) {
-    let disk = node.runtime.disk();
+    let disk = node.runtime.sim_disk();
     disk.set_faults(|faults| faults.cold_permille = 1_000);
     for position in positions {
         assert!(disk.corrupt(FILE, *position, 5));
@@ -212,7 +212,10 @@ fn a_scrub_finds_corruption_that_no_consumer_reads() {
         let (nodes, _) = three_with_segments(&world).await;
         let healthy = file(&nodes[0], FILE);
         for node in &nodes[1..] {
-            assert!(node.runtime.disk().corrupt(FILE, 20, 0), "in the header");
+            assert!(
+                node.runtime.sim_disk().corrupt(FILE, 20, 0),
+                "in the header"
+            );
         }
         let set = ConfigOp::set("log.scrub.interval.seconds", Some("2"));
         for node in &nodes {
@@ -251,7 +254,7 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
             .await;
             assert_eq!(server.health().codes(), ["corrupt_replicas"]);
             assert!(
-                there.disk().corrupt(FILE, 500_000, 5),
+                there.sim_disk().corrupt(FILE, 500_000, 5),
                 "the bit is flipped back"
             );
         });
@@ -337,7 +340,7 @@ fn corruption_in_the_leaders_active_segment_is_repaired() {
             written.push((response.base_offset, value.to_owned()));
         }
         let leader = place_of_leader(&nodes);
-        let disk = nodes[leader].runtime.disk();
+        let disk = nodes[leader].runtime.sim_disk();
         disk.set_faults(|faults| faults.cold_permille = 1_000);
         let len = file(&nodes[leader], "t-0/0.msg").len() as u64;
         assert!(disk.corrupt("t-0/0.msg", len - 10, 5));
@@ -359,7 +362,7 @@ fn a_segment_without_its_header_is_rebuilt_with_its_records() {
         let broken = nodes.remove(follower);
         drop(broken.broker);
         let runtime = broken.runtime.kill();
-        assert!(runtime.disk().make_unreadable(FILE, 0, 512));
+        assert!(runtime.sim_disk().make_unreadable(FILE, 0, 512));
         nodes.iter().for_each(|node| rot(node, &[50]));
         let broker = begin(&runtime, follower as u32 + 1, 3).await;
         let broker = broker.expect("it starts");

@@ -59,7 +59,7 @@ fn the_outcome_of_a_forwarded_batch_is_unknown_only_if_it_was_sent() {
         let mut client = client_of(&world, follower).await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         // The request reaches the leader, and its response is lost.
-        world.net().block(leader.0 as u8, follower.0 as u8);
+        world.sim_net().block(leader.0 as u8, follower.0 as u8);
         client.send_batch("t", &batch_of(&["b"]), -1).await;
         until(&world, "the batch is appended", || log_end(node, "t") == 2).await;
         isolate(&world, follower);

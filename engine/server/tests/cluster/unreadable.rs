@@ -20,7 +20,7 @@ fn an_unreadable_replica_yields_leadership() {
             node.runtime.kill()
         });
         let machines: Vec<TestRuntime> = machines.collect();
-        assert!(machines[0].disk().make_unreadable("u-0/0.msg", 0, 512));
+        assert!(machines[0].sim_disk().make_unreadable("u-0/0.msg", 0, 512));
 
         // The broker with the bad sector starts first.
         let early = [1, 3].map(|node: u32| begin(&machines[node as usize - 1], node, 3));

@@ -101,8 +101,8 @@ fn a_node_becomes_a_voter_again_after_a_duplicate_node_id_replaced_it() {
         world.block_on(async {
             let (nodes, _) = three_voters(&world).await;
             for other in [1, 2] {
-                world.net().block(3, other);
-                world.net().block(other, 3);
+                world.sim_net().block(3, other);
+                world.sim_net().block(other, 3);
             }
             let (namesake, mut config) = (world.machine(4), config(3, 3));
             let cluster = config.cluster.as_mut().expect("a cluster config");
@@ -111,7 +111,7 @@ fn a_node_becomes_a_voter_again_after_a_duplicate_node_id_replaced_it() {
             until(&world, "node 3 is no voter", || voters(&nodes[0]) == [1, 2]).await;
             world.sleep(Duration::from_millis(lives_ms)).await;
             namesake.kill();
-            world.net().heal_links();
+            world.sim_net().heal_links();
 
             world.sleep(LIMIT).await;
             assert_eq!(voters(&nodes[0]), [1, 2, 3], "after {lives_ms} ms");

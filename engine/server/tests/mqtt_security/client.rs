@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{
     Sender, Subscribe, SubscribeFilters, SubscriptionOptions, Version, Will,
 };
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Net, Reader, Runtime, Writer};
+use highwater_runtime::{Reader, Writer};
 use highwater_sim_disk::TestRuntime;
 
 use super::{PASSWORD, SASL_PORT, World};
@@ -21,8 +21,8 @@ const EXPIRY: &[u8] = &[0x11, 0, 0, 0x0e, 0x10];
 
 pub struct Client {
     runtime: TestRuntime,
-    reader: <<TestRuntime as Runtime>::Net as Net>::Reader,
-    writer: <<TestRuntime as Runtime>::Net as Net>::Writer,
+    reader: Reader,
+    writer: Writer,
     input: BytesMut,
     version: Version,
     /// Whether [`Client::next`] sends a PUBACK for each PUBLISH with QoS 1.

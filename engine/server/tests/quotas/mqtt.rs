@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::settings::{Protocol, SettingsLimits, StaticSettings};
-use highwater_runtime::{Net, Reader, Writer};
+use highwater_runtime::{Reader, Writer};
 
 use super::*;
 
@@ -27,13 +27,13 @@ async fn listen(it: &Fixture) {
     let listener = listeners.find(|it| it.protocol == Protocol::Mqtt);
     let socket = it.world.net().listen(ADDRESS).await.expect("a free port");
     let listeners = vec![(Arc::new(listener.expect("it is configured")), socket)];
-    let serve = it.broker.0.clone().serve(it.world.clone(), listeners);
+    let serve = it.broker.0.clone().serve(listeners);
     it.world.spawn("serve", serve);
 }
 
 struct MqttClient {
-    reader: <<TestRuntime as Runtime>::Net as Net>::Reader,
-    writer: <<TestRuntime as Runtime>::Net as Net>::Writer,
+    reader: Reader,
+    writer: Writer,
     input: BytesMut,
 }
 

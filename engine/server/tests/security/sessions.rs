@@ -11,12 +11,12 @@ fn peer() -> SocketAddr {
     ([10, 0, 0, 9], 1).into()
 }
 
-async fn token_of(logins: &dyn Logins, user: &str) -> String {
+async fn token_of(logins: &Logins, user: &str) -> String {
     let session = logins.log_in(peer(), user, PASSWORD).await;
     session.expect("the password is right").token
 }
 
-fn is_valid(logins: &dyn Logins, token: &str) -> bool {
+fn is_valid(logins: &Logins, token: &str) -> bool {
     logins.check_session(peer(), token).is_some()
 }
 

@@ -22,7 +22,7 @@ use highwater_protocol_kafka::message::messages::{
     ApiKey, BrokerId, FetchRequest, FetchResponse, MetadataRequest, MetadataResponse,
     ProduceRequest, ProduceResponse, RequestHeader, TopicName,
 };
-use highwater_runtime::{Listener, Net, Reader, Runtime, Writer};
+use highwater_runtime::{Reader, Writer};
 use highwater_sim_disk::TestRuntime;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
@@ -31,10 +31,10 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// A running server that tests inspect through its core.
 #[derive(Clone)]
-pub struct TestBroker(pub highwater_server::Server<TestRuntime>);
+pub struct TestBroker(pub highwater_server::Server);
 
 impl std::ops::Deref for TestBroker {
-    type Target = Arc<highwater_broker::Broker<TestRuntime>>;
+    type Target = Arc<highwater_broker::Broker>;
 
     fn deref(&self) -> &Self::Target {
         self.0.broker()
@@ -73,7 +73,7 @@ pub async fn start_with_tail_cache(
     };
     let listeners = config.settings.listener_settings();
     let kafka = listeners.expect("they are consistent").listeners.remove(0);
-    let (broker, report) = highwater_server::Server::start(runtime.clone(), config)
+    let (broker, report) = highwater_server::Server::start(runtime.handle(), config)
         .await
         .expect("it starts");
     let listener = runtime
@@ -83,9 +83,9 @@ pub async fn start_with_tail_cache(
         .expect("a port is free");
     let address = listener.local_addr().to_string();
     let server = broker.clone();
-    let on = runtime.clone();
+
     let listeners = vec![(std::sync::Arc::new(kafka), listener)];
-    runtime.spawn("serve", server.serve(on, listeners));
+    runtime.spawn("serve", server.serve(listeners));
     (TestBroker(broker), report, address)
 }
 
@@ -93,8 +93,8 @@ pub async fn start_with_tail_cache(
 pub struct Client {
     /// The client id of the next request.
     pub id: &'static str,
-    reader: <<TestRuntime as Runtime>::Net as Net>::Reader,
-    writer: <<TestRuntime as Runtime>::Net as Net>::Writer,
+    reader: Reader,
+    writer: Writer,
     input: BytesMut,
     correlation_id: i32,
 }

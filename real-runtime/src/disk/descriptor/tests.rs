@@ -1,6 +1,6 @@
 //! Files behave the same whether or not they were closed in between.
 
-use highwater_runtime::{Disk, DiskErrorKind, File as _};
+use highwater_runtime::{DiskBackend, DiskErrorKind, FileBackend};
 use tempfile::TempDir;
 
 use super::*;
@@ -18,7 +18,7 @@ fn disk() -> (TempDir, RealDisk) {
 
 /// Creates a file that contains its own path.
 fn create(disk: &RealDisk, path: &str) -> RealFile {
-    let file = disk.create(path).expect("a new name");
+    let file = disk.create_file(path).expect("a new name");
     file.append(&[path.as_bytes()]).expect("the disk has space");
     file
 }

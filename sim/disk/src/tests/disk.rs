@@ -1,12 +1,12 @@
 //! Tests of files: the page cache, durability and power loss.
 
-use highwater_runtime::{Disk, DiskErrorKind, File};
+use highwater_runtime::{DiskBackend, DiskErrorKind, File};
 
 use super::now;
 use crate::{SimDisk, Tear};
 
 /// Creates a file with a durable directory entry.
-fn durable_file(disk: &SimDisk, path: &str) -> crate::SimFile {
+fn durable_file(disk: &SimDisk, path: &str) -> File {
     let file = disk.create(path).expect("create");
     now(disk.sync_dir("")).expect("sync_dir");
     file

@@ -1,6 +1,6 @@
 //! Tests of injected faults: failed syncs, full disks, read errors and bit flips.
 
-use highwater_runtime::{Disk, DiskErrorKind, File};
+use highwater_runtime::{DiskBackend, DiskErrorKind};
 
 use super::now;
 use crate::{CrashPoint, SimDisk, Tear};

@@ -1,7 +1,7 @@
 //! Tests of the index store: batches, ordering, and prefix durability after a crash.
 
 use bytes::Bytes;
-use highwater_runtime::{Disk, Kv, KvError, KvOp};
+use highwater_runtime::{DiskBackend, KvBackend, KvError, KvOp};
 
 use super::now;
 use crate::{SimDisk, SimKv, Tear};

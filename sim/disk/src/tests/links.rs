@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Listener, Net, NetError, Reader, Runtime, Writer};
+use highwater_runtime::{NetBackend, NetError, Reader, Writer};
 
-use crate::{Delivery, Framing, InFlightMessage, SimNet, SimReader, SimWriter, TestRuntime};
+use crate::{Delivery, Framing, InFlightMessage, SimNet, TestRuntime};
 
 const LIMIT: Duration = Duration::from_secs(1);
 
-type Ends = (SimReader, SimWriter);
+type Ends = (Reader, Writer);
 
 /// Connects machine 2 to machine 1; returns the ends on 2 and on 1.
 async fn pair(net: &SimNet) -> (Ends, Ends) {
@@ -21,13 +21,13 @@ async fn pair(net: &SimNet) -> (Ends, Ends) {
     (near.expect("connect"), (reader, writer))
 }
 
-async fn read(runtime: &TestRuntime, reader: &mut SimReader) -> Option<Result<Bytes, NetError>> {
+async fn read(runtime: &TestRuntime, reader: &mut Reader) -> Option<Result<Bytes, NetError>> {
     let mut into = BytesMut::with_capacity(100);
     let count = timeout(runtime, LIMIT, reader.read(&mut into)).await?;
     Some(count.map(|_| into.freeze()))
 }
 
-async fn write(writer: &mut SimWriter, text: &'static [u8]) {
+async fn write(writer: &mut Writer, text: &'static [u8]) {
     let mut parts = vec![Bytes::from_static(text)];
     writer.write_all(&mut parts).await.expect("write");
 }
@@ -36,7 +36,7 @@ async fn write(writer: &mut SimWriter, text: &'static [u8]) {
 fn a_blocked_link_holds_one_direction_and_loses_nothing() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let net = runtime.net();
+        let net = runtime.sim_net();
         let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = pair(net).await;
         net.block(2, 1);
         write(&mut near_out, b"held").await;
@@ -52,7 +52,7 @@ fn a_blocked_link_holds_one_direction_and_loses_nothing() {
 fn a_writer_without_acks_is_stopped_by_its_window() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let net = runtime.net();
+        let net = runtime.sim_net();
         let ((_near_in, mut near_out), (mut far_in, _far_out)) = pair(net).await;
         // What the writer sends arrives, but the acknowledgements do not come back.
         net.block(1, 2);
@@ -75,7 +75,7 @@ fn a_writer_without_acks_is_stopped_by_its_window() {
 fn a_death_is_not_detected_until_the_link_is_restored() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let net = runtime.net();
+        let net = runtime.sim_net();
         let ((mut near_in, mut near_out), far) = pair(net).await;
         net.block(1, 2);
         net.kill();
@@ -94,7 +94,7 @@ fn a_death_is_not_detected_until_the_link_is_restored() {
 fn messages_can_be_lost_duplicated_or_reordered() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let net = runtime.net();
+        let net = runtime.sim_net();
         net.intercept(Framing {
             port: 9093,
             caller_greeting: 2,
@@ -120,7 +120,7 @@ fn messages_can_be_lost_duplicated_or_reordered() {
 fn a_half_open_connection_is_reset_by_the_next_send() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let net = runtime.net();
+        let net = runtime.sim_net();
         net.set_faults(|faults| faults.half_open = true);
         let ((mut near_in, mut near_out), far) = pair(net).await;
         net.power_off();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_runtime::{Disk, DiskErrorKind, File};
+use highwater_runtime::{DiskBackend, DiskErrorKind};
 
 use super::now;
 use crate::{SimDisk, Tear};
@@ -139,7 +139,7 @@ fn publish_leaves_the_old_or_the_new_content_whole_at_every_step() {
         // The second step of publish waits for the file sync, the third for the directory sync.
         let gate = crate::TestRuntime::with_sync_time(seed, std::time::Duration::from_millis(5));
         let slow = gate.clone();
-        let disk = highwater_runtime::Runtime::disk(&gate).clone();
+        let disk = gate.sim_disk().clone();
         gate.block_on(disk.publish("a", "old content".into()))
             .expect("publish");
         let publish = disk.publish("a", "new content!".into());
@@ -151,9 +151,7 @@ fn publish_leaves_the_old_or_the_new_content_whole_at_every_step() {
             unit: 1,
             keep_percent: 50,
         });
-        let content = highwater_runtime::Runtime::disk(&next)
-            .read("a")
-            .expect("one of them");
+        let content = next.sim_disk().read("a").expect("one of them");
         assert!(
             content == "old content" || content == "new content!",
             "seed {seed}: {content:?}"

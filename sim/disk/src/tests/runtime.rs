@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Disk, Listener, Net, NetError, Reader, Runtime, Writer};
+use highwater_runtime::{NetBackend, NetError, Reader, Writer};
 
 use crate::TestRuntime;
 
@@ -81,12 +81,7 @@ fn machines_share_the_clock_and_die_independently() {
 }
 
 /// Both ends of one connection.
-async fn pair(
-    runtime: &TestRuntime,
-) -> (
-    (crate::SimReader, crate::SimWriter),
-    (crate::SimReader, crate::SimWriter),
-) {
+async fn pair(runtime: &TestRuntime) -> ((Reader, Writer), (Reader, Writer)) {
     let mut listener = runtime.net().listen("127.0.0.1:0").await.expect("listen");
     let addr = listener.local_addr().to_string();
     let near = runtime
@@ -101,7 +96,7 @@ async fn pair(
 #[test]
 fn a_writer_blocks_until_the_reader_reads_and_the_reader_sees_every_byte_then_eof() {
     let runtime = TestRuntime::new(4);
-    runtime.net().set_faults(|faults| {
+    runtime.sim_net().set_faults(|faults| {
         faults.delay_us_min = 100;
         faults.delay_us_max = 900;
         faults.short_read_permille = 300;
@@ -133,7 +128,7 @@ fn a_kill_resets_connections_and_frees_the_port() {
     let runtime = TestRuntime::new(4);
     runtime.block_on(async {
         let ((mut reader, mut writer), _far) = pair(&runtime).await;
-        runtime.net().kill();
+        runtime.sim_net().kill();
         let mut into = BytesMut::with_capacity(8);
         assert_eq!(reader.read(&mut into).await, Err(NetError::Closed));
         assert_eq!(
@@ -152,7 +147,7 @@ fn a_kill_resets_connections_and_frees_the_port() {
 fn data_sent_before_a_kill_arrives_unless_input_was_left_unread() {
     for leaves_unread in [false, true] {
         let runtime = TestRuntime::new(4);
-        let client = runtime.net().machine(2);
+        let client = runtime.sim_net().machine(2);
         runtime.block_on(async {
             let mut listener = runtime.net().listen("0.0.0.0:9092").await.expect("listen");
             let limit = Duration::from_secs(1);
@@ -165,7 +160,7 @@ fn data_sent_before_a_kill_arrives_unless_input_was_left_unread() {
                 let asked = writer.write_all(&mut vec!["x".into()]).await;
                 asked.expect("it is open");
             }
-            runtime.net().kill();
+            runtime.sim_net().kill();
             let mut got = BytesMut::with_capacity(8);
             let first = reader.read(&mut got).await;
             if leaves_unread {
@@ -183,7 +178,7 @@ fn data_sent_before_a_kill_arrives_unless_input_was_left_unread() {
 #[test]
 fn a_powered_off_machine_is_silent_until_powered_on() {
     let runtime = TestRuntime::new(4);
-    let client = runtime.net().machine(2);
+    let client = runtime.sim_net().machine(2);
     runtime.block_on(async {
         let mut listener = runtime.net().listen("0.0.0.0:9092").await.expect("listen");
         let limit = Duration::from_secs(1);
@@ -192,7 +187,7 @@ fn a_powered_off_machine_is_silent_until_powered_on() {
             .await
             .expect("connect");
         let accepted = listener.accept().await.expect("accept");
-        runtime.net().power_off();
+        runtime.sim_net().power_off();
         drop((accepted, listener));
         let mut into = BytesMut::with_capacity(8);
         let silence = timeout(&runtime, Duration::from_secs(60), reader.read(&mut into)).await;
@@ -204,7 +199,7 @@ fn a_powered_off_machine_is_silent_until_powered_on() {
         let refused = client.connect("10.0.0.1:9092", limit).await;
         assert_eq!(refused.err(), Some(NetError::TimedOut));
         assert_eq!(runtime.mono() - started, limit);
-        runtime.net().power_on();
+        runtime.sim_net().power_on();
         assert_eq!(reader.read(&mut into).await, Err(NetError::Closed));
     });
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_protocol_peer::{AdminCall, Reply, SessionDescription};
+use highwater_runtime::NetBackend;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{Net, Reader, Writer};
 
 use super::FINISH_LIMIT;
 use crate::check::mqtt::presence;

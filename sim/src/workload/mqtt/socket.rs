@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{FixedHeader, Packet, Version};
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{Net, Reader, Writer};
-use highwater_sim_disk::{SimNet, SimReader, SimWriter};
+use highwater_runtime::{NetBackend, Reader, Writer};
+use highwater_sim_disk::SimNet;
 
 use crate::client::ClientError;
 use crate::exec;
@@ -17,8 +17,8 @@ const READ_BYTES: usize = 2_048;
 /// One connection to a broker. After any error it must not be used again.
 pub(in crate::workload) struct Socket {
     pub version: Version,
-    reader: SimReader,
-    writer: SimWriter,
+    reader: Reader,
+    writer: Writer,
     input: BytesMut,
     output: BytesMut,
 }

@@ -8,7 +8,6 @@ use highwater_coordinator::machine::{Append, AppendFailure, AppendId, Record, Si
 use highwater_log::{AppendError, ProducerRejection};
 use highwater_partition::{Ack, ProduceError, Status};
 use highwater_record::{BatchBuilder, BatchFacts, Flags, NewRecord, Producer, StagedBatch};
-use highwater_runtime::Runtime;
 use highwater_types::ProducerIdAndEpoch;
 
 use super::{Phase, Service, Shard, State};
@@ -18,7 +17,7 @@ use super::{Phase, Service, Shard, State};
 /// get that large, and each of their records stands alone.
 const BATCH_BYTES: usize = 8 << 20;
 
-impl<R: Runtime, S: Service> Shard<R, S> {
+impl<S: Service> Shard<S> {
     /// Executes `append`. If its outcome is known immediately, adds that to `signals`.
     pub(super) fn append(
         self: &Arc<Self>,

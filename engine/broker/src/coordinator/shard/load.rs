@@ -8,7 +8,7 @@ use highwater_coordinator::machine::{Loader, Machine, Record, RecordError};
 use highwater_log::ReadError;
 use highwater_partition::{Isolation, OffsetError, ReadBudget, Readable, Status};
 use highwater_record::{BatchKind, Corrupt, CrcSeed, StoredBatch, TransactionOutcome};
-use highwater_runtime::{LogLimiter, Runtime};
+use highwater_runtime::LogLimiter;
 use highwater_types::{Offset, Position};
 
 use super::{LoaderOf, Phase, Service, Shard};
@@ -46,7 +46,7 @@ enum LoadError {
     },
 }
 
-impl<R: Runtime, S: Service> Shard<R, S> {
+impl<S: Service> Shard<S> {
     /// Spawns a task that replays all records and then starts serving requests.
     pub(super) fn load(self: &Arc<Self>) {
         let shard = Arc::clone(self);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordinator::machine::{Machine, Signal};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, select_biased};
 
 use super::{Phase, Service, Shard, State};
@@ -13,7 +12,7 @@ use super::{Phase, Service, Shard, State};
 /// partition.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-impl<R: Runtime, S: Service> Shard<R, S> {
+impl<S: Service> Shard<S> {
     /// Records whether the broker's lease has expired. Group members must not time out because their
     /// heartbeats were rejected during that time.
     pub(in crate::coordinator) fn set_lease_expired(self: &Arc<Self>, is_expired: bool) {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 
 use super::super::{CloseReason, PeerError};
@@ -31,7 +30,7 @@ fn a_slow_response_does_not_block_others() {
 fn ten_thousand_notices_and_calls_start_in_the_order_in_which_they_were_sent() {
     for seed in 0..3 {
         let pair = Pair::new(seed);
-        pair.one.net().set_faults(|faults| {
+        pair.one.sim_net().set_faults(|faults| {
             faults.delay_us_max = 500;
             faults.slow_permille = 20;
             faults.short_read_permille = 100;
@@ -174,7 +173,7 @@ fn a_dedicated_connection_stays_open_until_it_is_dropped() {
 #[test]
 fn a_large_response_does_not_time_out_while_it_keeps_arriving() {
     let pair = Pair::new(1);
-    pair.one.net().set_faults(|faults| {
+    pair.one.sim_net().set_faults(|faults| {
         faults.delay_us_max = 10_000;
         faults.short_read_permille = 1_000;
     });

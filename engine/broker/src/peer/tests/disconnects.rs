@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{Frame, Notice};
-use highwater_runtime::{Listener, Net, NetError, Runtime, Writer};
+use highwater_runtime::NetError;
 
-use super::super::handshake;
 use super::super::input::Input;
-use super::super::{CloseReason, PeerError, Peers, Probe};
+use super::super::{CloseReason, PeerError, Peers, Probe, handshake};
 use super::world::{LONG, Pair, TWO, TWO_AT, TestService, ask, identity, response};
 
 fn broken(reason: CloseReason) -> PeerError {
@@ -24,7 +23,7 @@ fn a_broken_connection_fails_every_open_call_at_once() {
     pair.one.block_on(async {
         let calls = [0; 3].map(|_| pair.peers.call(TWO, ask("never", b""), LONG));
         pair.one.sleep(Duration::from_millis(10)).await;
-        pair.two.net().reset_connections();
+        pair.two.sim_net().reset_connections();
         for call in calls {
             let error = call.await.expect_err("the connection broke");
             assert_eq!(error, broken(CloseReason::Closed));
@@ -48,7 +47,7 @@ fn a_powered_off_machine_is_detected_within_ten_seconds() {
     pair.one.block_on(async {
         let open = pair.peers.call(TWO, ask("never", b""), LONG);
         pair.one.sleep(Duration::from_secs(20)).await;
-        pair.two.net().power_off();
+        pair.two.sim_net().power_off();
         let dark = pair.one.mono();
         assert_eq!(open.await, Err(broken(CloseReason::ReadTimeout)));
         assert!(pair.one.mono() - dark <= Duration::from_secs(10));
@@ -225,7 +224,7 @@ fn a_caller_that_stalls_inside_a_frame_is_disconnected() {
 fn a_malformed_frame_closes_only_its_own_connection() {
     let pair = Pair::new(1);
     let three = pair.one.machine(3);
-    let peers = Peers::new(three.clone(), identity(&three, 3));
+    let peers = Peers::new(three.handle(), identity(&three, 3));
     peers.set_address(TWO, TWO_AT);
     pair.one.block_on(async {
         let other = peers.call(TWO, ask("after 100", b"x"), LONG);

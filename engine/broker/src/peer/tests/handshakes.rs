@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_peer::{Call, HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
-use highwater_runtime::{Listener, Net, NetError, Reader, Runtime, Writer};
-use highwater_sim_disk::{SimReader, SimWriter, TestRuntime};
+use highwater_runtime::{NetError, Reader, Writer};
+use highwater_sim_disk::TestRuntime;
 use highwater_types::BrokerId;
 use hmac::Mac;
 
@@ -16,7 +16,7 @@ use super::world::{LONG, Pair, TWO, TWO_AT, TestService, ask, identity, response
 
 /// Returns the handshake error that `me`, on the machine of `runtime`, gets from `address`.
 async fn handshake_error(runtime: &TestRuntime, me: Identity, address: &str) -> HandshakeError {
-    let peers = Peers::new(runtime.clone(), me);
+    let peers = Peers::new(runtime.handle(), me);
     match peers.call_at(address, Call::Discover, LONG).await {
         Err(PeerError::Rejected { reason, .. }) => reason,
         other => panic!("expected a rejection: {other:?}"),
@@ -68,7 +68,7 @@ fn without_a_secret_nodes_connect_over_loopback_only() {
         assert_eq!(got, Err(NetError::Closed.into()));
         assert!(service.seen().is_empty());
 
-        let neighbour = Peers::new(two.clone(), open(&two, 3));
+        let neighbour = Peers::new(two.handle(), open(&two, 3));
         neighbour.set_address(TWO, "localhost:9093");
         let echo = neighbour.call(TWO, ask("echo", b"x"), LONG).await;
         assert_eq!(echo, Ok(response(b"x")));
@@ -116,7 +116,7 @@ fn nodes_of_different_clusters_are_rejected() {
         let other = handshake_error(&four, of(&four, 4, "b"), "10.0.0.3:9093").await;
         assert_eq!(other, HandshakeError::OtherCluster(BrokerId(3)));
         for friend in [of(&four, 4, "a"), identity(&four, 4)] {
-            let peers = Peers::new(four.clone(), friend);
+            let peers = Peers::new(four.handle(), friend);
             let echo = peers.call_at("10.0.0.3:9093", ask("echo", b"x"), LONG);
             assert_eq!(echo.await, Ok(response(b"x")));
         }
@@ -132,7 +132,7 @@ fn a_node_that_joins_a_cluster_disconnects_nodes_of_other_clusters() {
         let _three = TestService::open(&three, newborn.clone()).await;
         let stranger = identity(&four, 4);
         stranger.set_cluster_id("b");
-        let peers = Peers::new(four.clone(), stranger);
+        let peers = Peers::new(four.handle(), stranger);
         peers.set_address(BrokerId(3), "10.0.0.3:9093");
         let echo = || peers.call(BrokerId(3), ask("echo", b"x"), LONG);
         assert_eq!(echo().await, Ok(response(b"x")));
@@ -145,7 +145,7 @@ fn a_node_that_joins_a_cluster_disconnects_nodes_of_other_clusters() {
     });
 }
 
-async fn read<const N: usize>(reader: &mut SimReader) -> Option<[u8; N]> {
+async fn read<const N: usize>(reader: &mut Reader) -> Option<[u8; N]> {
     let mut bytes = BytesMut::with_capacity(N);
     while bytes.len() < N {
         if reader.read(&mut bytes).await.ok()? == 0 {
@@ -155,7 +155,7 @@ async fn read<const N: usize>(reader: &mut SimReader) -> Option<[u8; N]> {
     bytes.first_chunk().copied()
 }
 
-async fn write(writer: &mut SimWriter, bytes: &[u8]) {
+async fn write(writer: &mut Writer, bytes: &[u8]) {
     let mut parts = vec![Bytes::copy_from_slice(bytes)];
     writer
         .write_all(&mut parts)

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
-use highwater_runtime::{Net, Runtime};
 use highwater_sim_disk::TestRuntime;
 use highwater_types::BrokerId;
 
@@ -48,7 +47,7 @@ impl TestService {
         let listener = listener.expect("the port is free");
         runtime.spawn(
             "serve",
-            serve(runtime.clone(), me, listener, Arc::clone(&service)),
+            serve(runtime.handle(), me, listener, Arc::clone(&service)),
         );
         service
     }
@@ -119,7 +118,7 @@ pub(super) fn response(frame: &'static [u8]) -> Reply {
 pub(super) struct Pair {
     pub one: TestRuntime,
     pub two: TestRuntime,
-    pub peers: Arc<Peers<TestRuntime>>,
+    pub peers: Arc<Peers>,
     pub service: Arc<TestService>,
 }
 
@@ -128,7 +127,7 @@ impl Pair {
         let one = TestRuntime::new(seed);
         let two = one.machine(2);
         let service = one.block_on(TestService::open(&two, identity(&two, 2)));
-        let peers = Peers::new(one.clone(), identity(&one, 1));
+        let peers = Peers::new(one.handle(), identity(&one, 1));
         peers.set_address(TWO, TWO_AT);
         Self {
             one,

@@ -8,6 +8,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use highwater_types::plant;
+
 use super::record::{member_key, target_key, target_record};
 use crate::groups::group::Group;
 use crate::groups::pending::Change;
@@ -127,11 +129,13 @@ impl Group {
         response: Response,
     ) {
         self.flush(step);
-        let is_early = step.config.planted_bugs.responds_before_durable && member.is_some();
+        plant!(RespondsBeforeDurable => if member.is_some() {
+            return step.respond(token, response);
+        });
         let mut writes = self.journal.writes.iter_mut();
         match writes.rfind(|write| member.is_none_or(|id| write.keys.members.contains(id))) {
-            Some(write) if !is_early => write.responses.push((token, response)),
-            _ => step.respond(token, response),
+            Some(write) => write.responses.push((token, response)),
+            None => step.respond(token, response),
         }
     }
 

@@ -3,22 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use highwater_types::plant;
+
 use super::group::ConsumerGroup;
 use super::member::Consumer;
 use super::pattern::Pattern;
 use super::topics::patterns;
-use crate::groups::{Commit, CommitOffset, GroupError, PlantedBugs};
+use crate::groups::{Commit, CommitOffset, GroupError};
 
 impl ConsumerGroup {
     /// Validates the member of an OffsetCommit or TxnOffsetCommit request.
     ///
     /// An older epoch is accepted if the member has owned every partition of the request since that
     /// epoch, so that a commit does not fail because a heartbeat overtook it (KIP-1251).
-    pub(crate) fn validate_commit(
-        &self,
-        commit: &Commit,
-        planted_bugs: &PlantedBugs,
-    ) -> Result<(), GroupError> {
+    pub(crate) fn validate_commit(&self, commit: &Commit) -> Result<(), GroupError> {
         let (epoch, is_transactional) = (commit.generation, commit.transaction.is_some());
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
@@ -38,7 +36,8 @@ impl ConsumerGroup {
             ownership.is_some_and(|it| it.topic_id == offset.topic_id && it.epoch <= epoch)
         };
         let is_valid = if epoch < member.epoch {
-            planted_bugs.stale_epoch_commits || commit.offsets.iter().all(is_owned_since)
+            plant!(StaleEpochCommits => return Ok(()));
+            commit.offsets.iter().all(is_owned_since)
         } else {
             epoch == member.epoch && !member.has_left()
         };

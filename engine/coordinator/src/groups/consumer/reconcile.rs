@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::TopicId;
+use highwater_types::{TopicId, plant};
 
 use super::group::ConsumerGroup;
 use super::member::{Consumer, Ownership, PartitionKey, Partitions};
@@ -25,8 +25,8 @@ impl ConsumerGroup {
         let epoch = self.header.assignment_epoch;
         let member = self.members.get_mut(id).expect("the member was admitted");
         let owns_any = |partitions: &Partitions| {
-            !step.config.planted_bugs.assigns_before_revoked
-                && partitions.iter().any(|(key, it)| may_own(key, it.topic_id))
+            plant!(AssignsBeforeRevoked => return false);
+            partitions.iter().any(|(key, it)| may_own(key, it.topic_id))
         };
         if member.is_reconciled(epoch) || owns_any(&member.revoking) {
             return false;

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use highwater_types::Bug;
+
 use super::cluster::Named;
 use super::model::{Client, Kind, SESSION_TIMEOUT_MS};
 use super::random::Draw;
@@ -24,12 +26,12 @@ struct Run {
 }
 
 impl Run {
-    fn new(seed: u64, planted_bugs: PlantedBugs) -> Self {
+    fn new(seed: u64) -> Self {
         let mut world = Harness::with_topic(4);
         world.cluster.set("u", 2);
         world.checks_replay = false;
         let config = &mut world.coordinator.config;
-        config.planted_bugs = planted_bugs;
+
         config.retention_check_interval_ms = 20_000;
         config.consumer.session_timeout_ms = SESSION_TIMEOUT_MS;
         if seed % 2 == 0 {
@@ -196,7 +198,7 @@ impl Run {
 fn no_partition_ever_has_two_owners_and_the_group_converges() {
     let mut conversions = [0; 2];
     for seed in 0..SEEDS {
-        let mut run = Run::new(seed, PlantedBugs::default());
+        let mut run = Run::new(seed);
         if let Err(why) = run.run() {
             panic!("seed {seed}: {why}");
         }
@@ -207,15 +209,9 @@ fn no_partition_ever_has_two_owners_and_the_group_converges() {
 
 #[test]
 fn the_planted_bugs_give_a_partition_two_owners() {
-    let plants: [fn(&mut PlantedBugs); 2] = [
-        |bugs| bugs.assigns_before_revoked = true,
-        |bugs| bugs.responds_before_durable = true,
-    ];
-    for plant in plants {
-        let mut bugs = PlantedBugs::default();
-        plant(&mut bugs);
-        let is_found =
-            |seed| (Run::new(seed, bugs).run()).is_err_and(|it| it.contains("two owners"));
-        assert!((0..SEEDS).any(is_found), "{bugs:?}");
+    for bug in [Bug::AssignsBeforeRevoked, Bug::RespondsBeforeDurable] {
+        bug.plant();
+        let is_found = |seed| (Run::new(seed).run()).is_err_and(|it| it.contains("two owners"));
+        assert!((0..SEEDS).any(is_found), "{bug:?}");
     }
 }

@@ -12,7 +12,6 @@ use highwater_broker::Security;
 use highwater_metadata::acl::{
     Authorizer, CLUSTER_NAME, Decision, Identity, Operation, ResourceType,
 };
-use highwater_runtime::Runtime;
 
 use crate::error_code::ResponseError;
 use crate::handlers::topics::ApiError;
@@ -37,7 +36,7 @@ pub(crate) trait Policy {
     ) -> bool;
 }
 
-impl<R: Runtime> Policy for Security<R> {
+impl Policy for Security {
     fn authorizer(&self) -> Authorizer {
         Security::authorizer(self)
     }

@@ -9,7 +9,6 @@ use highwater_metadata::acl::ResourceType;
 use highwater_protocol_kafka::batch;
 use highwater_protocol_kafka::message::Request;
 use highwater_protocol_kafka::message::messages::{self as m, ProduceRequest};
-use highwater_runtime::Runtime;
 
 use super::{Access, DENIED, denials, explained};
 use crate::context::Context;
@@ -20,11 +19,7 @@ use crate::handlers::{acls, groups, produce, quotas, users};
 /// Returns the response to `request` if the client lacks a right that the whole request needs.
 ///
 /// The match has no wildcard arm, so a new API does not compile without a rule.
-pub(crate) fn denial<R: Runtime>(
-    broker: &Broker<R>,
-    context: &Context<'_>,
-    request: &Request,
-) -> Option<Reply> {
+pub(crate) fn denial(broker: &Broker, context: &Context<'_>, request: &Request) -> Option<Reply> {
     let (access, version) = (context.access, context.version());
     if access.is_exempt() {
         return None;

@@ -10,7 +10,8 @@ use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader as WireHeader};
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{Call, PeerRejection, Reply as PeerReply};
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
+use highwater_types::plant;
 use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
 
 use crate::KafkaFrontend;
@@ -30,7 +31,7 @@ const LIMIT: Duration = TIMEOUT_MAX.saturating_mul(2);
 /// responding.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl<R: Runtime> KafkaFrontend<R> {
+impl KafkaFrontend {
     /// Whether `request` must be forwarded to the controller.
     pub(crate) fn forwards(&self, request: &Request) -> bool {
         // Without a controller, any node serves these from its local state: an operator may be
@@ -98,11 +99,7 @@ impl<R: Runtime> KafkaFrontend<R> {
         let mut identity = self.security.identity(user, peer.ip());
         // While the brokers' settings differ, as in a rolling restart, the stricter ones apply.
         identity.is_exempt &= is_exempt;
-        // Planted bug: the sender is trusted to have checked every resource.
-        identity.is_exempt |= self
-            .broker
-            .runtime()
-            .planted_bug("bug.forwarded-request-unchecked");
+        plant!(ForwardedRequestUnchecked => identity.is_exempt = true);
         let caller = Caller {
             allowed: Default::default(),
             peer,

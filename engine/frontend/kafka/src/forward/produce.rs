@@ -24,7 +24,6 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES};
 use highwater_protocol_peer::Reply as PeerReply;
 use highwater_record::Producer;
-use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, TopicId};
 use kafka_protocol::protocol::Decodable;
 
@@ -112,7 +111,7 @@ impl Drop for InFlight {
 /// The response to the part of a request for one leader; `None` if its outcome is unknown.
 type Part = Pin<Box<dyn Future<Output = Option<ProduceResponse>>>>;
 
-impl<R: Runtime> KafkaFrontend<R> {
+impl KafkaFrontend {
     /// Whether [`KafkaFrontend::write`] must handle `request`: `forward_writes` is on, and another
     /// broker leads one of its partitions, or may do so when the producer's next batch comes.
     pub(crate) fn may_forward_produce(&self, request: &ProduceRequest) -> bool {

@@ -15,7 +15,6 @@ use highwater_protocol_kafka::message::messages::produce_request::{
     PartitionProduceData, TopicProduceData,
 };
 use highwater_protocol_peer::{PeerRejection, Reply};
-use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
 use super::controller::{forward_call, frame_of};
@@ -38,14 +37,14 @@ pub struct SingleRecord {
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
-impl<R: Runtime> KafkaFrontend<R> {
+impl KafkaFrontend {
     /// Writes `record` once with acks=all and the current time, and returns its offset.
     ///
     /// # Errors
     /// [`BrowseError`].
     pub async fn produce_single(
         &self,
-        router: &Router<R>,
+        router: &Router,
         who: &Identity,
         partition: PartitionKey,
         record: SingleRecord,

@@ -7,7 +7,6 @@ use highwater_coordinator::groups::{GroupSettings, Metadata, MetadataHandle};
 use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Authorizer, Identity, Operation, ResourceType};
 use highwater_metadata::settings::BrokerSettings;
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::authorization::Access;
@@ -22,10 +21,7 @@ struct Snapshot {
 
 /// The current metadata, for the client that has `access`. Do not hold it across an await: a
 /// concurrent metadata commit would have to copy the state.
-pub(crate) fn metadata_handle<R: Runtime>(
-    broker: &Broker<R>,
-    access: Access<'_>,
-) -> MetadataHandle {
+pub(crate) fn metadata_handle(broker: &Broker, access: Access<'_>) -> MetadataHandle {
     // Read first: a version that is newer than the state would hide a change from the group.
     let version = broker.metadata().version();
     let client = || (access.identity.clone(), access.policy.authorizer());

@@ -20,7 +20,6 @@ use highwater_protocol_kafka::message::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse,
 };
-use highwater_runtime::Runtime;
 
 use super::topics::{ApiError, error_fields, text};
 use crate::KafkaFrontend;
@@ -34,8 +33,8 @@ const MATCH: i8 = 2;
 const ENTRIES_MAX: usize = 10_000;
 
 /// Handles DescribeAcls from this broker's metadata.
-pub(crate) fn describe<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) fn describe(
+    frontend: &KafkaFrontend,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
     let asked = DeleteAclsFilter::default()
@@ -80,8 +79,8 @@ pub(crate) fn describe_error(error: ApiError) -> DescribeAclsResponse {
 }
 
 /// Handles CreateAcls on the controller. Responds when all live brokers enforce the ACLs.
-pub(crate) async fn create<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn create(
+    frontend: &KafkaFrontend,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     if let Err(error) = check_request(frontend, request.creations.len()) {
@@ -110,8 +109,8 @@ fn create_response(results: impl Iterator<Item = Result<(), ApiError>>) -> Creat
 }
 
 /// Handles DeleteAcls on the controller. Responds when no live broker applies the ACLs any more.
-pub(crate) async fn delete<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn delete(
+    frontend: &KafkaFrontend,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     if let Err(error) = check_request(frontend, request.filters.len()) {
@@ -123,14 +122,7 @@ pub(crate) async fn delete<R: Runtime>(
         Ok(deleted) => deleted.into_iter(),
         Err(error) => return delete_error(&request, &(error.wire(), error.to_string())),
     };
-    // Planted bug: a revocation is acknowledged before the other brokers have applied it.
-    if !frontend
-        .broker
-        .runtime()
-        .planted_bug("bug.revocation-acked-early")
-    {
-        frontend.broker.await_propagation().await;
-    }
+    frontend.broker.await_propagation().await;
     let results = filters.into_iter().map(|filter| match filter {
         Ok(_) => {
             let acls = deleted.next().expect("each filter has a result");
@@ -167,10 +159,7 @@ fn matching(acl: &Arc<Acl>) -> DeleteAclsMatchingAcl {
 }
 
 /// ACLs that are stored but not enforced would mislead, so they need the authorizer.
-fn check_request<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
-    entry_count: usize,
-) -> Result<(), ApiError> {
+fn check_request(frontend: &KafkaFrontend, entry_count: usize) -> Result<(), ApiError> {
     if !frontend.security.settings().has_authorizer {
         let why = "Authorization is off: start the brokers with authorizer.enable=true.";
         return Err((ResponseError::SecurityDisabled, why.to_owned()));

@@ -16,7 +16,6 @@ use highwater_protocol_kafka::message::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, BrokerId, DescribeClusterRequest,
     DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
-use highwater_runtime::{Disk, Runtime};
 
 use crate::authorization::OPERATIONS_OMITTED;
 use crate::context::Context;
@@ -30,8 +29,8 @@ const CONTROLLERS: i8 = 2;
 
 /// Handles DescribeCluster: returns the cluster id and the brokers, including fenced brokers on
 /// request. Source: KIP-700, KIP-1073.
-pub(crate) async fn describe<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn describe(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
@@ -94,8 +93,8 @@ pub(crate) async fn describe<R: Runtime>(
 
 /// Handles DescribeLogDirs: returns the data directory's disk space and the size of each partition.
 /// Source: KIP-113.
-pub(crate) async fn describe_log_dirs<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn describe_log_dirs(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
@@ -155,8 +154,8 @@ pub(crate) async fn describe_log_dirs<R: Runtime>(
 
 /// Handles AlterReplicaLogDirs. A broker has one data directory, so a request succeeds only for
 /// replicas that are already in the requested directory. Source: KIP-113.
-pub(crate) fn alter_log_dirs<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn alter_log_dirs(
+    broker: &Broker,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
     let settings = broker.settings();

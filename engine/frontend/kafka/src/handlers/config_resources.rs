@@ -6,7 +6,6 @@ use highwater_protocol_kafka::message::messages::list_config_resources_response:
 use highwater_protocol_kafka::message::messages::{
     ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use highwater_runtime::Runtime;
 
 use super::configs::{BROKER, GROUP, TOPIC};
 use super::metadata::live_broker_ids;
@@ -20,8 +19,8 @@ const CLIENT_METRICS: i8 = 16;
 
 /// Handles ListConfigResources. An empty list of types selects all types; version 0 selects only
 /// client metrics. As in Kafka, the groups are those that have setting overrides.
-pub(crate) fn list<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn list(
+    broker: &Broker,
     context: &Context<'_>,
     request: &ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {

@@ -22,7 +22,6 @@ use highwater_protocol_kafka::message::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
-use highwater_runtime::Runtime;
 use highwater_types::BrokerId;
 
 use crate::authorization::{Access, explained};
@@ -89,8 +88,8 @@ fn authorize(
 }
 
 /// Handles DescribeConfigs: returns each setting's effective value, source and documentation.
-pub(crate) async fn describe<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn describe(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
@@ -121,8 +120,8 @@ pub(crate) async fn describe<R: Runtime>(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn describe_resource<R: Runtime>(
-    broker: &Broker<R>,
+fn describe_resource(
+    broker: &Broker,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<SettingDescription>, ApiError> {
     let (metadata, state) = (broker.metadata(), broker.metadata().state());
@@ -194,8 +193,8 @@ enum Alteration {
 }
 
 /// Handles IncrementalAlterConfigs: changes individual settings.
-pub(crate) async fn alter_incrementally<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn alter_incrementally(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
@@ -233,8 +232,8 @@ pub(crate) async fn alter_incrementally<R: Runtime>(
 }
 
 /// Handles AlterConfigs: replaces all settings of each resource.
-pub(crate) async fn alter<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn alter(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
@@ -269,8 +268,8 @@ type ResourceResult = (i8, StrBytes, Result<(), ApiError>);
 
 /// Commits each change, then waits for all live brokers to apply them. If a resource appears twice
 /// in the request, both entries are rejected (kafka item 45).
-async fn alter_all<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+async fn alter_all(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     changes: Vec<Change>,
     validate_only: bool,
@@ -296,8 +295,8 @@ async fn alter_all<R: Runtime>(
     responses
 }
 
-async fn alter_one<R: Runtime>(
-    broker: &Broker<R>,
+async fn alter_one(
+    broker: &Broker,
     context: &Context<'_>,
     kind: i8,
     name: &str,

@@ -20,7 +20,6 @@ use highwater_protocol_kafka::message::messages::{
     MetadataResponse, TopicName,
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes};
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::authorization::{Access, OPERATIONS_OMITTED};
@@ -35,8 +34,8 @@ const AUTO_CREATED_MAX: usize = 100;
 const PAGE_PARTITIONS_MAX: usize = 2_000;
 
 /// Handles Metadata, for all topics or for topics selected by name or id.
-pub(crate) async fn handle<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: MetadataRequest,
 ) -> MetadataResponse {
@@ -88,9 +87,7 @@ pub(crate) struct LiveBroker {
 }
 
 /// Returns the ids of this broker and of every unfenced broker.
-pub(crate) fn live_broker_ids<R: Runtime>(
-    broker: &Broker<R>,
-) -> BTreeSet<highwater_types::BrokerId> {
+pub(crate) fn live_broker_ids(broker: &Broker) -> BTreeSet<highwater_types::BrokerId> {
     let state = broker.metadata().state();
     let unfenced = state.brokers().filter(|broker| !broker.fenced);
     let ids = unfenced.map(|broker| broker.id);
@@ -98,7 +95,7 @@ pub(crate) fn live_broker_ids<R: Runtime>(
 }
 
 /// Returns the live brokers that have `listener`, with its advertised addresses.
-pub(crate) fn live_brokers<R: Runtime>(broker: &Broker<R>, listener: &str) -> Vec<LiveBroker> {
+pub(crate) fn live_brokers(broker: &Broker, listener: &str) -> Vec<LiveBroker> {
     let state = broker.metadata().state();
     live_broker_ids(broker)
         .into_iter()
@@ -158,9 +155,9 @@ impl TopicSelection {
         Ok(Self::Names(names))
     }
 
-    fn describe<R: Runtime>(
+    fn describe(
         &self,
-        view: &View<'_, R>,
+        view: &View<'_>,
         not_creatable: &BTreeSet<String>,
     ) -> Vec<MetadataResponseTopic> {
         match self {
@@ -212,8 +209,8 @@ fn error_topics(request: &MetadataRequest, error: ResponseError) -> Vec<Metadata
 
 /// Auto-creates the named topics that do not exist, if both the client and the broker allow it, and
 /// waits until they are served. Returns those that the client may describe but not create.
-async fn auto_create_missing<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+async fn auto_create_missing(
+    broker: &Arc<Broker>,
     access: Access<'_>,
     names: &[StrBytes],
     allowed: bool,
@@ -254,11 +251,11 @@ async fn auto_create_missing<R: Runtime>(
 
 /// A point-in-time view of the topic metadata for clients. Includes only topics that are in the
 /// catalog.
-struct View<'a, R: Runtime> {
-    broker: &'a Broker<R>,
+struct View<'a> {
+    broker: &'a Broker,
     access: Access<'a>,
     state: Arc<MetadataState>,
-    catalog: Arc<highwater_broker::Catalog<R>>,
+    catalog: Arc<highwater_broker::Catalog>,
     operations: bool,
     /// This broker's lease has expired, and other replicas are about to take over its leaderships.
     awaits_successors: bool,
@@ -268,8 +265,8 @@ struct View<'a, R: Runtime> {
     unreachable_error: ResponseError,
 }
 
-impl<'a, R: Runtime> View<'a, R> {
-    fn of(broker: &'a Broker<R>, context: &Context<'a>, operations: bool) -> Self {
+impl<'a> View<'a> {
+    fn of(broker: &'a Broker, context: &Context<'a>, operations: bool) -> Self {
         let (catalog, state) = (broker.catalog(), broker.metadata().state());
         let others = state
             .brokers()
@@ -426,8 +423,8 @@ struct PartitionInfo {
 
 /// Handles DescribeTopicPartitions: returns one page of partitions, with topics sorted by name.
 /// Source: KIP-966.
-pub(crate) async fn describe_partitions<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn describe_partitions(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
@@ -508,8 +505,8 @@ fn failed_page(name: TopicName, error: ResponseError) -> DescribeTopicPartitions
 }
 
 /// Describes at most `room` partitions of `topic`, starting at index `first`.
-fn page_of<R: Runtime>(
-    view: &View<'_, R>,
+fn page_of(
+    view: &View<'_>,
     topic: &Topic,
     first: usize,
     room: usize,

@@ -20,7 +20,6 @@ use highwater_protocol_kafka::message::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
-use highwater_runtime::Runtime;
 use highwater_types::LeaderEpoch;
 
 use crate::context::Context;
@@ -51,8 +50,8 @@ fn special_since(timestamp: i64) -> Option<i16> {
 }
 
 /// Handles ListOffsets: looks up offsets by timestamp, and the earliest and latest offsets.
-pub(crate) async fn list<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn list(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
@@ -135,8 +134,8 @@ fn error_response(index: i32, error: ResponseError) -> ListOffsetsPartitionRespo
         .with_offset(-1)
 }
 
-fn find<R: Runtime>(
-    partition: &Partition<R>,
+fn find(
+    partition: &Partition,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
     any_replica: bool,
@@ -195,8 +194,8 @@ fn find<R: Runtime>(
 
 /// Handles OffsetForLeaderEpoch: returns the end offset of each requested epoch, so that clients
 /// can detect log truncation.
-pub(crate) async fn for_leader_epoch<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn for_leader_epoch(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
@@ -233,9 +232,9 @@ pub(crate) async fn for_leader_epoch<R: Runtime>(
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-fn epoch_end<R: Runtime>(
-    broker: &Broker<R>,
-    partition: &Partition<R>,
+fn epoch_end(
+    broker: &Broker,
+    partition: &Partition,
     asked: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
     let response = EpochEndOffset::default().with_partition(asked.partition);

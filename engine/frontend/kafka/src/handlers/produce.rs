@@ -21,8 +21,7 @@ use highwater_protocol_kafka::message::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
-use highwater_runtime::Runtime;
-use highwater_types::TopicId;
+use highwater_types::{TopicId, plant};
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -60,8 +59,8 @@ impl Progress<'_> {
 
 /// Handles Produce. Appends every batch before returning or, if there is a lot to decompress or
 /// the transaction coordinator must be asked first, before [`Progress::appended`] completes.
-pub(crate) fn handle<'a, R: Runtime>(
-    frontend: &'a Arc<KafkaFrontend<R>>,
+pub(crate) fn handle<'a>(
+    frontend: &'a Arc<KafkaFrontend>,
     context: &'a Context<'a>,
     request: ProduceRequest,
 ) -> Progress<'a> {
@@ -87,8 +86,8 @@ pub(crate) fn handle<'a, R: Runtime>(
 }
 
 /// A Produce request whose batches are being appended, in order.
-struct Produce<'a, R: Runtime> {
-    shared: Shared<'a, R>,
+struct Produce<'a> {
+    shared: Shared<'a>,
     context: &'a Context<'a>,
     request: ProduceRequest,
     /// Index in the request of the topic whose batches are being appended.
@@ -98,9 +97,9 @@ struct Produce<'a, R: Runtime> {
     pending: PendingResponses,
 }
 
-impl<'a, R: Runtime> Produce<'a, R> {
+impl<'a> Produce<'a> {
     fn new(
-        frontend: &'a Arc<KafkaFrontend<R>>,
+        frontend: &'a Arc<KafkaFrontend>,
         context: &'a Context<'a>,
         request: ProduceRequest,
     ) -> Self {
@@ -176,8 +175,8 @@ impl<'a, R: Runtime> Produce<'a, R> {
                 .responses
                 .iter()
                 .flat_map(|topic| &topic.partition_responses);
-            let closes = !broker.runtime().planted_bug("bug.acks-zero-error-ignored");
-            return match closes && partitions.any(|partition| partition.error_code != 0) {
+            plant!(AcksZeroErrorIgnored => return Reply::NoResponse);
+            return match partitions.any(|partition| partition.error_code != 0) {
                 true => Reply::Close,
                 false => Reply::NoResponse,
             };
@@ -204,9 +203,9 @@ impl<'a, R: Runtime> Produce<'a, R> {
     }
 }
 
-impl<R: Runtime> Shared<'_, R> {
+impl Shared<'_> {
     /// Looks up `topic`, if the client may write to it.
-    fn topic(&self, topic: &TopicProduceData) -> Result<&Arc<TopicEntry<R>>, ResponseError> {
+    fn topic(&self, topic: &TopicProduceData) -> Result<&Arc<TopicEntry>, ResponseError> {
         let access = self.context.access;
         if self.version >= 13 {
             let found = self.catalog.with_id(TopicId::from_uuid(topic.topic_id));
@@ -224,7 +223,7 @@ impl<R: Runtime> Shared<'_, R> {
     fn append_partition(
         &self,
         place: (usize, usize),
-        entry: Result<&Arc<TopicEntry<R>>, ResponseError>,
+        entry: Result<&Arc<TopicEntry>, ResponseError>,
         data: &mut PartitionProduceData,
         undecided: &mut PendingResponses,
         work: &mut usize,

@@ -5,7 +5,6 @@ use highwater_coordinator::transactions::Request;
 use highwater_protocol_kafka::message::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProducerId,
 };
-use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -22,8 +21,8 @@ const NO_EPOCH: i16 = -1;
 ///
 /// With a transactional id, its coordinator returns the next epoch of its producer id instead, after
 /// aborting any open transaction (kafka rule 82).
-pub(crate) async fn init<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn init(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {

@@ -18,7 +18,6 @@ use highwater_protocol_kafka::message::messages::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 use highwater_quorum::{Change, ChangeError, Member};
-use highwater_runtime::Runtime;
 use highwater_types::BrokerId as Id;
 
 use crate::context::Context;
@@ -36,8 +35,8 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Handles DescribeQuorum: returns the leader, the voters and observers, and their log end offsets.
-pub(crate) async fn describe<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn describe(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
@@ -132,8 +131,8 @@ fn unknown_partitions(request: DescribeQuorumRequest) -> DescribeQuorumResponse 
 }
 
 /// Handles AddRaftVoter: promotes a learner to voter.
-pub(crate) async fn add_voter<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn add_voter(
+    broker: &Arc<Broker>,
     _context: &Context<'_>,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
@@ -167,8 +166,8 @@ pub(crate) async fn add_voter<R: Runtime>(
 }
 
 /// Handles RemoveRaftVoter: removes a voter from the quorum.
-pub(crate) async fn remove_voter<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn remove_voter(
+    broker: &Arc<Broker>,
     _context: &Context<'_>,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
@@ -199,12 +198,12 @@ fn not_controller() -> ApiError {
 }
 
 /// Whether the request specifies a cluster id that differs from this cluster's.
-fn is_other_cluster<R: Runtime>(broker: &Broker<R>, named: Option<&str>) -> bool {
+fn is_other_cluster(broker: &Broker, named: Option<&str>) -> bool {
     let this = broker.metadata().state().cluster_id().to_string();
     named.is_some_and(|named| !named.is_empty() && named != this)
 }
 
-fn other_cluster<R: Runtime>(broker: &Broker<R>) -> ApiError {
+fn other_cluster(broker: &Broker) -> ApiError {
     let this = broker.metadata().state().cluster_id().to_owned();
     let why = format!("cluster id mismatch: this is cluster {this}; check the broker address");
     (ResponseError::InconsistentClusterId, why)
@@ -212,10 +211,7 @@ fn other_cluster<R: Runtime>(broker: &Broker<R>) -> ApiError {
 
 /// Waits until a majority of the voters after `change` has responded to a new heartbeat. Otherwise
 /// the old voters could commit a change that leaves no live majority, which could not be undone.
-async fn check_live_majority<R: Runtime>(
-    broker: &Broker<R>,
-    change: Change,
-) -> Result<(), ApiError> {
+async fn check_live_majority(broker: &Broker, change: Change) -> Result<(), ApiError> {
     let (id, votes) = match change {
         Change::AddVoter(id) => (id, true),
         Change::Remove(id) => (id, false),
@@ -246,7 +242,7 @@ async fn check_live_majority<R: Runtime>(
     }
 }
 
-async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), ApiError> {
+async fn change(broker: &Broker, change: Change) -> Result<(), ApiError> {
     check_live_majority(broker, change).await?;
     let quorum = broker.metadata().quorum();
     let changed = quorum.change(change).await;
@@ -264,8 +260,8 @@ async fn change<R: Runtime>(broker: &Broker<R>, change: Change) -> Result<(), Ap
 }
 
 /// Handles UnregisterBroker: removes a permanently stopped broker from the cluster.
-pub(crate) async fn unregister<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn unregister(
+    broker: &Arc<Broker>,
     _context: &Context<'_>,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
@@ -314,7 +310,7 @@ pub(crate) async fn unregister<R: Runtime>(
 
 /// Demotes one voter to learner when only two nodes remain, because a quorum of two voters needs
 /// both nodes and both disks. The learner requests promotion again once a third node joins.
-async fn demote_second_voter<R: Runtime>(broker: &Broker<R>) -> Result<(), ApiError> {
+async fn demote_second_voter(broker: &Broker) -> Result<(), ApiError> {
     let members = broker.metadata().quorum().status().members;
     let me = broker.metadata().broker();
     if let [one, two] = members[..]

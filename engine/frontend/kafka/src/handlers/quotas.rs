@@ -14,7 +14,6 @@ use highwater_protocol_kafka::message::messages::{
     alter_client_quotas_response as alter_response,
     describe_client_quotas_response as describe_response,
 };
-use highwater_runtime::Runtime;
 
 use super::topics::ApiError;
 use crate::error_code::{ResponseError, WireCode, quota_filter};
@@ -25,8 +24,8 @@ const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
 /// Handles DescribeClientQuotas from this broker's metadata.
-pub(crate) fn describe<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn describe(
+    broker: &Broker,
     request: &DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let filter = match filter(request) {
@@ -85,8 +84,8 @@ fn described(entity: &QuotaEntity, values: &QuotaValues) -> describe_response::E
 
 /// Handles AlterClientQuotas on the controller. Responds when all live brokers have applied the
 /// changes.
-pub(crate) async fn alter<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn alter(
+    broker: &Arc<Broker>,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let parsed = alterations(&request.entries);

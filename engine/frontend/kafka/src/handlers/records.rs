@@ -10,7 +10,6 @@ use highwater_protocol_kafka::message::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use highwater_protocol_kafka::message::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
 use crate::context::Context;
@@ -24,8 +23,8 @@ const HIGH_WATERMARK: i64 = -1;
 const RETENTION_LIMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
-pub(crate) async fn delete<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn delete(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
@@ -84,19 +83,19 @@ pub(crate) async fn delete<R: Runtime>(
 }
 
 /// The state of a deletion before waiting for followers.
-enum Deletion<R: Runtime> {
+enum Deletion {
     /// The deletion is complete; holds the low watermark.
     Done(Offset),
     /// Followers still have records before this log start offset.
-    AwaitingFollowers(Arc<Partition<R>>, Offset),
+    AwaitingFollowers(Arc<Partition>, Offset),
 }
 
-async fn delete_one<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+async fn delete_one(
+    broker: &Arc<Broker>,
     topic: &str,
     (index, offset): (i32, i64),
     limit_deadline: Duration,
-) -> Result<Deletion<R>, ResponseError> {
+) -> Result<Deletion, ResponseError> {
     let partition = broker
         .partition_by_name(topic, index)
         .map_err(|error| error.wire())?;
@@ -128,9 +127,9 @@ async fn delete_one<R: Runtime>(
 
 /// Waits until no front end needs the records before `to`, where `None` is the high watermark.
 /// Returns the offset before which to delete.
-async fn await_retention_limit<R: Runtime>(
-    broker: &Broker<R>,
-    partition: &Partition<R>,
+async fn await_retention_limit(
+    broker: &Broker,
+    partition: &Partition,
     to: Option<Offset>,
     deadline: Duration,
 ) -> Result<Option<Offset>, ResponseError> {

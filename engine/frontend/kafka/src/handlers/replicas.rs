@@ -23,7 +23,6 @@ use highwater_protocol_kafka::message::messages::{
     ElectLeadersRequest, ElectLeadersResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, TopicName,
 };
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::context::Context;
@@ -36,8 +35,8 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 /// Handles ElectLeaders: elects the preferred replica or, in an unclean election, any live replica.
-pub(crate) async fn elect<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn elect(
+    broker: &Arc<Broker>,
     _context: &Context<'_>,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
@@ -111,8 +110,8 @@ pub(crate) async fn elect<R: Runtime>(
 
 /// Handles AlterPartitionReassignments: starts or cancels reassignments, and responds once they
 /// have started. Source: KIP-455, KIP-860.
-pub(crate) async fn reassign<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn reassign(
+    broker: &Arc<Broker>,
     _context: &Context<'_>,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
@@ -186,8 +185,8 @@ fn api_error(error: &ReassignError) -> ApiError {
 }
 
 /// Handles ListPartitionReassignments: lists the reassignments in progress.
-pub(crate) async fn list_reassignments<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn list_reassignments(
+    broker: &Arc<Broker>,
     _context: &Context<'_>,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {

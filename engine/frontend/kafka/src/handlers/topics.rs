@@ -24,8 +24,7 @@ use highwater_protocol_kafka::message::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
-use highwater_runtime::Runtime;
-use highwater_types::TopicId;
+use highwater_types::{TopicId, plant};
 
 use crate::authorization::{Access, explained};
 use crate::context::Context;
@@ -51,8 +50,8 @@ pub(crate) fn error_fields(result: Result<(), ApiError>) -> (i16, Option<StrByte
 
 /// Handles CreateTopics, with one result per topic. The topics are served by the time the response
 /// is sent.
-pub(crate) async fn create<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn create(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
@@ -139,8 +138,8 @@ fn new_topic(requested: &CreatableTopic) -> NewTopic {
 }
 
 /// Builds one topic's result, including all effective settings if it was created.
-fn created<R: Runtime>(
-    broker: &Broker<R>,
+fn created(
+    broker: &Broker,
     access: Access<'_>,
     name: &StrBytes,
     response: Result<Arc<Topic>, ApiError>,
@@ -185,8 +184,8 @@ fn created<R: Runtime>(
 }
 
 /// Handles DeleteTopics: deletes topics by name or, since version 6, by id.
-pub(crate) async fn delete<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn delete(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
@@ -260,8 +259,8 @@ struct Target {
 impl Target {
     /// Looks up the topic. Returns an error result if the request has both a name and an id, or
     /// neither, or the client may not delete the topic.
-    fn of<R: Runtime>(
-        broker: &Broker<R>,
+    fn of(
+        broker: &Broker,
         access: Access<'_>,
         asked: &DeleteTopicState,
     ) -> Result<Self, DeletableTopicResult> {
@@ -325,8 +324,8 @@ impl Target {
 }
 
 /// Deletes the topics in one metadata commit. Returns the results in the order of `ids`.
-async fn delete_all<R: Runtime>(
-    broker: &Broker<R>,
+async fn delete_all(
+    broker: &Broker,
     context: &Context<'_>,
     ids: &[TopicId],
 ) -> Vec<Result<(), ApiError>> {
@@ -359,8 +358,8 @@ fn with_outcome(
 }
 
 /// Handles CreatePartitions: adds partitions to existing topics.
-pub(crate) async fn create_partitions<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn create_partitions(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
@@ -376,8 +375,8 @@ pub(crate) async fn create_partitions<R: Runtime>(
         .iter()
         .filter(|topic| names[&topic.name.0] == Occurrence::Once)
     {
-        let validate_only =
-            request.validate_only && !broker.runtime().planted_bug("bug.validate-only-ignored");
+        let validate_only = request.validate_only;
+        plant!(ValidateOnlyIgnored => let validate_only = false);
         let response = match context.access.topic(Operation::Alter, &topic.name) {
             Ok(()) => add_partitions(broker, topic, validate_only).await,
             Err(error) => Err(explained(error)),
@@ -388,8 +387,8 @@ pub(crate) async fn create_partitions<R: Runtime>(
     CreatePartitionsResponse::default().with_results(results)
 }
 
-async fn add_partitions<R: Runtime>(
-    broker: &Broker<R>,
+async fn add_partitions(
+    broker: &Broker,
     asked: &CreatePartitionsTopic,
     validate_only: bool,
 ) -> Result<(), ApiError> {

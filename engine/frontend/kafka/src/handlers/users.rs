@@ -17,7 +17,6 @@ use highwater_protocol_kafka::message::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes};
-use highwater_runtime::Runtime;
 use highwater_sasl::{Credential, ScramHash};
 
 use super::topics::{ApiError, Occurrence, count_occurrences, error_fields, text};
@@ -73,8 +72,8 @@ pub(crate) fn describe_error(
 
 /// Handles AlterUserScramCredentials on the controller. As in Kafka, a request may change one
 /// credential of each user. Responds when all live brokers have applied the changes.
-pub(crate) async fn alter<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn alter(
+    broker: &Arc<Broker>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let deletions = request
@@ -165,7 +164,7 @@ fn not_found() -> ApiError {
 }
 
 /// Responds to a request about delegation tokens as Kafka does when they are disabled.
-pub(crate) fn reject_token_request<R: Runtime>(broker: &Broker<R>, context: &Context<'_>) -> Reply {
+pub(crate) fn reject_token_request(broker: &Broker, context: &Context<'_>) -> Reply {
     let code = match context.access.identity.user() {
         Identity::ANONYMOUS => ResponseError::DelegationTokenRequestNotAllowed.code(),
         _ => ResponseError::DelegationTokenAuthDisabled.code(),

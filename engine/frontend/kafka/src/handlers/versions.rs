@@ -9,7 +9,7 @@ use highwater_protocol_kafka::message::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use highwater_protocol_kafka::message::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use highwater_runtime::{Runtime, debug};
+use highwater_runtime::debug;
 
 use crate::context::Context;
 use crate::error_code::ResponseError;
@@ -21,8 +21,8 @@ const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version"
 
 /// Handles ApiVersions: lists every API with its version range. A malformed client software name or
 /// version gets only INVALID_REQUEST (kafka item 42).
-pub(crate) async fn handle<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
     context: &Context<'_>,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {

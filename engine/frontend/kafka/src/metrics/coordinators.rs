@@ -2,7 +2,6 @@
 
 use highwater_coordinator::groups::GroupSample;
 use highwater_coordinator::transactions::{Outcomes, TransactionCoordinator, TransactionState};
-use highwater_runtime::Runtime;
 
 use crate::KafkaFrontend;
 
@@ -33,7 +32,7 @@ impl TransactionTotals {
     }
 }
 
-impl<R: Runtime> KafkaFrontend<R> {
+impl KafkaFrontend {
     /// The groups of the coordinators that are loaded on this broker.
     pub fn group_samples(&self) -> Vec<GroupSample> {
         let mut groups = Vec::new();

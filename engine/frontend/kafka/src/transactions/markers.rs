@@ -8,7 +8,6 @@ use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_partition::{Ack, EpochFence, PartitionKey, marker_batch};
 use highwater_protocol_kafka::batch;
 use highwater_record::{CrcSeed, StoredBatch};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{EndTransaction, LeaderEpoch, Offset, Position};
 
@@ -26,8 +25,8 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED if the marker is outdated. After any
 /// other error the marker may still be in the log; a second one is harmless.
-pub(crate) async fn append_marker<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn append_marker(
+    frontend: &KafkaFrontend,
     key: PartitionKey,
     fence: EpochFence,
     end: EndTransaction,

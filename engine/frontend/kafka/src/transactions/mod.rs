@@ -23,8 +23,7 @@ use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, Reply, TransactionCall};
-use highwater_runtime::Runtime;
-use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence};
+use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence, plant};
 
 pub(crate) use markers::append_marker;
 pub(crate) use verification::{Unverified, VerifyError, verify};
@@ -63,14 +62,13 @@ impl Service for Transactions {
         &settings.transactions.topic
     }
 
-    fn config<R: Runtime>(broker: &Broker<R>) -> Config {
+    fn config(broker: &Broker) -> Config {
         let settings = broker.settings();
+        let id_expiration_ms = settings.transactions.id_expiration_ms;
+        plant!(TransactionalIdsStay => let id_expiration_ms = u64::MAX);
         Config {
             timeout_ms_max: settings.transactions.timeout_ms_max,
-            id_expiration_ms: match broker.runtime().planted_bug("bug.transactional-ids-stay") {
-                true => u64::MAX,
-                false => settings.transactions.id_expiration_ms,
-            },
+            id_expiration_ms,
         }
     }
 
@@ -84,9 +82,9 @@ impl Service for Transactions {
         }
     }
 
-    async fn call<R: Runtime>(
+    async fn call(
         &self,
-        broker: &Arc<Broker<R>>,
+        broker: &Arc<Broker>,
         epoch: LeaderEpoch,
         marker: &WriteMarker,
     ) -> Option<Event> {
@@ -113,15 +111,15 @@ impl Service for Transactions {
             end,
         };
         let is_written = self.call_leader(broker, partition, call).await == Reply::Committed;
-        (is_written || broker.runtime().planted_bug("bug.marker-not-retried")).then_some(written)
+        is_written.then_some(written)
     }
 }
 
 impl Transactions {
     /// Sends `call` once to the leader of `partition`, which may be this broker.
-    async fn call_leader<R: Runtime>(
+    async fn call_leader(
         &self,
-        broker: &Arc<Broker<R>>,
+        broker: &Arc<Broker>,
         partition: PartitionKey,
         call: TransactionCall,
     ) -> Reply {
@@ -144,10 +142,7 @@ impl Drop for CallSlot<'_> {
 }
 
 /// Handles `Call::Transaction`.
-pub(crate) async fn handle_call<R: Runtime>(
-    frontend: Arc<KafkaFrontend<R>>,
-    call: TransactionCall,
-) -> Reply {
+pub(crate) async fn handle_call(frontend: Arc<KafkaFrontend>, call: TransactionCall) -> Reply {
     match call {
         TransactionCall::Verify {
             id,

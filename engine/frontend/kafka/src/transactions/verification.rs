@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use highwater_coordinator::transactions::{Event, Request, TransactionError};
 use highwater_partition::{PartitionKey, Verification};
 use highwater_protocol_peer::{Reply, TransactionCall, Verdict};
-use highwater_runtime::Runtime;
-use highwater_types::{ProducerIdAndEpoch, TransactionSequence};
+use highwater_types::{ProducerIdAndEpoch, TransactionSequence, plant};
 
 use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};
@@ -47,11 +46,11 @@ impl VerifyError {
 
 /// Asks the coordinator of the transactional id `id` about the `pending` partitions, and completes
 /// the verifications that it confirms. With `add` (TV2) it adds the partitions to the transaction.
-pub(crate) async fn verify<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn verify(
+    frontend: &KafkaFrontend,
     (id, producer): (&str, ProducerIdAndEpoch),
     add: bool,
-    mut pending: BTreeMap<PartitionKey, Verification<R>>,
+    mut pending: BTreeMap<PartitionKey, Verification>,
 ) -> Unverified {
     let (broker, coordinators) = (&frontend.broker, &frontend.transactions);
     let call = TransactionCall::Verify {
@@ -93,8 +92,8 @@ pub(crate) async fn verify<R: Runtime>(
 ///
 /// # Errors
 /// The reason why the caller must retry.
-pub(super) async fn handle<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(super) async fn handle(
+    frontend: &KafkaFrontend,
     id: &str,
     producer: ProducerIdAndEpoch,
     add: bool,
@@ -132,13 +131,13 @@ pub(super) async fn handle<R: Runtime>(
             sequence: sequence(granted.number),
             missing: granted.missing,
         }),
-        Err(TransactionError::Fenced) if broker.runtime().planted_bug("bug.zombie-verified") => {
-            Ok(Verdict::Current {
+        Err(TransactionError::Fenced) => {
+            plant!(ZombieVerified => return Ok(Verdict::Current {
                 sequence: sequence(u64::MAX - 1),
                 missing: Vec::new(),
-            })
+            }));
+            Ok(Verdict::Fenced)
         }
-        Err(TransactionError::Fenced) => Ok(Verdict::Fenced),
         Err(TransactionError::UnknownProducer) => Ok(Verdict::UnknownProducer),
         Err(error) => Err(error.wire()),
     }

@@ -9,7 +9,6 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_protocol_peer::Reply;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, oneshot, select_biased, yield_now};
 
 use super::sessions::ClientPage;
@@ -81,7 +80,7 @@ impl Mailboxes {
     }
 }
 
-impl<R: Runtime> Hub<R> {
+impl Hub {
     /// Sleeps for `pause`, and meanwhile starts a task for each query. The mailbox must be open.
     pub(crate) async fn serve_queries_for(self: &Rc<Self>, pause: Duration) {
         let mut sleep = pin!(self.runtime().sleep(pause));

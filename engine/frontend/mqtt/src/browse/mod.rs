@@ -21,7 +21,6 @@ use std::time::Duration;
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::{Reply, SessionQuery, TreeQuery};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::yield_now;
 use highwater_types::{BrokerId, SessionInfo};
 
@@ -72,7 +71,7 @@ enum Scanned {
     Unavailable,
 }
 
-impl<R: Runtime> MqttFrontend<R> {
+impl MqttFrontend {
     /// Handles `MqttCall::Sessions` and `MqttCall::Tree`.
     pub(crate) async fn handle_browse(&self, query: Query) -> Reply {
         let deadline = self.broker.runtime().mono() + WORK_TIMEOUT;

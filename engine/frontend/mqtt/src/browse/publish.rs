@@ -9,7 +9,6 @@ use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, Version, topic};
 use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply, RetainedQuery};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::Semaphore;
 use highwater_types::Offset;
 
@@ -67,7 +66,7 @@ impl SingleMessage {
     }
 }
 
-impl<R: Runtime> MqttFrontend<R> {
+impl MqttFrontend {
     /// Stores `message` once with acks=all, whatever its QoS, and returns the place of its record.
     /// Creates the topic that it maps to if that is missing.
     ///
@@ -75,7 +74,7 @@ impl<R: Runtime> MqttFrontend<R> {
     /// [`BrowseError`].
     pub async fn publish_single(
         &self,
-        router: &Router<R>,
+        router: &Router,
         who: &Identity,
         message: SingleMessage,
     ) -> Result<(PartitionKey, Offset), BrowseError> {
@@ -92,7 +91,6 @@ impl<R: Runtime> MqttFrontend<R> {
         throttle.record(quotas, len);
         let partition = Box::pin(self.admit_single(who, publish.topic)).await?;
         let encoder = RecordEncoder {
-            runtime,
             settings: &self.settings,
             client_id: BROWSER_CLIENT_ID,
         };

@@ -11,7 +11,6 @@ use highwater_protocol_mqtt::Version;
 use highwater_protocol_peer::{
     Call, ConnectedClient, MqttCall, Reply, SessionDescription, SessionPage, SessionQuery,
 };
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, SessionInfo};
 use serde::Serialize;
@@ -80,12 +79,12 @@ pub struct SubscriptionView {
     pub qos: u8,
 }
 
-impl<R: Runtime> MqttFrontend<R> {
+impl MqttFrontend {
     /// Returns at most `limit` sessions after the client id `after` whose client ids contain
     /// `filter`. A page that is not the last may be shorter, or empty.
     pub async fn sessions(
         &self,
-        router: &Router<R>,
+        router: &Router,
         (after, filter): (String, String),
         limit: u32,
     ) -> SessionList {
@@ -107,7 +106,7 @@ impl<R: Runtime> MqttFrontend<R> {
     /// [`BrowseError::NotFound`], or [`BrowseError::Unavailable`] if that cannot be known now.
     pub async fn session(
         &self,
-        router: &Router<R>,
+        router: &Router,
         client_id: String,
     ) -> Result<SessionView, BrowseError> {
         let query = SessionQuery {
@@ -136,7 +135,7 @@ impl<R: Runtime> MqttFrontend<R> {
         })
     }
 
-    async fn query_brokers(&self, router: &Router<R>, query: SessionQuery) -> Merged {
+    async fn query_brokers(&self, router: &Router, query: SessionQuery) -> Merged {
         let metadata = self.broker.metadata();
         let (brokers, is_partial) = session_brokers(&metadata.state(), metadata.broker());
         let call = |(broker, partitions): (&BrokerId, &Vec<u32>)| {
@@ -307,7 +306,7 @@ impl Merged {
         entry.or_default().1 = Some(session);
     }
 
-    async fn finish<R: Runtime>(mut self, router: &Router<R>, limit: usize) -> SessionList {
+    async fn finish(mut self, router: &Router, limit: usize) -> SessionList {
         let (mut list, uncounted) = self.first(limit);
         let counted = Box::pin(admin::with_backlogs(router, uncounted, COUNT_TIMEOUT));
         // A leader that does not respond would delay the count for longer.

@@ -6,7 +6,6 @@ use highwater_broker::access::{BROWSER_CLIENT_ID, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_protocol_peer::{Call, MqttCall, Reply, TreeLevel, TreeQuery};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::{SessionInfo, TopicId};
 
@@ -16,13 +15,13 @@ use crate::authorization::AclSnapshot;
 use crate::routes::Routes;
 use crate::store::format::decode_subscriptions;
 
-impl<R: Runtime> MqttFrontend<R> {
+impl MqttFrontend {
     /// Returns the first `limit` children of `path` after the level `after`; without `path`, of the
     /// root. Counts the retained messages that `who` may receive, and all subscriptions if
     /// `has_subscriptions`.
     pub async fn tree(
         &self,
-        router: &Router<R>,
+        router: &Router,
         (who, has_subscriptions): (&Identity, bool),
         (path, after): (Option<String>, Option<String>),
         limit: u32,

@@ -9,8 +9,7 @@ use std::time::Duration;
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_partition::PartitionKey;
 use highwater_record::FrameView;
-use highwater_runtime::Runtime;
-use highwater_types::{Offset, Position};
+use highwater_types::{Offset, Position, plant};
 
 /// Above this size, the oldest blocks are dropped.
 const CACHE_BYTES_MAX: usize = 64 << 20;
@@ -86,9 +85,9 @@ impl BlockCache {
 
     /// Reads the first of the committed records `wanted`. If the result has none, retry after a
     /// backoff.
-    pub(super) async fn read<R: Runtime>(
+    pub(super) async fn read(
         &self,
-        router: &Router<R>,
+        router: &Router,
         wanted: impl Iterator<Item = (PartitionKey, Offset)>,
     ) -> Frames {
         let (mut frames, mut missed_bytes) = (Frames::default(), 0);
@@ -171,15 +170,8 @@ impl BlockCache {
 
 /// Whether the log ends at `offset`, whose record was once committed. A read at that offset is just
 /// as empty on a replica that lags, but only the leader rejects a read after it.
-async fn is_lost<R: Runtime>(router: &Router<R>, partition: PartitionKey, offset: Offset) -> bool {
-    // Planted bug: the session waits until another record takes the offset.
-    if router
-        .broker()
-        .runtime()
-        .planted_bug("bug.awaits-lost-record")
-    {
-        return false;
-    }
+async fn is_lost(router: &Router, partition: PartitionKey, offset: Offset) -> bool {
+    plant!(AwaitsLostRecord => return false);
     let after = router.read(partition, offset.plus(1), 1, Duration::ZERO);
     matches!(after.await, Err(ReadFailure::OutOfRange { end, .. }) if end <= offset)
 }

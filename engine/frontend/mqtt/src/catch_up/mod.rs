@@ -13,9 +13,8 @@ use std::time::Duration;
 use highwater_broker::access::ReadFailure;
 use highwater_partition::PartitionKey;
 use highwater_record::FrameView;
-use highwater_runtime::Runtime;
-use highwater_runtime::task::yield_now;
-use highwater_types::Offset;
+use highwater_runtime::task::{Semaphore, yield_now};
+use highwater_types::{Offset, plant};
 
 use crate::Hub;
 use crate::dispatch::Reader;
@@ -26,7 +25,6 @@ use crate::topics::RETRY_BACKOFF;
 use crate::trie::SubscriptionTrie;
 use blocks::BlockCache;
 pub(crate) use blocks::Frames;
-use highwater_runtime::task::Semaphore;
 use index::{Found, TopicIndex};
 
 /// A session that lags by fewer offsets does not use the index.
@@ -94,8 +92,8 @@ impl CatchUp {
 }
 
 /// Reads the first of the committed records `wanted`. If the result has none, retry after a backoff.
-pub(crate) async fn read_offsets<R: Runtime>(
-    hub: &Hub<R>,
+pub(crate) async fn read_offsets(
+    hub: &Hub,
     wanted: impl Iterator<Item = (PartitionKey, Offset)>,
 ) -> Frames {
     let frames = hub.catch_up.blocks.read(&hub.router, wanted).await;
@@ -104,7 +102,7 @@ pub(crate) async fn read_offsets<R: Runtime>(
 }
 
 /// Reads once for a lagging `session`, in the partition in which it lags most. Its queue is empty.
-pub(crate) async fn read_once<R: Runtime>(hub: &Hub<R>, session: &Session) {
+pub(crate) async fn read_once(hub: &Hub, session: &Session) {
     let runtime = hub.runtime();
     runtime.mark("mqtt.catch-up");
     let Some((partition, from, tail)) = next_cursor(hub, session) else {
@@ -117,17 +115,9 @@ pub(crate) async fn read_once<R: Runtime>(hub: &Hub<R>, session: &Session) {
     {
         return;
     }
-    // Planted bug: the cursor is taken for the last delivered offset instead of the next one.
-    let skipped = runtime.planted_bug("bug.catch-up-skips-record").into();
-    match source::read(
-        &hub.router,
-        partition,
-        from.plus(skipped),
-        READ_BYTES,
-        Duration::ZERO,
-    )
-    .await
-    {
+    let next = from;
+    plant!(CatchUpSkipsRecord => let next = from.plus(1));
+    match source::read(&hub.router, partition, next, READ_BYTES, Duration::ZERO).await {
         Ok(records) if records.end() > from => advance(
             hub,
             session,
@@ -144,8 +134,8 @@ pub(crate) async fn read_once<R: Runtime>(hub: &Hub<R>, session: &Session) {
 
 /// Reads the records of `session` in `[from, tail)` through the index. Returns `false` if the
 /// caller must read the log instead.
-async fn read_indexed<R: Runtime>(
-    hub: &Hub<R>,
+async fn read_indexed(
+    hub: &Hub,
     session: &Session,
     (partition, from, tail): (PartitionKey, Offset, Offset),
 ) -> bool {
@@ -174,13 +164,8 @@ async fn read_indexed<R: Runtime>(
     if frames.log_start.is_some() || frames.len() == 0 && !offsets.is_empty() {
         return false;
     }
-    // Planted bug: the records that did not fit into this read are skipped.
-    let is_all = hub.runtime().planted_bug("bug.indexed-read-skips-rest");
-    let end = offsets
-        .get(frames.len())
-        .filter(|_| !is_all)
-        .copied()
-        .unwrap_or(end);
+
+    let end = offsets.get(frames.len()).copied().unwrap_or(end);
     advance(
         hub,
         session,
@@ -191,7 +176,7 @@ async fn read_indexed<R: Runtime>(
 }
 
 /// Adds the next part of the log, from about `offset` up to `tail` at most, to the index.
-async fn scan<R: Runtime>(hub: &Hub<R>, partition: PartitionKey, offset: Offset, tail: Offset) {
+async fn scan(hub: &Hub, partition: PartitionKey, offset: Offset, tail: Offset) {
     let (index, _permit) = (&hub.catch_up.index, hub.catch_up.scanner.acquire().await);
     if index.borrow().covers(partition, offset) {
         return;
@@ -221,8 +206,8 @@ async fn scan<R: Runtime>(hub: &Hub<R>, partition: PartitionKey, offset: Offset,
 }
 
 /// Queues `frames`, the session's records in `[from, end)`, and moves its cursor.
-fn advance<'a, R: Runtime>(
-    hub: &Hub<R>,
+fn advance<'a>(
+    hub: &Hub,
     session: &Session,
     (partition, from, end): (PartitionKey, Offset, Offset),
     frames: impl Iterator<Item = FrameView<'a>>,
@@ -253,11 +238,7 @@ fn advance<'a, R: Runtime>(
 }
 
 /// Moves the session's cursor past the deleted offsets `[from, start)`.
-fn skip_to<R: Runtime>(
-    hub: &Hub<R>,
-    session: &Session,
-    (partition, from, start): (PartitionKey, Offset, Offset),
-) {
+fn skip_to(hub: &Hub, session: &Session, (partition, from, start): (PartitionKey, Offset, Offset)) {
     if let Some(tail) = tail_if_unchanged(hub, session, partition, from) {
         session
             .deleted_offsets
@@ -273,8 +254,8 @@ fn skip_to<R: Runtime>(
 
 /// The tailer's position, unless the hub has released the session's queue or stopped the tailer
 /// during a read at `from`.
-fn tail_if_unchanged<R: Runtime>(
-    hub: &Hub<R>,
+fn tail_if_unchanged(
+    hub: &Hub,
     session: &Session,
     partition: PartitionKey,
     from: Offset,
@@ -296,10 +277,7 @@ fn set_cursor(session: &Session, partition: PartitionKey, next: Offset, tail: Of
 
 /// Drops the cursors that have no records to read. Returns the one that is furthest behind, with
 /// the tailer's position.
-fn next_cursor<R: Runtime>(
-    hub: &Hub<R>,
-    session: &Session,
-) -> Option<(PartitionKey, Offset, Offset)> {
+fn next_cursor(hub: &Hub, session: &Session) -> Option<(PartitionKey, Offset, Offset)> {
     let tail = |partition| hub.tailer.position(partition).unwrap_or(Offset::ZERO);
     let cursors = &mut session.queue.borrow_mut().cursors;
     cursors.retain(|partition, cursor| *cursor < tail(*partition));

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{Connect, Property, ReasonCode};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_types::{ConnectionEnd, SessionUser, SessionWill};
+use highwater_types::{ConnectionEnd, SessionUser, SessionWill, plant};
 
 use super::resume::Resumed;
 use crate::registry::{ClaimError, Registration};
@@ -31,8 +30,8 @@ const OTHER_USER: &str = "its client id belongs to another user; use another cli
     the session with `highwater session delete`";
 
 /// Closes the other connections with `client_id`, and waits until they have saved their sessions.
-pub(super) async fn take_over<R: Runtime>(
-    hub: &Hub<R>,
+pub(super) async fn take_over(
+    hub: &Hub,
     (client_id, user): (Arc<str>, &SessionUser),
     is_assigned: bool,
     peer: SocketAddr,
@@ -65,8 +64,8 @@ pub(super) async fn take_over<R: Runtime>(
             .await
             .ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
     }
-    // Planted bug: the other brokers are not told.
-    let is_local = is_assigned || runtime.planted_bug("bug.takeover-local-only");
+    let is_local = is_assigned;
+    plant!(TakeoverLocalOnly => let is_local = true);
     let claimed = match is_local {
         true => Ok(()),
         false => takeover::claim(&hub.router, &frontend.missed_claims, &registration).await,
@@ -83,8 +82,8 @@ pub(super) async fn take_over<R: Runtime>(
 
 /// Makes the connection the owner of its session, and stores its will. Returns the session if it is
 /// resumed.
-pub(super) async fn acquire<R: Runtime>(
-    hub: &Hub<R>,
+pub(super) async fn acquire(
+    hub: &Hub,
     (connect, identity): (&Connect<'_>, &Identity),
     handle: &mut SessionHandle,
     registration: &Registration,
@@ -97,8 +96,7 @@ pub(super) async fn acquire<R: Runtime>(
                 Property::WillDelayInterval(seconds) => Some(seconds),
                 _ => None,
             });
-        // Planted bug: the will delay is not stored.
-        let delay = delay.filter(|_| !hub.runtime().planted_bug("bug.will-delay-ignored"));
+        plant!(WillDelayIgnored => let delay = None);
         SessionWill {
             delay_s: delay.unwrap_or(0),
             message: encode_will(&will, identity),
@@ -128,11 +126,7 @@ pub(super) async fn acquire<R: Runtime>(
 
 /// Gives back the session of a rejected CONNECT. The client's next connection waits for that, or it
 /// would cause the will of this one to be published.
-pub(super) async fn release<R: Runtime>(
-    hub: Rc<Hub<R>>,
-    handle: SessionHandle,
-    mut registration: Registration,
-) {
+pub(super) async fn release(hub: Rc<Hub>, handle: SessionHandle, mut registration: Registration) {
     registration.stop.close();
     timeout(
         hub.runtime(),

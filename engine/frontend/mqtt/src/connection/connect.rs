@@ -11,9 +11,9 @@ use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
+use highwater_runtime::Writer;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Reader, Runtime, Writer};
-use highwater_types::SessionUser;
+use highwater_types::plant;
 
 use super::claim::{SESSION_TIMEOUT, acquire, release, take_over};
 use super::input::{Input, InputError};
@@ -51,10 +51,10 @@ pub(super) struct Accepted {
 
 /// Handles the first packet of a connection, which was accepted at `accepted_at`, and its login.
 /// Returns `None` if the connection must be closed.
-pub(super) async fn accept<R: Runtime>(
-    hub: &Rc<Hub<R>>,
-    input: &mut Input<impl Reader>,
-    writer: &mut impl Writer,
+pub(super) async fn accept(
+    hub: &Rc<Hub>,
+    input: &mut Input,
+    writer: &mut Writer,
     (client, accepted_at): (&highwater_broker::Accepted, Duration),
 ) -> Option<Box<Accepted>> {
     let runtime = hub.runtime();
@@ -116,7 +116,7 @@ pub(super) async fn accept<R: Runtime>(
 }
 
 /// How long a client may take for its WebSocket upgrade, its CONNECT and its login.
-pub(crate) fn connect_timeout<R: Runtime>(hub: &Hub<R>) -> Duration {
+pub(crate) fn connect_timeout(hub: &Hub) -> Duration {
     Duration::from_millis(hub.frontend.broker.settings().authentication_timeout_ms)
 }
 
@@ -129,9 +129,9 @@ pub(super) fn decode_connect(packet: &[u8]) -> Connect<'_> {
 }
 
 /// Reads until the input starts with a whole CONNECT, and returns its length.
-async fn read_connect<R: Runtime>(
-    hub: &Hub<R>,
-    input: &mut Input<impl Reader>,
+async fn read_connect(
+    hub: &Hub,
+    input: &mut Input,
     client: &highwater_broker::Accepted,
 ) -> Option<usize> {
     let (frontend, peer) = (&hub.frontend, client.peer);
@@ -174,8 +174,8 @@ async fn read_connect<R: Runtime>(
 }
 
 /// Checks `connect`, and takes over its client id and its session.
-async fn admit<R: Runtime>(
-    hub: &Rc<Hub<R>>,
+async fn admit(
+    hub: &Rc<Hub>,
     connect: &Connect<'_>,
     (
         LoggedIn {
@@ -185,10 +185,7 @@ async fn admit<R: Runtime>(
     ): (LoggedIn, SocketAddr),
 ) -> Result<Accepted, ReasonCode> {
     let (frontend, runtime, mut options) = (&hub.frontend, hub.runtime(), options_of(connect));
-    // Planted bug: a stored session never expires.
-    if options.expiry_s > 0 && runtime.planted_bug("bug.session-never-expires") {
-        options.expiry_s = u32::MAX;
-    }
+    plant!(SessionNeverExpires => if options.expiry_s > 0 { options.expiry_s = u32::MAX });
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
     let is_assigned = connect.client_id.is_empty();
@@ -227,11 +224,8 @@ async fn admit<R: Runtime>(
     if frontend.is_unavailable() || !hub.ensure_topics().await {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
-    // Planted bug: any user may take a client id.
-    let user = match runtime.planted_bug("bug.mqtt-session-owner-ignored") {
-        true => SessionUser::Broker,
-        false => session_user(&identity),
-    };
+    let user = session_user(&identity);
+    plant!(MqttSessionOwnerIgnored => let user = highwater_types::SessionUser::Broker);
     let registration = take_over(hub, (client_id, &user), is_assigned, peer).await?;
     let stores = options.expiry_s > 0 || connect.will.is_some();
     let (mut handle, mut resumed) = (None, None);
@@ -269,11 +263,7 @@ async fn admit<R: Runtime>(
 }
 
 /// Rejects what the broker cannot serve.
-fn check<R: Runtime>(
-    hub: &Hub<R>,
-    connect: &Connect<'_>,
-    peer: SocketAddr,
-) -> Result<(), ReasonCode> {
+fn check(hub: &Hub, connect: &Connect<'_>, peer: SocketAddr) -> Result<(), ReasonCode> {
     let (frontend, client_id) = (&hub.frontend, connect.client_id);
     let is_persistent = connect.version != Version::V5 && !connect.clean_start;
     let needs_id = is_persistent || connect.version == Version::V31;

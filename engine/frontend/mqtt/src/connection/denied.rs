@@ -1,15 +1,14 @@
 //! Checks each queued message against the ACLs, and removes those that are denied.
 
 use highwater_protocol_mqtt::QoS;
-use highwater_runtime::Runtime;
 
 use super::Connection;
 use crate::queue::{Delivery, DeliveryQueue, QueuedSet};
 use crate::references::Reference;
 
 /// Whether the client may get `delivery`, which is one of `queued`.
-pub(super) fn is_allowed<R: Runtime>(
-    connection: &Connection<R>,
+pub(super) fn is_allowed(
+    connection: &Connection,
     queued: &QueuedSet,
     delivery: &Delivery,
     reference: Option<&Reference>,
@@ -24,7 +23,7 @@ pub(super) fn is_allowed<R: Runtime>(
 
 /// Removes the first message of `queue`, which is denied. It counts as sent, unless another member
 /// of its shared subscription can get it.
-pub(super) fn skip<R: Runtime>(connection: &Connection<R>, queue: &mut DeliveryQueue) {
+pub(super) fn skip(connection: &Connection, queue: &mut DeliveryQueue) {
     let (queued, mut references) = queue.front().expect("the caller has checked");
     let reference = references.as_ref().and_then(|it| it.front()).copied();
     let membership = reference.and_then(|it| connection.session.membership(it.ticket?.member));

@@ -9,7 +9,6 @@ use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
 use super::stored::StoredSession;
@@ -59,8 +58,8 @@ impl Pending {
 ///
 /// # Errors
 /// [`Blocked`].
-pub(super) fn accept<R: Runtime>(
-    connection: &Connection<R>,
+pub(super) fn accept(
+    connection: &Connection,
     stored: &StoredSession,
     publish: &Publish<'_>,
 ) -> Result<Option<Receipt>, Blocked> {
@@ -90,11 +89,7 @@ pub(super) fn accept<R: Runtime>(
             hub.runtime().mark("mqtt.qos2-stored-before");
             return Ok(None);
         }
-        // Planted bug: a publish that may be stored counts as new.
-        Some(State::Numbered(partition, _))
-            if exists(partition)
-                && !hub.runtime().planted_bug("bug.qos2-unconfirmed-renumbered") =>
-        {
+        Some(State::Numbered(partition, _)) if exists(partition) => {
             hub.runtime().mark("mqtt.qos2-unconfirmed");
             partition
         }
@@ -123,11 +118,7 @@ pub(super) fn accept<R: Runtime>(
 
 /// Handles a publish that the ACLs deny. Returns `false` if an earlier connection has stored it, so
 /// that it still needs its PUBREC and PUBREL, and [`accept`] appends nothing.
-pub(super) fn deny<R: Runtime>(
-    connection: &Connection<R>,
-    stored: &StoredSession,
-    publish: &Publish<'_>,
-) -> bool {
+pub(super) fn deny(connection: &Connection, stored: &StoredSession, publish: &Publish<'_>) -> bool {
     let ledger = &mut *stored.ledger.borrow_mut();
     if ledger.find(publish.packet_id, checksum(publish)) == Some(State::Stored) {
         return false;
@@ -144,7 +135,7 @@ fn checksum(publish: &Publish<'_>) -> u32 {
 }
 
 /// Runs the rounds, one at a time, until one fails.
-pub(super) async fn run<R: Runtime>(connection: &Connection<R>, stored: &StoredSession) -> End {
+pub(super) async fn run(connection: &Connection, stored: &StoredSession) -> End {
     loop {
         until(|| stored.pending.borrow().next.is_some()).await;
         if let Err(end) = Box::pin(run_round(connection, stored)).await {
@@ -153,10 +144,7 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>, stored: &StoredS
     }
 }
 
-async fn run_round<R: Runtime>(
-    connection: &Connection<R>,
-    stored: &StoredSession,
-) -> Result<(), End> {
+async fn run_round(connection: &Connection, stored: &StoredSession) -> Result<(), End> {
     let round = stored
         .pending
         .borrow_mut()
@@ -186,8 +174,8 @@ async fn run_round<R: Runtime>(
 }
 
 /// Completes when all `messages` are committed.
-async fn store<R: Runtime>(
-    connection: &Connection<R>,
+async fn store(
+    connection: &Connection,
     stored: &StoredSession,
     mut messages: BTreeMap<PartitionKey, Vec<Message>>,
 ) -> Result<(), End> {
@@ -204,8 +192,7 @@ async fn store<R: Runtime>(
             .await?;
             numbered.extend(producer.map(|producer| (*partition, producer)));
         }
-        // Planted bug: the records are appended before their numbers are durable.
-        if !numbered.is_empty() && !runtime.planted_bug("bug.qos2-append-before-save") {
+        if !numbered.is_empty() {
             connection.save().await?;
             runtime.mark("mqtt.qos2-numbered");
         }
@@ -228,8 +215,8 @@ async fn store<R: Runtime>(
 
 /// Removes the `messages` that `partition` has, and numbers the others. Returns the producer fields
 /// of their batch, if there are any. `has_gap` says that the leader rejected the last numbers.
-async fn number<R: Runtime>(
-    connection: &Connection<R>,
+async fn number(
+    connection: &Connection,
     stored: &StoredSession,
     (partition, has_gap): (PartitionKey, bool),
     messages: &mut Vec<Message>,
@@ -270,14 +257,13 @@ async fn number<R: Runtime>(
 }
 
 /// Appends `messages` as one batch. Returns `false` if the leader expects another sequence number.
-async fn append<R: Runtime>(
-    connection: &Connection<R>,
+async fn append(
+    connection: &Connection,
     (partition, producer): (PartitionKey, Producer),
     messages: &[Message],
 ) -> Result<bool, End> {
     let (hub, client_id) = (&connection.hub, &connection.session.client_id);
     let encoder = RecordEncoder {
-        runtime: hub.runtime(),
         settings: &hub.frontend.settings,
         client_id,
     };
@@ -305,10 +291,7 @@ async fn append<R: Runtime>(
 }
 
 /// Waits before a retry, unless the topic of `partition` was deleted.
-async fn back_off<R: Runtime>(
-    connection: &Connection<R>,
-    partition: PartitionKey,
-) -> Result<(), End> {
+async fn back_off(connection: &Connection, partition: PartitionKey) -> Result<(), End> {
     let broker = &connection.hub.frontend.broker;
     if broker
         .metadata()

@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{
     Ack, Packet, PacketType, Property, Publish, QoS, Reason, ReasonCode, Sender, Version,
 };
 use highwater_runtime::task::yield_now;
-use highwater_runtime::{Reader, Runtime};
+use highwater_types::plant;
 
 use super::input::{Input, InputError};
 use super::packet_ids::Acknowledged;
@@ -48,10 +48,7 @@ enum Step {
 }
 
 /// Handles packets until the connection must end.
-pub(super) async fn run<R: Runtime>(
-    connection: &Connection<R>,
-    input: &mut Input<impl Reader>,
-) -> End {
+pub(super) async fn run(connection: &Connection, input: &mut Input) -> End {
     let Connection {
         hub,
         is_reading,
@@ -115,7 +112,7 @@ pub(super) async fn run<R: Runtime>(
     }
 }
 
-fn input_failed<R: Runtime>(connection: &Connection<R>, error: InputError) -> End {
+fn input_failed(connection: &Connection, error: InputError) -> End {
     match error {
         InputError::Closed => End::Lost,
         InputError::TooSlow => connection.reject(
@@ -131,10 +128,7 @@ fn input_failed<R: Runtime>(connection: &Connection<R>, error: InputError) -> En
 }
 
 /// Checks that clients may publish to the valid topic name `name`.
-pub(super) fn check_topic<R: Runtime>(
-    name: &str,
-    hub: &Hub<R>,
-) -> Result<(), (ReasonCode, &'static str)> {
+pub(super) fn check_topic(name: &str, hub: &Hub) -> Result<(), (ReasonCode, &'static str)> {
     check_name(name, &hub.frontend.settings, || hub.is_exposed(name))
 }
 
@@ -173,11 +167,7 @@ pub(crate) fn check_name(
 }
 
 impl Inbound {
-    fn handle<R: Runtime>(
-        &mut self,
-        connection: &Connection<R>,
-        packet: &[u8],
-    ) -> Result<Step, End> {
+    fn handle(&mut self, connection: &Connection, packet: &[u8]) -> Result<Step, End> {
         let packet = Packet::decode(packet, connection.options.version, Sender::Client);
         let packet = packet.map_err(|error| connection.reject(error.reason_code(), error))?;
         let response = match packet {
@@ -204,11 +194,7 @@ impl Inbound {
     }
 
     /// Stores a publish. Handling it again after [`Step::Blocked`] has no further effect.
-    fn publish<R: Runtime>(
-        &mut self,
-        connection: &Connection<R>,
-        publish: &Publish<'_>,
-    ) -> Result<Step, End> {
+    fn publish(&mut self, connection: &Connection, publish: &Publish<'_>) -> Result<Step, End> {
         let Connection { hub, options, .. } = connection;
         let (id, is_v5) = (publish.packet_id, options.version == Version::V5);
         let topic = resolve_alias(&mut self.aliases, publish, &hub.frontend.settings)
@@ -219,9 +205,8 @@ impl Inbound {
             QoS::AtLeastOnce => Response::PubAck(id, reason),
             QoS::ExactlyOnce => Response::PubRec(id, reason),
         };
-        // Planted bug: a repeated PUBLISH is stored again.
-        let deduplicates = !hub.runtime().planted_bug("bug.qos2-replay-stored");
-        if publish.qos == QoS::ExactlyOnce && deduplicates && self.unreleased.contains(&id) {
+        plant!(Qos2ReplayStored => self.unreleased.remove(&id));
+        if publish.qos == QoS::ExactlyOnce && self.unreleased.contains(&id) {
             hub.runtime().mark("mqtt.qos2-duplicate");
             responses.push(None, response(ReasonCode::SUCCESS));
             return Ok(Step::Done);
@@ -262,9 +247,8 @@ impl Inbound {
             return Ok(Step::Done);
         }
         // The two paths do not keep the order between them.
-        // Planted bug: a message does not wait for the earlier ones of the other path.
+        plant!(Qos2Overtaken => self.was_exactly_once = stored.is_some());
         if stored.is_some() != self.was_exactly_once
-            && !hub.runtime().planted_bug("bug.qos2-overtaken")
             && let Some(earlier) = responses.uncommitted()
         {
             return Ok(Step::Blocked(Blocked::Backpressure(earlier)));
@@ -276,11 +260,8 @@ impl Inbound {
                 .publish(&connection.session.client_id, &resolved)
                 .map(Some),
         };
+        plant!(PubackBeforeCommit => let accepted = accepted.map(|_| None));
         match accepted {
-            // Planted bug: the response does not wait for the commit.
-            Ok(_) if hub.runtime().planted_bug("bug.puback-before-commit") => {
-                responses.push(None, response(ReasonCode::SUCCESS));
-            }
             Ok(receipt) => responses.push(receipt, response(ReasonCode::SUCCESS)),
             Err(blocked) => return Ok(Step::Blocked(blocked)),
         }
@@ -291,7 +272,7 @@ impl Inbound {
     }
 
     /// Handles a PUBREL.
-    fn release<R: Runtime>(&mut self, connection: &Connection<R>, packet_id: u16) -> Step {
+    fn release(&mut self, connection: &Connection, packet_id: u16) -> Step {
         let mut was_in_use = false;
         if let Some(stored) = &connection.stored {
             if let Some(receipt) = stored.pending.borrow().receipt(packet_id) {
@@ -349,8 +330,8 @@ fn resolve_alias<'a>(
     }
 }
 
-fn acknowledge<R: Runtime>(
-    connection: &Connection<R>,
+fn acknowledge(
+    connection: &Connection,
     packet: PacketType,
     ack: &Ack<'_>,
 ) -> Result<Option<Response>, End> {
@@ -368,13 +349,7 @@ fn acknowledge<R: Runtime>(
             connection.settle(ticket);
             connection.save_later();
             // After the PUBREL the client would take a repeated PUBLISH for a new message.
-            // Planted bug: the PUBREL does not wait for the snapshot.
-            if is_received
-                && !connection
-                    .hub
-                    .runtime()
-                    .planted_bug("bug.pubrel-before-save")
-            {
+            if is_received {
                 connection.save_before_write();
             }
             Ok(release.map(|reason| Response::PubRel(id, reason)))
@@ -387,7 +362,7 @@ fn acknowledge<R: Runtime>(
 }
 
 /// Source: MQTT 5, 3.14.2.2.2 and 3.14.4.
-fn disconnect<R: Runtime>(connection: &Connection<R>, disconnect: &Reason<'_>) -> End {
+fn disconnect(connection: &Connection, disconnect: &Reason<'_>) -> End {
     for property in disconnect.properties {
         let Property::SessionExpiryInterval(expiry_s) = property else {
             continue;
@@ -396,13 +371,8 @@ fn disconnect<R: Runtime>(connection: &Connection<R>, disconnect: &Reason<'_>) -
             let why = "DISCONNECT sets a session expiry, but CONNECT had none";
             return connection.reject(ReasonCode::PROTOCOL_ERROR, why);
         }
-        // Planted bug: the session keeps the expiry of its CONNECT.
-        if let Some(handle) = &connection.handle
-            && !connection
-                .hub
-                .runtime()
-                .planted_bug("bug.disconnect-expiry-ignored")
-        {
+        plant!(DisconnectExpiryIgnored => continue);
+        if let Some(handle) = &connection.handle {
             handle.expiry_s.set(expiry_s);
         }
     }

@@ -4,8 +4,8 @@
 use bytes::{Buf, BytesMut};
 use highwater_broker::{Broker, Next, PartialRequest};
 use highwater_protocol_mqtt::{DecodeError, FixedHeader};
+use highwater_runtime::Reader;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Reader, Runtime};
 
 /// The buffer space for one read, unless a larger packet is arriving.
 const READ_BYTES: usize = 16 << 10;
@@ -14,8 +14,8 @@ const READ_BYTES: usize = 16 << 10;
 const LOGIN_READ_BYTES: usize = 1 << 10;
 
 /// The receiving half of a connection, with the bytes that were not handled yet.
-pub(super) struct Input<I> {
-    reader: I,
+pub(super) struct Input {
+    reader: Reader,
     bytes: BytesMut,
     /// Counts a packet that took more than one read, until it is consumed.
     partial: Option<Box<PartialRequest>>,
@@ -33,8 +33,8 @@ pub(super) enum InputError {
     Malformed(DecodeError),
 }
 
-impl<I: Reader> Input<I> {
-    pub(super) fn new(reader: I) -> Self {
+impl Input {
+    pub(super) fn new(reader: Reader) -> Self {
         Self {
             reader,
             bytes: BytesMut::new(),
@@ -72,7 +72,7 @@ impl<I: Reader> Input<I> {
     }
 
     /// Reads once. Call it only while no whole packet is buffered.
-    pub(super) async fn fill<R: Runtime>(&mut self, broker: &Broker<R>) -> Result<(), InputError> {
+    pub(super) async fn fill(&mut self, broker: &Broker) -> Result<(), InputError> {
         match self.bytes.is_empty() {
             true => self.read(READ_BYTES).await,
             false => Box::pin(self.read_rest(broker)).await,
@@ -106,7 +106,7 @@ impl<I: Reader> Input<I> {
     }
 
     /// Reads more of an incomplete packet, within the broker's limits on memory and time.
-    async fn read_rest<R: Runtime>(&mut self, broker: &Broker<R>) -> Result<(), InputError> {
+    async fn read_rest(&mut self, broker: &Broker) -> Result<(), InputError> {
         let (runtime, arrived) = (broker.runtime(), self.bytes.len());
         let header = FixedHeader::parse(&self.bytes).ok().flatten();
         let len = header.map_or(arrived + 1, |header| header.packet_len());
@@ -166,7 +166,7 @@ impl<I: Reader> Input<I> {
 /// Reads once into `bytes`, which are fewer than `bytes_max`, and grows them to that capacity at
 /// most. Returns `false` if the connection is closed.
 pub(crate) async fn read_within(
-    reader: &mut impl Reader,
+    reader: &mut Reader,
     bytes: &mut BytesMut,
     bytes_max: usize,
 ) -> bool {

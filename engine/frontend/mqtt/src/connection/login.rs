@@ -13,7 +13,7 @@ use highwater_broker::{Accepted, Login, Step};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
-use highwater_runtime::{Reader, Runtime, Writer};
+use highwater_runtime::Writer;
 use highwater_sasl::Mechanism;
 
 use super::connect::decode_connect;
@@ -37,10 +37,10 @@ pub(super) struct LoggedIn {
 ///
 /// # Errors
 /// The reason code for the CONNACK; `None` if the connection is lost.
-pub(super) async fn log_in<R: Runtime>(
-    hub: &Hub<R>,
-    (input, len): (&mut Input<impl Reader>, usize),
-    writer: &mut impl Writer,
+pub(super) async fn log_in(
+    hub: &Hub,
+    (input, len): (&mut Input, usize),
+    writer: &mut Writer,
     client: &Accepted,
 ) -> Result<LoggedIn, Option<ReasonCode>> {
     let Accepted { peer, listener, .. } = client;
@@ -95,10 +95,10 @@ pub(super) async fn log_in<R: Runtime>(
 }
 
 /// Runs the enhanced authentication that the CONNECT starts.
-async fn exchange<R: Runtime>(
-    hub: &Hub<R>,
-    (input, len): (&mut Input<impl Reader>, usize),
-    writer: &mut impl Writer,
+async fn exchange(
+    hub: &Hub,
+    (input, len): (&mut Input, usize),
+    writer: &mut Writer,
     (mechanism, peer): (Mechanism, SocketAddr),
 ) -> Result<LoggedIn, Option<ReasonCode>> {
     let (security, mut end) = (&hub.frontend.security, len);
@@ -150,8 +150,8 @@ const NOT_CONTINUED: &str = "its packet is not the next AUTH of the method in it
 
 /// Handles the valid AUTH `packet` of an established connection, whose re-authentication in
 /// progress is `login`. Other packets may come between its steps. Source: MQTT 5, 4.12.1.
-pub(super) async fn reauthenticate<R: Runtime>(
-    connection: &Connection<R>,
+pub(super) async fn reauthenticate(
+    connection: &Connection,
     login: &mut Option<Box<Login>>,
     packet: &[u8],
 ) -> Result<(), End> {
@@ -195,7 +195,7 @@ pub(super) async fn reauthenticate<R: Runtime>(
 }
 
 /// Logs and delays a failure that is not about the credentials.
-async fn fail<R: Runtime>(hub: &Hub<R>, peer: SocketAddr, why: &str) {
+async fn fail(hub: &Hub, peer: SocketAddr, why: &str) {
     let security = &hub.frontend.security;
     security.log_failure(Protocol::Mqtt, peer, format_args!("MQTT: {why}"));
     security.delay_failure().await;

@@ -36,9 +36,9 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{Reader, Runtime, Writer, debug};
+use highwater_runtime::{Reader, Writer, debug};
 use highwater_sasl::Mechanism;
-use highwater_types::ConnectionEnd;
+use highwater_types::{ConnectionEnd, plant};
 
 use crate::Hub;
 use crate::registry::Registration;
@@ -107,8 +107,8 @@ impl std::fmt::Display for End {
 }
 
 /// The state of an established connection.
-struct Connection<R: Runtime> {
-    hub: Rc<Hub<R>>,
+struct Connection {
+    hub: Rc<Hub>,
     session: Rc<Session>,
     peer: SocketAddr,
     options: ClientOptions,
@@ -135,10 +135,10 @@ struct Connection<R: Runtime> {
 }
 
 /// Serves one connection, which was accepted at `accepted_at`, until either side closes it.
-pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
-    hub: Rc<Hub<R>>,
-    reader: I,
-    mut writer: O,
+pub(crate) async fn serve(
+    hub: Rc<Hub>,
+    reader: Reader,
+    mut writer: Writer,
     (client, accepted_at): (highwater_broker::Accepted, Duration),
 ) {
     let mut input = Input::new(reader);
@@ -163,10 +163,10 @@ pub(crate) async fn serve<R: Runtime, I: Reader, O: Writer>(
     .await;
 }
 
-impl<R: Runtime> Connection<R> {
+impl Connection {
     /// Creates the connection that runs in the task of `waker`, and resumes its session.
     fn new(
-        hub: &Rc<Hub<R>>,
+        hub: &Rc<Hub>,
         accepted: connect::Accepted,
         peer: SocketAddr,
         waker: Waker,
@@ -220,12 +220,7 @@ impl<R: Runtime> Connection<R> {
         (connection, registration)
     }
 
-    async fn run(
-        &self,
-        input: &mut Input<impl Reader>,
-        writer: &mut impl Writer,
-        mut registration: Registration,
-    ) {
+    async fn run(&self, input: &mut Input, writer: &mut Writer, mut registration: Registration) {
         let mut outbound = pin!(outbound::run(self, writer));
         let mut stored = self
             .stored
@@ -306,9 +301,8 @@ impl<R: Runtime> Connection<R> {
             if !is_done {
                 published.await;
             }
-            // Planted bug: DISCONNECT does not discard the will.
-            let has_will = end != End::Disconnected
-                || self.hub.runtime().planted_bug("bug.will-after-disconnect");
+            let has_will = end != End::Disconnected;
+            plant!(WillAfterDisconnect => let has_will = true);
             self.release(if has_will {
                 ConnectionEnd::WithWill
             } else {
@@ -354,12 +348,8 @@ impl<R: Runtime> Connection<R> {
     /// 3.1.2.10.
     async fn keep_alive(&self) -> End {
         let runtime = self.hub.runtime();
-        // Planted bug: the client gets no more than its keep alive.
-        let ms_per_s = match runtime.planted_bug("bug.keep-alive-early") {
-            true => 1_000,
-            false => 1_500,
-        };
-        let limit = Duration::from_millis(u64::from(self.options.keep_alive_s) * ms_per_s);
+        let limit = Duration::from_millis(u64::from(self.options.keep_alive_s) * 1_500);
+        plant!(KeepAliveEarly => let limit = limit * 2 / 3);
         if limit.is_zero() {
             return std::future::pending().await;
         }
@@ -394,7 +384,7 @@ impl<R: Runtime> Connection<R> {
     }
 }
 
-impl<R: Runtime> Drop for Connection<R> {
+impl Drop for Connection {
     /// The task may be dropped with its core.
     fn drop(&mut self) {
         self.hub.remove_session(&self.session);

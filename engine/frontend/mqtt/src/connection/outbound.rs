@@ -8,8 +8,9 @@ use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{
     Ack, Packet, Properties, Property, Publish, QoS, Reason, ReasonCode, Version,
 };
+use highwater_runtime::Writer;
 use highwater_runtime::task::yield_now;
-use highwater_runtime::{Runtime, Writer};
+use highwater_types::plant;
 
 use super::throttle::DeliveryThrottle;
 use super::{Connection, End, denied, refill};
@@ -52,7 +53,7 @@ impl Output {
 struct TopicAliases(BTreeMap<Box<str>, u16>);
 
 /// Writes until the connection has ended and its last packet is sent.
-pub(super) async fn run<R: Runtime>(connection: &Connection<R>, writer: &mut impl Writer) {
+pub(super) async fn run(connection: &Connection, writer: &mut Writer) {
     let Connection {
         session,
         is_writing,
@@ -97,8 +98,8 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>, writer: &mut imp
 }
 
 /// Collects what can be sent now, and whether it is the connection's last write.
-fn poll_output<R: Runtime>(
-    connection: &Connection<R>,
+fn poll_output(
+    connection: &Connection,
     context: &mut Context<'_>,
     aliases: &mut TopicAliases,
     throttle: &mut DeliveryThrottle,
@@ -139,14 +140,9 @@ fn poll_output<R: Runtime>(
 }
 
 /// Adds the PUBRELs that an earlier connection owes (MQTT 5, 4.4).
-fn encode_releases<R: Runtime>(connection: &Connection<R>, output: &mut Output) {
-    // Planted bug: a resumed session sends no PUBREL without a new PUBREC.
-    if output.payload.is_none()
-        && !connection
-            .hub
-            .runtime()
-            .planted_bug("bug.pubrel-not-resent")
-    {
+fn encode_releases(connection: &Connection, output: &mut Output) {
+    plant!(PubrelNotResent => return);
+    if output.payload.is_none() {
         connection.in_flight.borrow_mut().take_releases(|id| {
             connection.hub.runtime().mark("mqtt.pubrel-resent");
             Packet::PubRel(Ack::new(id, ReasonCode::SUCCESS))
@@ -157,8 +153,8 @@ fn encode_releases<R: Runtime>(connection: &Connection<R>, output: &mut Output) 
 
 /// Moves messages from the session's queue to `output`, as far as the send quota allows and until
 /// `output` has `len_max` bytes.
-fn encode_messages<R: Runtime>(
-    connection: &Connection<R>,
+fn encode_messages(
+    connection: &Connection,
     aliases: &mut TopicAliases,
     len_max: usize,
     output: &mut Output,
@@ -169,13 +165,9 @@ fn encode_messages<R: Runtime>(
         let is_sendable = |next: &Delivery, reference: Option<&Reference>| {
             let in_flight = connection.in_flight.borrow();
             match reference.is_some_and(Reference::is_resend) {
-                // Planted bug: resends do not count against the new connection's receive maximum.
                 true => {
+                    plant!(ResendsIgnoreQuota => return true);
                     in_flight.has_room_to_resend()
-                        || connection
-                            .hub
-                            .runtime()
-                            .planted_bug("bug.resends-ignore-quota")
                 }
                 false => next.qos == QoS::AtMostOnce || in_flight.has_room(),
             }
@@ -218,8 +210,8 @@ fn encode_messages<R: Runtime>(
 /// Removes the first delivery of `queued` and encodes it. Returns `None` if it has expired, is too
 /// large, or is a resend that the client has acknowledged meanwhile.
 #[inline]
-fn encode_next<R: Runtime>(
-    connection: &Connection<R>,
+fn encode_next(
+    connection: &Connection,
     (queued, reference): (&mut QueuedSet, Option<&Reference>),
     (aliases, extra): (&mut TopicAliases, &mut BytesMut),
     output: &mut Output,
@@ -250,8 +242,8 @@ fn encode_next<R: Runtime>(
     }
     if let Some(expiry_ms) = entry.expiry_ms {
         // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
-        // Planted bug: so is any other.
-        let is_sent_anyway = publish.dup || hub.runtime().planted_bug("bug.expired-message-sent");
+        let is_sent_anyway = publish.dup;
+        plant!(ExpiredMessageSent => let is_sent_anyway = true);
         let Some(seconds) =
             remaining_seconds(expiry_ms, hub.runtime().wall_ms()).or(is_sent_anyway.then_some(0))
         else {
@@ -277,8 +269,8 @@ fn encode_next<R: Runtime>(
             .resend(packet_id)
             .then_some(())?;
         hub.runtime().mark("mqtt.resent");
-        // Planted bug: a resend looks like a new message.
-        publish.dup = !hub.runtime().planted_bug("bug.resend-without-dup");
+        publish.dup = true;
+        plant!(ResendWithoutDup => publish.dup = false);
     } else if delivery.qos != QoS::AtMostOnce || reference.is_some() {
         let (partition, ticket) =
             reference.map_or((*partition, None), |it| (it.partition, it.ticket));
@@ -311,7 +303,7 @@ fn encode_next<R: Runtime>(
     Some(())
 }
 
-impl<R: Runtime> Connection<R> {
+impl Connection {
     /// Records that `message` is sent for the first time, and returns its packet id.
     #[inline]
     fn start_delivery(&self, message: Reference) -> u16 {
@@ -326,10 +318,9 @@ impl<R: Runtime> Connection<R> {
         }
         self.save_later();
         // Otherwise the client could get the message again with another packet id after a crash.
-        // Planted bug: the PUBLISH does not wait for the snapshot.
-        if message.qos == QoS::ExactlyOnce
-            && !self.hub.runtime().planted_bug("bug.qos2-sent-before-save")
-        {
+        let needs_save = message.qos == QoS::ExactlyOnce;
+        plant!(Qos2SentBeforeSave => let needs_save = false);
+        if needs_save {
             self.save_before_write();
         }
         if has_ack {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, topic};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::yield_now;
 
 use super::{Connection, End, subscribe, until};
@@ -21,7 +20,7 @@ const RETAINED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reads whenever the client can take more messages and the session's queue has none to send.
 /// Also ends the shared subscriptions that the ACLs no longer allow.
-pub(super) async fn run<R: Runtime>(connection: &Connection<R>) -> End {
+pub(super) async fn run(connection: &Connection) -> End {
     loop {
         connection.awaits_refill.set(true);
         until(|| needs_refill(connection) || connection.session.has_revoked_member.get()).await;
@@ -33,13 +32,13 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>) -> End {
     }
 }
 
-pub(super) fn needs_refill<R: Runtime>(connection: &Connection<R>) -> bool {
+pub(super) fn needs_refill(connection: &Connection) -> bool {
     let queue = connection.session.queue.borrow();
     !connection.is_writing.get()
         && (queue.needs_load() || queue.needs_read() && connection.in_flight.borrow().has_room())
 }
 
-async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> {
+async fn refill_once(connection: &Connection) -> Result<(), End> {
     let Connection { hub, session, .. } = connection;
     if session.has_revoked_member.take() {
         subscribe::leave_revoked(connection).await?;
@@ -91,7 +90,7 @@ async fn refill_once<R: Runtime>(connection: &Connection<R>) -> Result<(), End> 
 }
 
 /// Reads the messages of the session's first references.
-async fn load_references<R: Runtime>(connection: &Connection<R>) {
+async fn load_references(connection: &Connection) {
     let Connection { hub, session, .. } = connection;
     let references = session.queue.borrow_mut().references().to_load();
     let frames =
@@ -112,10 +111,7 @@ async fn load_references<R: Runtime>(connection: &Connection<R>) {
         let (_, mapper) =
             mapper.get_or_insert_with(|| (partition, RecordMapper::new(broker, partition)));
         let mut found = mapper.messages(frame.into_iter()).next();
-        if found.is_some_and(|(_, message)| reference.is_replaced_by(&message))
-            // Planted bug: whatever is at the offset is sent as a duplicate.
-            && !hub.runtime().planted_bug("bug.resends-replaced-record")
-        {
+        if found.is_some_and(|(_, message)| reference.is_replaced_by(&message)) {
             hub.runtime().mark("mqtt.reference-replaced");
             found = None;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::access::ReadFailure;
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::Runtime;
+use highwater_types::plant;
 
 use super::Connection;
 use super::stored::StoredSession;
@@ -31,8 +31,8 @@ impl Resumed {
     ///
     /// # Errors
     /// The reason code for the CONNACK, and the explanation for the log.
-    pub(super) async fn load<R: Runtime>(
-        hub: &Hub<R>,
+    pub(super) async fn load(
+        hub: &Hub,
         (subscriptions, progress): (Bytes, Bytes),
     ) -> Result<Self, (ReasonCode, &'static str)> {
         let decoded = decode_subscriptions(&subscriptions)
@@ -90,22 +90,22 @@ fn filters_of(subscriptions: &[StoredSubscription]) -> Vec<&str> {
     subscriptions.iter().map(|it| &*it.filter).collect()
 }
 
-impl<R: Runtime> Connection<R> {
+impl Connection {
     /// Continues `resumed`, before the connection handles any packet.
     pub(super) fn resume(&self, stored: &StoredSession, resumed: Resumed) {
         let Resumed {
             subscriptions,
-            mut progress,
+            progress,
             ends,
         } = resumed;
         let (session, runtime) = (&self.session, self.hub.runtime());
         runtime.mark("mqtt.session-resumed");
         self.restore_subscriptions(subscriptions, &progress, ends);
         let (mut queue, mut in_flight) = (session.queue.borrow_mut(), self.in_flight.borrow_mut());
-        // Planted bug: the unacknowledged messages are sent again in reverse order.
-        if runtime.planted_bug("bug.resend-out-of-order") {
-            progress.in_flight.reverse();
-        }
+        plant!(ResendOutOfOrder => let progress = Progress {
+            in_flight: progress.in_flight.into_iter().rev().collect(),
+            ..progress
+        });
         in_flight.last_id = progress.last_packet_id;
         for (message, is_received) in progress.in_flight {
             in_flight.restore(message, is_received);
@@ -131,10 +131,7 @@ impl<R: Runtime> Connection<R> {
         }
         session.deleted_offsets.set(progress.deleted_offsets);
         stored.positions.replace(progress.positions);
-        // Planted bug: the client's unreleased packet ids are forgotten.
-        if !runtime.planted_bug("bug.unreleased-ids-forgotten") {
-            stored.ledger.replace(progress.ledger);
-        }
+        stored.ledger.replace(progress.ledger);
     }
 
     fn restore_subscriptions(
@@ -182,12 +179,8 @@ impl<R: Runtime> Connection<R> {
                             *cursor = start.min(*cursor);
                         }
                     }
-                    // Planted bug: QoS 0 messages are kept for an offline session.
-                    let qos0_starts = match hub.runtime().planted_bug("bug.offline-qos0-delivered")
-                    {
-                        true => starts.clone(),
-                        false => starts.raised(&tails),
-                    };
+                    let qos0_starts = starts.raised(&tails);
+                    plant!(OfflineQos0Delivered => let qos0_starts = starts.clone());
                     [own, Rc::new(starts), Rc::new(qos0_starts)]
                 })
                 .clone();

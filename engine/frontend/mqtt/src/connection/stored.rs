@@ -9,9 +9,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_types::ConnectionEnd;
+use highwater_types::{ConnectionEnd, plant};
 
 use super::exactly_once::{self, Pending};
 use super::{Connection, End, until};
@@ -70,7 +69,7 @@ impl StoredSession {
     }
 }
 
-impl<R: Runtime> Connection<R> {
+impl Connection {
     /// Records a change that a later snapshot may save.
     #[inline]
     pub(super) fn save_later(&self) {
@@ -91,11 +90,7 @@ impl<R: Runtime> Connection<R> {
     pub(super) fn subscriptions_changed(&self) {
         if let Some(stored) = &self.stored {
             stored.subscriptions_version.update(|version| version + 1);
-            // Planted bug: SUBACK does not wait for the snapshot.
-            match self.hub.runtime().planted_bug("bug.suback-before-save") {
-                true => self.save_later(),
-                false => self.save_before_write(),
-            }
+            self.save_before_write();
         }
     }
 
@@ -151,9 +146,7 @@ impl<R: Runtime> Connection<R> {
         let (hub, queue) = (&self.hub, self.session.queue.borrow());
         let positions = &mut *stored.positions.borrow_mut();
         if !self.session.subscriptions.borrow().is_empty() {
-            // Planted bug: queued messages count as sent.
-            let is_at_tail = hub.runtime().planted_bug("bug.position-skips-queued");
-            let first_unsent = |partition| queue.first_unsent(partition).filter(|_| !is_at_tail);
+            let first_unsent = |partition| queue.first_unsent(partition);
             let tails = hub.tailer.positions().into_iter();
             positions.raise(
                 tails.map(|(partition, tail)| (partition, first_unsent(partition).unwrap_or(tail))),
@@ -241,8 +234,7 @@ impl<R: Runtime> Connection<R> {
             .as_ref()
             .map_or(Some(Snapshot::default()), |it| self.snapshot(it, 0));
         let is_complete = snapshot.is_some();
-        // Planted bug: the progress since the last periodic snapshot is not saved.
-        let snapshot = snapshot.filter(|_| !runtime.planted_bug("bug.last-snapshot-skipped"));
+        plant!(LastSnapshotSkipped => let snapshot = None);
         let request = handle.request(snapshot.unwrap_or_default(), Some(end));
         // There is no timeout: without this request the session would stay connected.
         let saved = handle.save(&hub.router, &request).await;
@@ -276,7 +268,7 @@ impl<R: Runtime> Connection<R> {
 }
 
 /// Saves the session periodically and appends its QoS 2 publishes, until one of them fails.
-pub(super) async fn run<R: Runtime>(connection: &Connection<R>, stored: &StoredSession) -> End {
+pub(super) async fn run(connection: &Connection, stored: &StoredSession) -> End {
     let save_periodically = async {
         loop {
             until(|| stored.is_dirty.get()).await;

@@ -9,7 +9,6 @@ use highwater_protocol_mqtt::{
     Version, topic,
 };
 use highwater_protocol_peer::ShareMember;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 
 use super::responses::Response;
@@ -63,7 +62,7 @@ impl Quota {
 
 /// The current limit on the [`filter_cost`] of one session's subscriptions. Its pending scans for
 /// retained messages may cost twice that, because subscribing again starts another scan.
-pub(super) fn cost_max<R: Runtime>(hub: &Hub<R>) -> usize {
+pub(super) fn cost_max(hub: &Hub) -> usize {
     let hub_cost_max = hub.frontend.settings.filter_levels_max;
     match hub.trie.borrow().cost() < hub_cost_max {
         true => hub_cost_max / 8,
@@ -71,7 +70,7 @@ pub(super) fn cost_max<R: Runtime>(hub: &Hub<R>) -> usize {
     }
 }
 
-impl<R: Runtime> Connection<R> {
+impl Connection {
     /// Counts a new subscription. Returns `false`, and does not count it, if it exceeds a limit.
     fn reserve(&self, filter: &str) -> bool {
         let quota = &mut *self.quota.borrow_mut();
@@ -142,10 +141,7 @@ impl<R: Runtime> Connection<R> {
 }
 
 /// Handles the valid SUBSCRIBE `packet`.
-pub(super) async fn subscribe<R: Runtime>(
-    connection: &Connection<R>,
-    packet: &[u8],
-) -> Result<(), End> {
+pub(super) async fn subscribe(connection: &Connection, packet: &[u8]) -> Result<(), End> {
     let Connection { hub, options, .. } = connection;
     let Ok(Packet::Subscribe(request)) = Packet::decode(packet, options.version, Sender::Client)
     else {
@@ -207,8 +203,8 @@ pub(super) async fn subscribe<R: Runtime>(
 }
 
 /// Adds or replaces one shared subscription, and returns its reason code.
-async fn join<R: Runtime>(
-    connection: &Connection<R>,
+async fn join(
+    connection: &Connection,
     filter: &str,
     options: (SubscriptionOptions, Option<u32>),
     ends: &StartOffsets,
@@ -243,8 +239,8 @@ async fn join<R: Runtime>(
 }
 
 /// Adds or replaces one valid subscription that is not shared, and returns its reason code.
-fn add<R: Runtime>(
-    connection: &Connection<R>,
+fn add(
+    connection: &Connection,
     (filter, mut options, id): (&str, SubscriptionOptions, Option<u32>),
     starts: &Rc<StartOffsets>,
 ) -> ReasonCode {
@@ -300,10 +296,7 @@ fn add<R: Runtime>(
 
 /// Handles the valid UNSUBSCRIBE `packet`. Queued messages are still sent (3.10.4), except those of
 /// a shared subscription, which go to its other members.
-pub(super) async fn unsubscribe<R: Runtime>(
-    connection: &Connection<R>,
-    packet: &[u8],
-) -> Result<(), End> {
+pub(super) async fn unsubscribe(connection: &Connection, packet: &[u8]) -> Result<(), End> {
     let Connection {
         hub,
         session,
@@ -343,7 +336,7 @@ pub(super) async fn unsubscribe<R: Runtime>(
 }
 
 /// Ends the shared subscriptions that the ACLs no longer allow. MQTT cannot tell the client.
-pub(super) async fn leave_revoked<R: Runtime>(connection: &Connection<R>) -> Result<(), End> {
+pub(super) async fn leave_revoked(connection: &Connection) -> Result<(), End> {
     let memberships = connection.session.memberships.borrow().clone();
     for membership in memberships.iter().filter(|it| it.is_revoked.get()) {
         leave(connection, membership).await?;
@@ -354,7 +347,7 @@ pub(super) async fn leave_revoked<R: Runtime>(connection: &Connection<R>) -> Res
     Ok(())
 }
 
-async fn leave<R: Runtime>(connection: &Connection<R>, membership: &Membership) -> Result<(), End> {
+async fn leave(connection: &Connection, membership: &Membership) -> Result<(), End> {
     let Connection { hub, session, .. } = connection;
     membership.stop();
     session
@@ -372,8 +365,8 @@ async fn leave<R: Runtime>(connection: &Connection<R>, membership: &Membership) 
 }
 
 /// Before MQTT 5 an invalid filter is a protocol violation (MQTT 3.1.1, 4.8).
-fn check_filters<'a, R: Runtime>(
-    connection: &Connection<R>,
+fn check_filters<'a>(
+    connection: &Connection,
     mut filters: impl Iterator<Item = &'a str> + Clone,
 ) -> Result<(), End> {
     if filters.clone().nth(PACKET_FILTERS_MAX).is_some() {
@@ -387,8 +380,8 @@ fn check_filters<'a, R: Runtime>(
     Ok(())
 }
 
-fn encode<'a, R: Runtime>(
-    connection: &Connection<R>,
+fn encode<'a>(
+    connection: &Connection,
     kind: fn(SubAck<'a>) -> Packet<'a>,
     packet_id: u16,
     reasons: &'a [u8],

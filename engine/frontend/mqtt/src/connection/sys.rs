@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, QoS, topic};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
 
@@ -42,7 +41,7 @@ impl SysRequests {
 }
 
 /// Never completes. Poll it after the inbound loop and before the outbound loop.
-pub(super) async fn run<R: Runtime>(connection: &Connection<R>) {
+pub(super) async fn run(connection: &Connection) {
     let mut is_resumed = true;
     loop {
         if has_subscription(connection) {
@@ -53,14 +52,14 @@ pub(super) async fn run<R: Runtime>(connection: &Connection<R>) {
     }
 }
 
-fn has_subscription<R: Runtime>(connection: &Connection<R>) -> bool {
+fn has_subscription(connection: &Connection) -> bool {
     let subscriptions = connection.session.subscriptions.borrow();
     subscriptions.range::<str, _>(FILTERS).next().is_some()
 }
 
 /// Sends values for as long as the connection has a subscription. A client that does not read gets
 /// only the newest ones.
-async fn serve<R: Runtime>(connection: &Connection<R>, mut is_due: bool) {
+async fn serve(connection: &Connection, mut is_due: bool) {
     let Connection { hub, responses, .. } = connection;
     let (runtime, mut sent) = (hub.runtime(), SysValues::default());
     let interval = || Duration::from_millis(hub.frontend.broker.settings().mqtt_sys_interval_ms);
@@ -93,8 +92,8 @@ async fn serve<R: Runtime>(connection: &Connection<R>, mut is_due: bool) {
 
 /// Appends one PUBLISH for all subscriptions that match `name`. Returns `None` if there is none, if
 /// the ACLs deny the name, or if the packet is too large for the client.
-fn encode<R: Runtime>(
-    connection: &Connection<R>,
+fn encode(
+    connection: &Connection,
     (name, payload, is_retained): (&str, &str, bool),
     out: &mut BytesMut,
 ) -> Option<()> {

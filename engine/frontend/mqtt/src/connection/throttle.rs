@@ -8,7 +8,6 @@ use std::time::Duration;
 use highwater_broker::{QuotaClient, Throttle};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::PacketType;
-use highwater_runtime::Runtime;
 
 use super::Connection;
 use super::responses::Response;
@@ -24,11 +23,7 @@ pub(super) struct PublishThrottle {
 impl PublishThrottle {
     /// Whether `packet` must not be handled before [`PublishThrottle::wait`] has completed.
     #[inline]
-    pub(super) fn must_wait<R: Runtime>(
-        &mut self,
-        connection: &Connection<R>,
-        packet: &[u8],
-    ) -> bool {
+    pub(super) fn must_wait(&mut self, connection: &Connection, packet: &[u8]) -> bool {
         is_of_type(packet, PacketType::Publish)
             && bind(&mut self.throttle, connection, QuotaKey::ProducerByteRate)
             && self.throttle.allowance(&connection.hub.frontend.quotas) == 0
@@ -38,7 +33,7 @@ impl PublishThrottle {
     ///
     /// The client's PINGREQ may be queued behind more publishes than the quota allows in one keep
     /// alive interval, so a PINGRESP is sent without it.
-    pub(super) async fn wait<R: Runtime>(&mut self, connection: &Connection<R>) {
+    pub(super) async fn wait(&mut self, connection: &Connection) {
         let (runtime, quotas) = (connection.hub.runtime(), &connection.hub.frontend.quotas);
         let ping_interval_ms = u32::from(connection.options.keep_alive_s) * 500;
         loop {
@@ -60,7 +55,7 @@ impl PublishThrottle {
 
     /// Records that `packet` has been handled.
     #[inline]
-    pub(super) fn record<R: Runtime>(&mut self, connection: &Connection<R>, packet: &[u8]) {
+    pub(super) fn record(&mut self, connection: &Connection, packet: &[u8]) {
         if is_of_type(packet, PacketType::Publish) {
             let quotas = &connection.hub.frontend.quotas;
             self.throttle.record(quotas, packet.len());
@@ -82,9 +77,9 @@ impl DeliveryThrottle {
     /// How many bytes of messages may be sent now; one message may exceed it. If it is 0, the task
     /// is woken when that may have changed.
     #[inline]
-    pub(super) fn poll_allowance<R: Runtime>(
+    pub(super) fn poll_allowance(
         &mut self,
-        connection: &Connection<R>,
+        connection: &Connection,
         context: &mut Context<'_>,
     ) -> usize {
         let quotas = &connection.hub.frontend.quotas;
@@ -104,13 +99,13 @@ impl DeliveryThrottle {
 
     /// Records that `bytes` of messages are being sent.
     #[inline]
-    pub(super) fn record<R: Runtime>(&mut self, connection: &Connection<R>, bytes: usize) {
+    pub(super) fn record(&mut self, connection: &Connection, bytes: usize) {
         self.throttle.record(&connection.hub.frontend.quotas, bytes);
     }
 }
 
 #[inline]
-fn bind<R: Runtime>(throttle: &mut Throttle, connection: &Connection<R>, key: QuotaKey) -> bool {
+fn bind(throttle: &mut Throttle, connection: &Connection, key: QuotaKey) -> bool {
     let client = QuotaClient {
         user: connection.session.identity.user(),
         client_id: &connection.session.client_id,

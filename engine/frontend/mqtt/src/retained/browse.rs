@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::TreeQuery;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, TopicId};
 
@@ -63,7 +62,7 @@ impl Walk<'_, '_> {
     }
 }
 
-impl<R: Runtime> RetainedStore<R> {
+impl RetainedStore {
     /// Adds the messages that have not expired and for which `may_receive` holds to `level`.
     /// Returns `None` if some are missing, because `deadline` has passed or this broker does not
     /// have the index.

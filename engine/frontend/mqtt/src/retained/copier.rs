@@ -15,8 +15,8 @@ use highwater_partition::{Ack, CleaningPause, Partition, PartitionKey};
 use highwater_protocol_peer::{Reply, RetainedQuery};
 use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
-use highwater_runtime::{Disk, Runtime, warn};
-use highwater_types::{LeaderEpoch, Offset, TopicId};
+use highwater_runtime::{Runtime, warn};
+use highwater_types::{LeaderEpoch, Offset, TopicId, plant};
 
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
@@ -50,9 +50,9 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const BLOCKED_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The leader of `__mqtt_retained` in one epoch.
-pub(super) struct RetainedCopier<R: Runtime> {
-    broker: Arc<Broker<R>>,
-    replica: Arc<Partition<R>>,
+pub(super) struct RetainedCopier {
+    broker: Arc<Broker>,
+    replica: Arc<Partition>,
     epoch: LeaderEpoch,
     state: Mutex<State>,
     pub(super) skips: SkipRequests,
@@ -74,9 +74,9 @@ struct State {
     waiters: Vec<oneshot::Sender<()>>,
 }
 
-impl<R: Runtime> RetainedCopier<R> {
+impl RetainedCopier {
     /// Returns `None` unless this broker leads `__mqtt_retained`.
-    pub(super) fn new(broker: &Arc<Broker<R>>) -> Option<Arc<Self>> {
+    pub(super) fn new(broker: &Arc<Broker>) -> Option<Arc<Self>> {
         let replica = Arc::clone(
             broker
                 .catalog()
@@ -105,8 +105,8 @@ impl<R: Runtime> RetainedCopier<R> {
     /// Starts a task for each source partition that has none.
     pub(super) fn follow_sources(
         self: &Arc<Self>,
-        frontend: &Arc<MqttFrontend<R>>,
-        router: &Rc<Router<R>>,
+        frontend: &Arc<MqttFrontend>,
+        router: &Rc<Router>,
     ) {
         for (source, _) in super::sources(&self.broker) {
             lock(&self.state).copied.entry(source).or_insert_with(|| {
@@ -123,7 +123,7 @@ impl<R: Runtime> RetainedCopier<R> {
         state.is_loaded.then(|| state.index.len() as u64)
     }
 
-    pub(super) fn runtime(&self) -> &R {
+    pub(super) fn runtime(&self) -> &Runtime {
         self.broker.runtime()
     }
 
@@ -148,8 +148,8 @@ impl<R: Runtime> RetainedCopier<R> {
     /// Copies the retained records of `source` until the leader epoch ends or `source` is deleted.
     async fn copy(
         self: Arc<Self>,
-        frontend: Arc<MqttFrontend<R>>,
-        router: Rc<Router<R>>,
+        frontend: Arc<MqttFrontend>,
+        router: Rc<Router>,
         source: PartitionKey,
     ) {
         let runtime = self.broker.runtime();
@@ -207,7 +207,7 @@ impl<R: Runtime> RetainedCopier<R> {
     /// that fails. `unchecked_bytes` counts what was read since the last checkpoint.
     async fn copy_once(
         &self,
-        (frontend, router): (&MqttFrontend<R>, &Router<R>),
+        (frontend, router): (&MqttFrontend, &Router),
         (source, from): (PartitionKey, Offset),
         unchecked_bytes: &mut usize,
     ) -> Option<Offset> {
@@ -318,10 +318,7 @@ impl<R: Runtime> RetainedCopier<R> {
     pub(super) async fn query(&self, query: &RetainedQuery) -> Option<Reply> {
         self.load().await?;
         let runtime = self.broker.runtime();
-        // Planted bug: the index is read before the copy has reached the start offsets.
-        if !runtime.planted_bug("bug.retained-read-early") {
-            timeout(runtime, COPY_TIMEOUT, self.await_copied(query)).await?;
-        }
+        timeout(runtime, COPY_TIMEOUT, self.await_copied(query)).await?;
         let found = lock(&self.state).index.find(query);
         let (mut frames, mut next) = (BytesMut::new(), found.next);
         let mut batch: Option<Records> = None;
@@ -347,6 +344,7 @@ impl<R: Runtime> RetainedCopier<R> {
     }
 
     async fn await_copied(&self, query: &RetainedQuery) {
+        plant!(RetainedReadEarly => return);
         loop {
             let advanced = {
                 let mut state = lock(&self.state);
@@ -370,8 +368,8 @@ impl<R: Runtime> RetainedCopier<R> {
 
 /// Selects the newest retained record of each topic name in `records`; `None` if there is none.
 /// Also counts the unmappable records, because no other task sees every record exactly once.
-fn select<R: Runtime>(
-    frontend: &MqttFrontend<R>,
+fn select(
+    frontend: &MqttFrontend,
     partition: PartitionKey,
     records: &Records,
 ) -> Option<RetainedBatches> {
@@ -402,8 +400,8 @@ fn select<R: Runtime>(
     Some(round)
 }
 
-fn report_unmappable<R: Runtime>(
-    frontend: &MqttFrontend<R>,
+fn report_unmappable(
+    frontend: &MqttFrontend,
     (topic, partition): (&str, u32),
     mapper: &RecordMapper,
     frame: &FrameView<'_>,

@@ -22,7 +22,6 @@ use highwater_metadata::mapping::TopicHistory;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, Reply, RetainedQuery};
 use highwater_record::FrameView;
-use highwater_runtime::Runtime;
 use highwater_types::{Offset, Position, TopicId};
 
 use crate::mapping::Message;
@@ -40,14 +39,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CREATE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A broker's part in keeping retained messages.
-pub(crate) struct RetainedStore<R: Runtime> {
+pub(crate) struct RetainedStore {
     /// Present while this broker leads `__mqtt_retained`.
-    copier: Mutex<Option<Arc<RetainedCopier<R>>>>,
+    copier: Mutex<Option<Arc<RetainedCopier>>>,
     /// The offsets below which the mapped topics are known to be copied.
     retention_limits: Mutex<StartOffsets>,
 }
 
-impl<R: Runtime> Default for RetainedStore<R> {
+impl Default for RetainedStore {
     fn default() -> Self {
         Self {
             copier: Mutex::new(None),
@@ -56,10 +55,10 @@ impl<R: Runtime> Default for RetainedStore<R> {
     }
 }
 
-impl<R: Runtime> RetainedStore<R> {
+impl RetainedStore {
     /// Starts a copier if this broker has become the leader of `__mqtt_retained`, and lets it
     /// follow new partitions. The tasks of a copier end by themselves with its leader epoch.
-    pub(crate) fn apply_leadership(&self, frontend: &Arc<MqttFrontend<R>>, router: &Rc<Router<R>>) {
+    pub(crate) fn apply_leadership(&self, frontend: &Arc<MqttFrontend>, router: &Rc<Router>) {
         let mut copier = lock(&self.copier);
         if !copier.as_ref().is_some_and(|it| it.is_current()) {
             *copier = RetainedCopier::new(&frontend.broker);
@@ -76,7 +75,7 @@ impl<R: Runtime> RetainedStore<R> {
 
     /// Asks how far the copy is, if that limits the retention of a partition that this broker
     /// leads.
-    pub(crate) async fn refresh_retention_limits(&self, router: &Router<R>) {
+    pub(crate) async fn refresh_retention_limits(&self, router: &Router) {
         let broker = router.broker();
         let (catalog, mut behind) = (broker.catalog(), BTreeSet::new());
         for (key, _) in sources(broker) {
@@ -142,7 +141,7 @@ impl<R: Runtime> RetainedStore<R> {
 }
 
 /// The partitions whose retained records are copied. Topics that were only exposed have none.
-pub(crate) fn sources<R: Runtime>(broker: &Broker<R>) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
+pub(crate) fn sources(broker: &Broker) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
     let mut partitions = topics::mapped_partitions(broker);
     partitions.retain(|(_, history)| history.is_target());
     partitions
@@ -157,7 +156,7 @@ pub(crate) fn source_of(frame: &FrameView<'_>) -> Option<(PartitionKey, Offset)>
 }
 
 /// Reads the next page of `scan`. After `None`, retry with a backoff.
-pub(crate) async fn read_page<R: Runtime>(hub: &Hub<R>, scan: &RetainedScan) -> Option<Page> {
+pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
     let broker = &hub.frontend.broker;
     // A deleted topic is in neither list: its copy does not advance any more.
     let (mut starts, mut awaited) = (Vec::new(), Vec::new());

@@ -32,7 +32,7 @@ impl SkipRequests {
     /// Waits until the copy of `source` has reached `before`, by skipping if it fails earlier.
     pub(super) async fn request(
         &self,
-        runtime: &impl Runtime,
+        runtime: &Runtime,
         source: PartitionKey,
         before: Offset,
     ) -> Reply {
@@ -78,8 +78,8 @@ impl SkipRequest {
 }
 
 /// Handles `AdminCall::SkipRetained`.
-pub(crate) async fn request_skip<R: Runtime>(
-    router: &Router<R>,
+pub(crate) async fn request_skip(
+    router: &Router,
     (topic, index): (&str, u32),
     before: Offset,
 ) -> Reply {
@@ -102,8 +102,8 @@ pub(crate) async fn request_skip<R: Runtime>(
 }
 
 /// Logs that the copy of `source` keeps failing at `from`, unless the whole partition is unavailable.
-pub(super) async fn report_blocked<R: Runtime>(
-    router: &Router<R>,
+pub(super) async fn report_blocked(
+    router: &Router,
     (topic, source): (&str, PartitionKey),
     from: Offset,
 ) {

@@ -7,15 +7,14 @@ use std::collections::BTreeMap;
 
 use highwater_metadata::acl::Identity;
 use highwater_protocol_peer::ShareMember;
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use crate::MqttFrontend;
 use crate::authorization::AclSnapshot;
 
 /// The rights of one group's members under the current ACLs. Do not hold it across an await.
-pub(super) struct MemberAccess<'a, R: Runtime> {
-    frontend: &'a MqttFrontend<R>,
+pub(super) struct MemberAccess<'a> {
+    frontend: &'a MqttFrontend,
     filter: &'a str,
     /// `None` if authorization is off.
     acls: Option<AclSnapshot>,
@@ -23,8 +22,8 @@ pub(super) struct MemberAccess<'a, R: Runtime> {
     identities: BTreeMap<u64, Option<Identity>>,
 }
 
-impl<'a, R: Runtime> MemberAccess<'a, R> {
-    pub(super) fn new(frontend: &'a MqttFrontend<R>, filter: &'a str) -> Self {
+impl<'a> MemberAccess<'a> {
+    pub(super) fn new(frontend: &'a MqttFrontend, filter: &'a str) -> Self {
         let has_authorizer = frontend.security.settings().has_authorizer;
         Self {
             frontend,

@@ -15,7 +15,7 @@ use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{MemberReport, ShareAction, ShareCall, ShareReply};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Runtime, error};
-use highwater_types::{ConnectionEnd, Offset, SessionUser};
+use highwater_types::{ConnectionEnd, Offset, SessionUser, plant};
 
 use super::access::MemberAccess;
 use super::group::{ShareGroup, StoredMember};
@@ -106,9 +106,9 @@ impl Dispatcher {
     }
 
     /// Handles a member's call. After `None` the member retries.
-    pub(super) async fn handle<R: Runtime>(
+    pub(super) async fn handle(
         &self,
-        frontend: &MqttFrontend<R>,
+        frontend: &MqttFrontend,
         call: &ShareCall,
     ) -> Option<ShareReply> {
         let (runtime, report) = (frontend.broker.runtime(), &call.report);
@@ -121,8 +121,8 @@ impl Dispatcher {
                     .await;
             }
             ShareAction::Join { member, starts } => {
-                // Planted bug: a new member continues a group that has ended.
-                if !is_member && !runtime.planted_bug("bug.ended-group-continues") {
+                plant!(EndedGroupContinues => let is_member = true);
+                if !is_member {
                     self.remove_ended_members(frontend).await?;
                 }
                 let ends = starts.iter().copied().collect();
@@ -143,9 +143,9 @@ impl Dispatcher {
         Some(result.err().unwrap_or(ShareReply::Assigned(Vec::new())))
     }
 
-    async fn poll<R: Runtime>(
+    async fn poll(
         &self,
-        runtime: &R,
+        runtime: &Runtime,
         report: &MemberReport,
         wait: Duration,
     ) -> Option<ShareReply> {
@@ -153,13 +153,8 @@ impl Dispatcher {
             return Some(rejection);
         }
         let hand_out = |state: &mut State| {
-            // Planted bug: a member gets assignments that are not durable.
-            let is_early = runtime.planted_bug("bug.share-assigned-before-save");
-            let saved_version = if is_early {
-                u64::MAX
-            } else {
-                state.saved_version
-            };
+            let saved_version = state.saved_version;
+            plant!(ShareAssignedBeforeSave => let saved_version = u64::MAX);
             Some(state.group.as_mut()?.hand_out(report, saved_version))
         };
         let (sender, assigned) = oneshot::channel();
@@ -177,7 +172,7 @@ impl Dispatcher {
 
     /// Removes offline members until one still has its session. A new member must not get the
     /// backlog of a group that has ended while no dispatcher was running.
-    async fn remove_ended_members<R: Runtime>(&self, frontend: &MqttFrontend<R>) -> Option<()> {
+    async fn remove_ended_members(&self, frontend: &MqttFrontend) -> Option<()> {
         let router = Router::shared(Arc::clone(&frontend.broker));
         while let Some((id, client_id)) = self.update(|group| group.offline_member())? {
             if self
@@ -191,9 +186,9 @@ impl Dispatcher {
     }
 
     /// Looks up the session of a member. Returns whether it is still subscribed.
-    async fn check_member<R: Runtime>(
+    async fn check_member(
         &self,
-        (frontend, router): (&MqttFrontend<R>, &Router<R>),
+        (frontend, router): (&MqttFrontend, &Router),
         id: u64,
         client_id: &str,
     ) -> Option<bool> {
@@ -215,11 +210,7 @@ impl Dispatcher {
     }
 
     /// Loads the group and runs it, until it is idle or another broker coordinates it.
-    pub(super) async fn run<R: Runtime>(
-        self: &Arc<Self>,
-        frontend: &Arc<MqttFrontend<R>>,
-        router: &Rc<Router<R>>,
-    ) {
+    pub(super) async fn run(self: &Arc<Self>, frontend: &Arc<MqttFrontend>, router: &Rc<Router>) {
         let runtime = frontend.broker.runtime();
         // The group must not expire before its first save has set the real interval.
         let key = (key_of(&self.filter).into(), SessionUser::Broker);
@@ -269,10 +260,10 @@ impl Dispatcher {
     }
 
     /// Saves the group whenever it changes, and starts a reader for each partition.
-    async fn serve<R: Runtime>(
+    async fn serve(
         self: &Arc<Self>,
-        frontend: &Arc<MqttFrontend<R>>,
-        router: &Rc<Router<R>>,
+        frontend: &Arc<MqttFrontend>,
+        router: &Rc<Router>,
         handle: &SessionHandle,
     ) -> Option<()> {
         let (runtime, mut followed) = (frontend.broker.runtime(), BTreeSet::new());
@@ -328,11 +319,7 @@ impl Dispatcher {
         Some(())
     }
 
-    async fn check_members<R: Runtime>(
-        self: Arc<Self>,
-        frontend: Arc<MqttFrontend<R>>,
-        router: Rc<Router<R>>,
-    ) {
+    async fn check_members(self: Arc<Self>, frontend: Arc<MqttFrontend>, router: Rc<Router>) {
         let runtime = frontend.broker.runtime();
         while let Some(members) = self.update(|group| group.members_to_check(runtime.mono())) {
             for (id, client_id) in members {
@@ -345,10 +332,10 @@ impl Dispatcher {
     }
 
     /// Offers the matching records of `partition` whenever a member has room.
-    async fn read<R: Runtime>(
+    async fn read(
         self: Arc<Self>,
-        frontend: Arc<MqttFrontend<R>>,
-        router: Rc<Router<R>>,
+        frontend: Arc<MqttFrontend>,
+        router: Rc<Router>,
         partition: PartitionKey,
     ) {
         let (broker, runtime) = (&frontend.broker, frontend.broker.runtime());
@@ -402,9 +389,9 @@ impl Dispatcher {
 
     /// The offset, the QoS and the topic name of each of `records` that matches the group's filter.
     /// The name is a range of `names`, and is empty if no ACLs need it.
-    fn matching<R: Runtime>(
+    fn matching(
         &self,
-        (frontend, partition): (&MqttFrontend<R>, PartitionKey),
+        (frontend, partition): (&MqttFrontend, PartitionKey),
         records: &Records,
         names: &mut String,
     ) -> Vec<(Offset, u8, Range<usize>)> {

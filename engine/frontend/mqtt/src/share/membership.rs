@@ -12,8 +12,8 @@ use highwater_protocol_peer::{
     Assignment, Call, MemberReport, MqttCall, Reply, ShareAction, ShareCall, ShareMember,
     ShareReply,
 };
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased};
+use highwater_types::plant;
 
 use super::key_of;
 use crate::Hub;
@@ -140,11 +140,7 @@ impl Membership {
     }
 
     /// Joins the group, which starts at `ends` if it is new. Retries until it has a result.
-    pub(crate) async fn join<R: Runtime>(
-        &self,
-        hub: &Hub<R>,
-        ends: &StartOffsets,
-    ) -> Result<(), JoinError> {
+    pub(crate) async fn join(&self, hub: &Hub, ends: &StartOffsets) -> Result<(), JoinError> {
         let qos = self.options.get().0.qos.level();
         let member = ShareMember {
             qos,
@@ -168,17 +164,11 @@ impl Membership {
 
     /// Tells the dispatcher that the connection has ended, and for how long its session stays. The
     /// state of a stored session must be durable, because what it has not sent goes to others.
-    pub(crate) async fn disconnect<R: Runtime>(&self, hub: &Hub<R>, expiry_s: u32) {
-        // Planted bug: the unacknowledged messages are reported as complete.
-        if hub.runtime().planted_bug("bug.share-drops-unacknowledged") {
-            self.unacknowledged.take();
-        }
-        // Planted bug: the unacknowledged messages are reported as not sent.
-        if let Some(oldest) = self.unacknowledged.borrow().first()
-            && hub.runtime().planted_bug("bug.share-returns-sent")
-        {
+    pub(crate) async fn disconnect(&self, hub: &Hub, expiry_s: u32) {
+        plant!(ShareDropsUnacknowledged => self.unacknowledged.take());
+        plant!(ShareReturnsSent => if let Some(oldest) = self.unacknowledged.borrow().first() {
             self.sent_below.set(*oldest);
-        }
+        });
         let action = match expiry_s {
             0 => ShareAction::Leave,
             _ => ShareAction::Disconnect(expiry_s),
@@ -187,9 +177,9 @@ impl Membership {
     }
 
     /// Starts polling. With `ends`, the member joins first.
-    pub(crate) fn start<R: Runtime>(
+    pub(crate) fn start(
         self: &Rc<Self>,
-        hub: &Rc<Hub<R>>,
+        hub: &Rc<Hub>,
         session: &Rc<Session>,
         ends: Option<Rc<StartOffsets>>,
     ) {
@@ -211,12 +201,7 @@ impl Membership {
     }
 
     /// Queues the member's assignments until it is fenced or revoked.
-    async fn run<R: Runtime>(
-        &self,
-        hub: &Hub<R>,
-        session: &Session,
-        join_at: Option<Rc<StartOffsets>>,
-    ) {
+    async fn run(&self, hub: &Hub, session: &Session, join_at: Option<Rc<StartOffsets>>) {
         let runtime = hub.runtime();
         let is_allowed = || {
             self.is_revoked
@@ -320,7 +305,7 @@ impl Membership {
         }
     }
 
-    async fn call_until_reply<R: Runtime>(&self, hub: &Hub<R>, action: ShareAction) -> ShareReply {
+    async fn call_until_reply(&self, hub: &Hub, action: ShareAction) -> ShareReply {
         while !hub.frontend.broker.is_stopping() {
             if let Some(reply) = self.call(hub, action.clone()).await {
                 return reply;
@@ -330,7 +315,7 @@ impl Membership {
         ShareReply::Fenced
     }
 
-    async fn call<R: Runtime>(&self, hub: &Hub<R>, action: ShareAction) -> Option<ShareReply> {
+    async fn call(&self, hub: &Hub, action: ShareAction) -> Option<ShareReply> {
         let key = key_of(&self.filter);
         let partition = hub
             .frontend

@@ -17,17 +17,15 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use highwater_broker::access::Router;
+use highwater_broker::access::{Router, unavailable};
 use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{Reply, ShareCall, ShareReply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
 
 use crate::MqttFrontend;
 use dispatcher::Dispatcher;
-use highwater_broker::access::unavailable;
 pub(crate) use membership::{JoinError, Membership};
 
 /// The dispatcher of a group without connected members runs again after this long, in ms, to end
@@ -57,7 +55,7 @@ impl Default for ShareDispatchers {
 
 impl ShareDispatchers {
     /// Starts the tasks of new dispatchers on the calling core, until the broker stops.
-    pub(crate) async fn run<R: Runtime>(frontend: Arc<MqttFrontend<R>>, router: Rc<Router<R>>) {
+    pub(crate) async fn run(frontend: Arc<MqttFrontend>, router: Rc<Router>) {
         let (shares, runtime) = (&frontend.shares, frontend.broker.runtime());
         let mut sweep_at = runtime.mono() + SWEEP_INTERVAL;
         while !frontend.broker.is_stopping() {
@@ -77,7 +75,7 @@ impl ShareDispatchers {
         }
     }
 
-    fn start_dormant<R: Runtime>(frontend: &MqttFrontend<R>) {
+    fn start_dormant(frontend: &MqttFrontend) {
         let mono_ms = frontend.broker.runtime().mono().as_millis() as u64;
         for shard in frontend.store.coordinators.shards().unwrap_or_default() {
             let dormant = shard.read(|it| {
@@ -100,7 +98,7 @@ impl ShareDispatchers {
     }
 
     /// Handles `MqttCall::Share`.
-    pub(crate) async fn handle<R: Runtime>(frontend: &MqttFrontend<R>, call: &ShareCall) -> Reply {
+    pub(crate) async fn handle(frontend: &MqttFrontend, call: &ShareCall) -> Reply {
         if !is_coordinator(frontend, &call.filter) {
             return unavailable("this broker does not coordinate the shared subscription");
         }
@@ -144,7 +142,7 @@ pub(crate) fn topic_filter(filter: &str) -> &str {
     filter.splitn(3, '/').nth(2).unwrap_or_default()
 }
 
-fn is_coordinator<R: Runtime>(frontend: &MqttFrontend<R>, filter: &str) -> bool {
+fn is_coordinator(frontend: &MqttFrontend, filter: &str) -> bool {
     matches!(
         frontend.store.coordinators.shard(&key_of(filter)),
         Ok(Some(_))

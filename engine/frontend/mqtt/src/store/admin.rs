@@ -11,8 +11,8 @@ use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
 use highwater_protocol_peer::{AdminCall, Call, MqttCall, Reply, SessionDescription};
+use highwater_runtime::info;
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_runtime::{Runtime, info};
 use highwater_types::{Offset, SessionInfo, SessionUser};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
@@ -45,7 +45,7 @@ pub(crate) struct Counted {
     progress: Progress,
 }
 
-impl<R: Runtime> MqttFrontend<R> {
+impl MqttFrontend {
     /// Handles a request from the command line.
     pub(crate) async fn handle_admin(&self, call: AdminCall) -> Reply {
         // Counting a backlog reads the log, which must not delay heartbeats on the shared
@@ -86,7 +86,7 @@ impl<R: Runtime> MqttFrontend<R> {
     /// [`CoordinatorUnavailable`].
     async fn list_sessions(
         &self,
-        router: &Router<R>,
+        router: &Router,
         after: &str,
     ) -> Result<Vec<SessionDescription>, CoordinatorUnavailable> {
         let metadata = self.broker.metadata().state();
@@ -127,7 +127,7 @@ impl<R: Runtime> MqttFrontend<R> {
     /// [`CoordinatorUnavailable`].
     async fn describe_session(
         &self,
-        router: &Router<R>,
+        router: &Router,
         client_id: &str,
     ) -> Result<Option<SessionDescription>, CoordinatorUnavailable> {
         let session = self.find_session(router, client_id).await?;
@@ -145,7 +145,7 @@ impl<R: Runtime> MqttFrontend<R> {
     /// [`CoordinatorUnavailable`]; the session may be deleted all the same.
     async fn delete_session(
         &self,
-        router: &Router<R>,
+        router: &Router,
         client_id: &str,
     ) -> Result<bool, CoordinatorUnavailable> {
         if self.find_session(router, client_id).await?.is_none() {
@@ -181,7 +181,7 @@ impl<R: Runtime> MqttFrontend<R> {
 
     async fn find_session(
         &self,
-        router: &Router<R>,
+        router: &Router,
         client_id: &str,
     ) -> Result<Option<SessionInfo>, CoordinatorUnavailable> {
         if client_id.contains('\0') {
@@ -196,8 +196,8 @@ impl<R: Runtime> MqttFrontend<R> {
 
 /// Describes `sessions`. Their backlogs are counted in one pass over the log, which ends after
 /// `limit`.
-pub(crate) async fn with_backlogs<R: Runtime>(
-    router: &Router<R>,
+pub(crate) async fn with_backlogs(
+    router: &Router,
     sessions: Vec<SessionInfo>,
     limit: Duration,
 ) -> Vec<SessionDescription> {
@@ -233,8 +233,8 @@ pub(crate) async fn with_backlogs<R: Runtime>(
 }
 
 /// Counts the backlogs in `partition`. Returns whether the end of the log was reached.
-async fn count<R: Runtime>(
-    router: &Router<R>,
+async fn count(
+    router: &Router,
     (partition, starts, deadline): (PartitionKey, &[Offset], Duration),
     trie: &SubscriptionTrie<usize>,
     sessions: &mut [Counted],

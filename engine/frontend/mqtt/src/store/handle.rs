@@ -8,7 +8,6 @@ use bytes::Bytes;
 use highwater_broker::access::Router;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, Reply};
-use highwater_runtime::Runtime;
 use highwater_types::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
     SessionResponse, SessionUser, SessionWill,
@@ -61,8 +60,8 @@ pub(crate) struct Fenced;
 
 impl SessionHandle {
     /// Returns `None` if `__mqtt_sessions` does not exist and cannot be created now.
-    pub(crate) async fn new<R: Runtime>(
-        store: &SessionStore<R>,
+    pub(crate) async fn new(
+        store: &SessionStore,
         (client_id, user): (Arc<str>, SessionUser),
         expiry_s: u32,
     ) -> Option<Self> {
@@ -79,9 +78,9 @@ impl SessionHandle {
 
     /// Becomes the owner, for as long as `is_wanted` holds. Returns the subscriptions and the
     /// progress if a session is resumed.
-    pub(crate) async fn acquire<R: Runtime>(
+    pub(crate) async fn acquire(
         &mut self,
-        router: &Router<R>,
+        router: &Router,
         (clean_start, will): (bool, Option<SessionWill>),
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<(Bytes, Bytes)>, AcquireError> {
@@ -130,9 +129,9 @@ impl SessionHandle {
 
     /// Completes when `request` is durable. Returns whether the will is due and not committed yet;
     /// saving the same request again waits for it.
-    pub(crate) async fn save<R: Runtime>(
+    pub(crate) async fn save(
         &self,
-        router: &Router<R>,
+        router: &Router,
         request: &SaveSession,
     ) -> Result<bool, Fenced> {
         let mut backoff = BACKOFF_MIN;
@@ -152,12 +151,7 @@ impl SessionHandle {
     }
 
     /// Ends the connection with `snapshot`, without waiting for its will.
-    pub(crate) async fn release<R: Runtime>(
-        &self,
-        router: &Router<R>,
-        snapshot: Snapshot,
-        end: ConnectionEnd,
-    ) {
+    pub(crate) async fn release(&self, router: &Router, snapshot: Snapshot, end: ConnectionEnd) {
         let request = self.request(snapshot, Some(end));
         // A fenced owner has nothing to release.
         let _ = self.save(router, &request).await;
@@ -165,8 +159,8 @@ impl SessionHandle {
 }
 
 /// Asks once for the durable state of a session. Returns `None` if its coordinator is unavailable.
-pub(crate) async fn describe<R: Runtime>(
-    (store, router): (&SessionStore<R>, &Router<R>),
+pub(crate) async fn describe(
+    (store, router): (&SessionStore, &Router),
     client_id: &str,
 ) -> Option<Option<SessionInfo>> {
     let Some(partition) = store.coordinators.partition(client_id) else {
@@ -180,8 +174,8 @@ pub(crate) async fn describe<R: Runtime>(
 
 /// Asks once for the user of a session. Returns `None` if there is no session, or if its coordinator
 /// is unavailable.
-pub(crate) async fn user_of<R: Runtime>(
-    (store, router): (&SessionStore<R>, &Router<R>),
+pub(crate) async fn user_of(
+    (store, router): (&SessionStore, &Router),
     client_id: &str,
 ) -> Option<SessionUser> {
     let partition = store.coordinators.partition(client_id)?;
@@ -191,8 +185,8 @@ pub(crate) async fn user_of<R: Runtime>(
     }
 }
 
-async fn send<R: Runtime>(
-    router: &Router<R>,
+async fn send(
+    router: &Router,
     (partition, client_id): (PartitionKey, &str),
     request: SessionRequest,
 ) -> SessionResponse {
@@ -204,7 +198,7 @@ async fn send<R: Runtime>(
     }
 }
 
-async fn back_off<R: Runtime>(router: &Router<R>, backoff: &mut Duration) {
+async fn back_off(router: &Router, backoff: &mut Duration) {
     router.broker().runtime().sleep(*backoff).await;
     *backoff = BACKOFF_MAX.min(2 * *backoff);
 }

@@ -19,15 +19,13 @@ use std::time::Duration;
 use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::machine::Signal;
-use highwater_coordinator::sessions::{
-    Call, Config, Event, INTERNAL_KEY_PREFIX, SessionCoordinator,
-};
+use highwater_coordinator::sessions::{Call, Event, INTERNAL_KEY_PREFIX, SessionCoordinator};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::Reply;
+use highwater_runtime::info;
 use highwater_runtime::task::yield_now;
-use highwater_runtime::{Runtime, info};
-use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest};
+use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest, plant};
 
 pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
 use wills::WillPublisher;
@@ -47,20 +45,20 @@ const PAGE_SESSIONS: usize = 4_096;
 const PAGE_BYTES: usize = 1 << 20;
 
 /// The session coordinators of a broker.
-pub(crate) struct SessionStore<R: Runtime> {
-    broker: Arc<Broker<R>>,
-    pub(crate) coordinators: Coordinators<R, Sessions<R>>,
+pub(crate) struct SessionStore {
+    broker: Arc<Broker>,
+    pub(crate) coordinators: Coordinators<Sessions>,
     sessions_max: usize,
     connections: AtomicU64,
 }
 
 /// The coordinator service for sessions.
-pub(crate) struct Sessions<S: Runtime> {
+pub(crate) struct Sessions {
     wills: WillPublisher,
-    security: Arc<Security<S>>,
+    security: Arc<Security>,
 }
 
-impl<S: Runtime> Service for Sessions<S> {
+impl Service for Sessions {
     type Machine = SessionCoordinator;
     type Error = CoordinatorError;
 
@@ -70,26 +68,17 @@ impl<S: Runtime> Service for Sessions<S> {
         &settings.mqtt_sessions_topic
     }
 
-    fn config<R: Runtime>(broker: &Broker<R>) -> Config {
-        Config {
-            resumes_by_wall_clock: broker.runtime().planted_bug("bug.expiry-by-wall-clock"),
-        }
-    }
+    fn config(_: &Broker) {}
 
     fn error(error: CoordinatorError) -> CoordinatorError {
         error
     }
 
-    fn on_load<R: Runtime>(_: &Broker<R>, _: &SessionCoordinator) -> Option<Event> {
+    fn on_load(_: &Broker, _: &SessionCoordinator) -> Option<Event> {
         Some(Signal::Tick.into())
     }
 
-    async fn call<R: Runtime>(
-        &self,
-        broker: &Arc<Broker<R>>,
-        _: LeaderEpoch,
-        call: &Call,
-    ) -> Option<Event> {
+    async fn call(&self, broker: &Arc<Broker>, _: LeaderEpoch, call: &Call) -> Option<Event> {
         match call {
             Call::PrepareWills { wills, busy } => self
                 .wills
@@ -105,8 +94,8 @@ impl<S: Runtime> Service for Sessions<S> {
     }
 }
 
-impl<R: Runtime> SessionStore<R> {
-    pub(crate) fn new(broker: &Arc<Broker<R>>, security: &Arc<Security<R>>) -> Self {
+impl SessionStore {
+    pub(crate) fn new(broker: &Arc<Broker>, security: &Arc<Security>) -> Self {
         let service = Sessions {
             wills: WillPublisher::default(),
             security: Arc::clone(security),
@@ -207,10 +196,7 @@ impl<R: Runtime> SessionStore<R> {
         suspects: &mut BTreeMap<(BrokerId, u64), Duration>,
     ) {
         let runtime = self.broker.runtime();
-        // Planted bug: the connections of a lost broker stay open.
-        if runtime.planted_bug("bug.lost-broker-ignored") {
-            return;
-        }
+        plant!(LostBrokerIgnored => return);
         let before = std::mem::take(suspects);
         // Without a lease this returns nothing, because the metadata may be stale.
         for shard in self.coordinators.shards().unwrap_or_default() {

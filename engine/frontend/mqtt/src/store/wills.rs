@@ -10,7 +10,7 @@ use highwater_coordinator::sessions::PreparedWills;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, StagedBatch};
-use highwater_runtime::{LogLimiter, Runtime, debug, error, warn};
+use highwater_runtime::{LogLimiter, debug, error, warn};
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 
 use super::format::{StoredWill, decode_will};
@@ -45,9 +45,9 @@ impl WillPublisher {
     }
 
     /// Handles `Call::PrepareWills`. After `None`, retry.
-    pub(super) async fn prepare<R: Runtime>(
+    pub(super) async fn prepare(
         &self,
-        (broker, security): (&Arc<Broker<R>>, &Security<impl Runtime>),
+        (broker, security): (&Arc<Broker>, &Security),
         wills: &[(Arc<str>, Bytes)],
         busy: &[PartitionKey],
     ) -> Option<Vec<PreparedWills>> {
@@ -70,7 +70,6 @@ impl WillPublisher {
                         "publishing the will of an MQTT client"
                     );
                     let encoder = RecordEncoder {
-                        runtime,
                         settings: &settings,
                         client_id,
                     };
@@ -93,9 +92,9 @@ impl WillPublisher {
     }
 
     /// Groups `wills` by their partitions, after one attempt to create each topic that is missing.
-    async fn route<'a, R: Runtime>(
+    async fn route<'a>(
         &self,
-        (broker, security): (&Arc<Broker<R>>, &Security<impl Runtime>),
+        (broker, security): (&Arc<Broker>, &Security),
         wills: &'a [(Arc<str>, Bytes)],
     ) -> BTreeMap<Option<PartitionKey>, Vec<(&'a Arc<str>, OwnedPublish)>> {
         let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
@@ -103,8 +102,7 @@ impl WillPublisher {
         for (client_id, will) in wills {
             let is_allowed = |will: &StoredWill| {
                 let who = security.identity(&will.user, will.host);
-                // Planted bug: a will is checked only at its CONNECT.
-                who.is_exempt || runtime.planted_bug("bug.mqtt-will-unchecked") || {
+                who.is_exempt || {
                     let acls = (security, &security.authorizer());
                     authorization::may_publish(acls, (&who, client_id), &will.message.topic)
                 }
@@ -143,9 +141,9 @@ impl WillPublisher {
         groups
     }
 
-    async fn take_producer<R: Runtime>(
+    async fn take_producer(
         &self,
-        broker: &Arc<Broker<R>>,
+        broker: &Arc<Broker>,
         partition: PartitionKey,
     ) -> Option<Producer> {
         let idle = self.lock().idle.get_mut(&partition).and_then(Vec::pop);
@@ -161,9 +159,9 @@ impl WillPublisher {
 
     /// Appends a batch of [`WillPublisher::prepare`], which another broker may have prepared and
     /// appended already. After `None`, retry.
-    pub(super) async fn publish<R: Runtime>(
+    pub(super) async fn publish(
         &self,
-        broker: &Arc<Broker<R>>,
+        broker: &Arc<Broker>,
         partition: PartitionKey,
         batch: &Bytes,
     ) -> Option<()> {
@@ -173,10 +171,7 @@ impl WillPublisher {
             error!(broker.runtime(), "dropping a corrupt batch of MQTT wills");
             return Some(());
         };
-        // Planted bug: every attempt has a producer id of its own.
-        if broker.runtime().planted_bug("bug.will-not-idempotent") {
-            batch.set_producer(new_producer(broker).await?);
-        }
+
         let router = Router::shared(Arc::clone(broker));
         let is_in_sequence = append(&router, partition, &mut batch, producer).await?;
         let producers = &mut *self.lock();
@@ -195,8 +190,8 @@ impl WillPublisher {
 }
 
 /// Appends `batch` unless the partition has it. Returns whether `producer` can continue after it.
-async fn append<R: Runtime>(
-    router: &Router<R>,
+async fn append(
+    router: &Router,
     partition: PartitionKey,
     batch: &mut StagedBatch,
     producer: Producer,
@@ -242,7 +237,7 @@ async fn append<R: Runtime>(
     }
 }
 
-async fn new_producer<R: Runtime>(broker: &Arc<Broker<R>>) -> Option<Producer> {
+async fn new_producer(broker: &Arc<Broker>) -> Option<Producer> {
     let id = access::next_producer_id(broker).await.ok()?;
     Some(Producer {
         id,

@@ -22,7 +22,7 @@ use highwater_broker::Accepted;
 use highwater_metadata::settings;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::{select_biased, timeout};
-use highwater_runtime::{Listener, Reader, Runtime, Writer};
+use highwater_runtime::{Listener, Reader, Writer};
 
 use crate::{Hub, connection};
 use handshake::Rejection;
@@ -34,12 +34,9 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The buffer space for discarded input.
 const READ_BYTES: usize = 1 << 10;
 
-impl<R: Runtime> Hub<R> {
+impl Hub {
     /// Serves the WebSocket connections of `listener` until the broker stops.
-    pub async fn serve_websocket<L: Listener>(
-        self: Rc<Self>,
-        listener: (Arc<settings::Listener>, L),
-    ) {
+    pub async fn serve_websocket(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
         let (broker, runtime) = (Arc::clone(&self.frontend.broker), self.runtime().clone());
         self.frontend.add_listener(&listener.0);
         let serve = move |reader, writer, client| serve(Rc::clone(&self), reader, writer, client);
@@ -48,12 +45,7 @@ impl<R: Runtime> Hub<R> {
 }
 
 /// Upgrades one connection, and serves MQTT on it until either side closes it.
-async fn serve<R: Runtime, I: Reader, O: Writer>(
-    hub: Rc<Hub<R>>,
-    mut reader: I,
-    mut writer: O,
-    client: Accepted,
-) {
+async fn serve(hub: Rc<Hub>, mut reader: Reader, mut writer: Writer, client: Accepted) {
     let (peer, accepted_at) = (client.peer, hub.runtime().mono());
     let Some(early) = Box::pin(upgrade(&hub, &mut reader, &mut writer, &client)).await else {
         return;
@@ -69,10 +61,10 @@ async fn serve<R: Runtime, I: Reader, O: Writer>(
 
 /// Responds to the upgrade request. Returns the bytes that followed it, or `None` if the connection
 /// must be closed.
-async fn upgrade<R: Runtime>(
-    hub: &Hub<R>,
-    reader: &mut impl Reader,
-    writer: &mut impl Writer,
+async fn upgrade(
+    hub: &Hub,
+    reader: &mut Reader,
+    writer: &mut Writer,
     Accepted { peer, listener, .. }: &Accepted,
 ) -> Option<Bytes> {
     let (runtime, settings) = (hub.runtime(), hub.frontend.security.settings());
@@ -121,7 +113,7 @@ async fn upgrade<R: Runtime>(
 /// Returns the response to the upgrade request and the bytes that followed the request, or `None`
 /// if the client has closed the connection.
 async fn read_request(
-    reader: &mut impl Reader,
+    reader: &mut Reader,
     len_max: usize,
     origins: OriginPolicy<'_>,
 ) -> Option<Result<(String, Bytes), Rejection>> {

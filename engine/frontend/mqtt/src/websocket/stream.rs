@@ -1,50 +1,58 @@
 //! The two halves of an upgraded connection, as a [`Reader`] and a [`Writer`] of payload bytes.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use highwater_runtime::task::yield_now;
-use highwater_runtime::{NetError, Reader, Writer};
+use highwater_runtime::{NetError, Reader, ReaderBackend, Writer, WriterBackend};
 
 use super::frame::{self, FrameDecoder, FrameError};
-use highwater_runtime::task::Semaphore;
 
 /// Reads the payload of binary frames. A Close frame or an invalid frame ends the stream.
-pub(super) struct WebSocketReader<I, O> {
-    socket: I,
+struct WebSocketReader {
+    socket: Reader,
     /// Bytes that arrived together with the upgrade request.
     early: Bytes,
     decoder: FrameDecoder,
-    output: Rc<Output<O>>,
+    output: Rc<Output>,
 }
 
 /// Sends each write as one binary frame, and a Close frame at the shutdown.
-pub(super) struct WebSocketWriter<O>(Rc<Output<O>>);
+struct WebSocketWriter {
+    output: Rc<Output>,
+    /// Whether a write is pending, or was cancelled and may have sent a part of its frame.
+    is_writing: bool,
+}
 
 /// The sending half of the socket, which the writer shares with the pong loop.
-pub(super) struct Output<O> {
-    /// Taken during a write. A failed or cancelled write may have sent a part of a frame, so it
-    /// does not return the socket.
-    socket: Cell<Option<O>>,
-    turn: Semaphore,
+pub(super) struct Output {
+    sender: RefCell<FrameSender>,
     ping: Cell<Option<Vec<u8>>>,
     /// See [`FrameDecoder::end`].
     end: Cell<Option<Result<u16, FrameError>>>,
     is_shut_down: Cell<bool>,
 }
 
+/// Sends one frame at a time.
+struct FrameSender {
+    /// `None` after a failed write or the shutdown.
+    socket: Option<Writer>,
+    /// The opcode of the frame that is being sent.
+    opcode: Option<u8>,
+    unsent: Vec<Bytes>,
+}
+
 /// Wraps the halves of a socket. `early` is the start of the client's frames.
-pub(super) fn split<I, O>(
-    reader: I,
-    writer: O,
-    early: Bytes,
-) -> (WebSocketReader<I, O>, WebSocketWriter<O>, Rc<Output<O>>) {
+pub(super) fn split(reader: Reader, writer: Writer, early: Bytes) -> (Reader, Writer, Rc<Output>) {
     let output = Rc::new(Output {
-        socket: Cell::new(Some(writer)),
-        turn: Semaphore::new(1),
+        sender: RefCell::new(FrameSender {
+            socket: Some(writer),
+            opcode: None,
+            unsent: Vec::new(),
+        }),
         ping: Cell::new(None),
         end: Cell::new(None),
         is_shut_down: Cell::new(false),
@@ -55,26 +63,39 @@ pub(super) fn split<I, O>(
         decoder: FrameDecoder::default(),
         output: Rc::clone(&output),
     };
-    (reader, WebSocketWriter(Rc::clone(&output)), output)
+    let writer = WebSocketWriter {
+        output: Rc::clone(&output),
+        is_writing: false,
+    };
+    (Reader::new(reader), Writer::new(writer), output)
 }
 
-impl<I: Reader, O: 'static> Reader for WebSocketReader<I, O> {
-    async fn readable(&mut self) -> Result<(), NetError> {
-        match self.early.is_empty() && self.decoder.end.is_none() {
-            true => self.socket.readable().await,
-            false => Ok(()),
+impl ReaderBackend for WebSocketReader {
+    fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        if self.early.is_empty() && self.decoder.end.is_none() {
+            return self.socket.poll_readable(cx);
         }
+        Poll::Ready(Ok(()))
     }
 
-    /// Cancel safe if the socket's `read` is.
-    async fn read(&mut self, into: &mut BytesMut) -> Result<usize, NetError> {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
         let start = into.len();
-        while self.decoder.end.is_none() {
+        if self.decoder.end.is_some() {
+            // Closing a socket with unread input resets it, which can destroy the Close frame.
+            if !self.output.is_shut_down.get() || ready!(self.socket.poll_read(cx, into))? == 0 {
+                return Poll::Ready(Ok(0));
+            }
+            into.truncate(start);
+        } else {
             if !self.early.is_empty() {
                 let len = self.early.len().min(into.capacity() - start);
                 into.extend_from_slice(&self.early.split_to(len));
-            } else if self.socket.read(into).await? == 0 {
-                return Ok(0);
+            } else if ready!(self.socket.poll_read(cx, into))? == 0 {
+                return Poll::Ready(Ok(0));
             }
             let len = self.decoder.decode(&mut into[start..]);
             into.truncate(start + len);
@@ -83,45 +104,74 @@ impl<I: Reader, O: 'static> Reader for WebSocketReader<I, O> {
                 self.output.ping.set(Some(ping));
             }
             if len > 0 {
-                return Ok(len);
+                return Poll::Ready(Ok(len));
             }
-            // A flood of frames without payload must not monopolize the core.
-            yield_now().await;
         }
-        // Closing a socket with unread input resets it, which can destroy the Close frame.
-        if self.output.is_shut_down.get() {
-            discard(&mut self.socket, &mut into.split_off(start)).await?;
-        }
-        Ok(0)
+        // Yields, because a flood of input without payload must not monopolize the core.
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn cancel(&mut self) {
+        self.socket.cancel();
     }
 }
 
-impl<O: Writer> Writer for WebSocketWriter<O> {
-    async fn write_all(&mut self, parts: &mut Vec<Bytes>) -> Result<(), NetError> {
-        self.0.send(frame::BINARY, parts).await
+impl WriterBackend for WebSocketWriter {
+    fn poll_write_all(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Vec<Bytes>,
+    ) -> Poll<Result<(), NetError>> {
+        let sender = &mut *self.output.sender.borrow_mut();
+        if !parts.is_empty() {
+            ready!(self.output.poll_pong(sender, cx))?;
+            sender.start(frame::BINARY, parts);
+            self.is_writing = true;
+        }
+        let sent = ready!(sender.poll_flush(cx));
+        self.is_writing = false;
+        Poll::Ready(sent)
     }
 
-    async fn shutdown(&mut self) -> Result<(), NetError> {
-        self.0.is_shut_down.set(true);
-        let (status, reason) = match self.0.end.get() {
-            Some(Err(error)) => (error.status(), error.text()),
-            Some(Ok(status)) => (status, ""),
-            None => (frame::NORMAL_CLOSURE, ""),
-        };
-        let payload = [&status.to_be_bytes(), reason.as_bytes()].concat();
-        Box::pin(self.0.send(frame::CLOSE, &mut vec![payload.into()])).await
+    fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        let sender = &mut *self.output.sender.borrow_mut();
+        self.output.is_shut_down.set(true);
+        if self.is_writing {
+            sender.socket = None;
+        }
+        if sender.opcode != Some(frame::CLOSE) {
+            ready!(sender.poll_flush(cx))?;
+            let (status, reason) = match self.output.end.get() {
+                Some(Err(error)) => (error.status(), error.text()),
+                Some(Ok(status)) => (status, ""),
+                None => (frame::NORMAL_CLOSURE, ""),
+            };
+            let payload = [&status.to_be_bytes(), reason.as_bytes()].concat();
+            sender.start(frame::CLOSE, &mut vec![payload.into()]);
+        }
+        sender.poll_flush(cx)
     }
 }
 
-impl<O: Writer> Output<O> {
+impl Output {
     /// Responds to Ping frames, and never completes. It registers no waker for them: poll it after
-    /// the reader, in the same task.
+    /// the reader and the writer, in the same task.
     pub(super) async fn send_pongs(&self) {
-        loop {
-            let ping = poll_fn(|_| self.ping.take().map_or(Poll::Pending, Poll::Ready)).await;
-            // The connection notices a lost socket by itself.
-            let _ = Box::pin(self.send(frame::PONG, &mut vec![ping.into()])).await;
-        }
+        poll_fn(|cx| {
+            let sender = &mut *self.sender.borrow_mut();
+            // The writer completes its own frames. The connection notices a lost socket by itself.
+            let was_sending = sender.opcode.is_some();
+            if sender.opcode.is_none_or(|opcode| opcode == frame::PONG)
+                && self.poll_pong(sender, cx).is_ready()
+                && was_sending
+            {
+                // The writer may be waiting for the end of that Pong frame.
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await
     }
 
     /// The invalid frame that ended the stream, if there was one.
@@ -129,26 +179,50 @@ impl<O: Writer> Output<O> {
         self.end.get()?.err()
     }
 
-    /// Sends one frame. A Close frame is the last.
-    async fn send(&self, opcode: u8, parts: &mut Vec<Bytes>) -> Result<(), NetError> {
-        let _permit = self.turn.acquire().await;
-        let mut socket = self.socket.take().ok_or(NetError::Closed)?;
-        let len = parts.iter().map(Bytes::len).sum();
-        parts.insert(0, frame::encode_header(opcode, len));
-        socket.write_all(parts).await?;
-        match opcode {
-            frame::CLOSE => socket.shutdown().await?,
-            _ => self.socket.set(Some(socket)),
+    /// Completes the current frame, and responds to the last Ping frame.
+    fn poll_pong(
+        &self,
+        sender: &mut FrameSender,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), NetError>> {
+        ready!(sender.poll_flush(cx))?;
+        if let Some(ping) = self.ping.take() {
+            sender.start(frame::PONG, &mut vec![ping.into()]);
         }
-        Ok(())
+        sender.poll_flush(cx)
+    }
+}
+
+impl FrameSender {
+    /// Takes `parts` as the payload of the next frame.
+    fn start(&mut self, opcode: u8, parts: &mut Vec<Bytes>) {
+        assert_eq!(self.opcode.replace(opcode), None, "a frame is being sent");
+        let len = parts.iter().map(Bytes::len).sum();
+        self.unsent.push(frame::encode_header(opcode, len));
+        self.unsent.append(parts);
+    }
+
+    /// Sends the rest of the current frame. A Close frame is the last.
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+        let sent = match (&mut self.socket, self.opcode) {
+            (None, _) => Err(NetError::Closed),
+            (Some(_), None) => return Poll::Ready(Ok(())),
+            (Some(socket), Some(opcode)) => {
+                match ready!(socket.poll_write_all(cx, &mut self.unsent)) {
+                    Ok(()) if opcode == frame::CLOSE => ready!(socket.poll_shutdown(cx)),
+                    sent => sent,
+                }
+            }
+        };
+        if self.opcode.take() == Some(frame::CLOSE) || sent.is_err() {
+            (self.socket, self.unsent) = (None, Vec::new());
+        }
+        Poll::Ready(sent)
     }
 }
 
 /// Reads into the empty `buffer` and drops the bytes, until the client closes the connection.
-pub(super) async fn discard(
-    socket: &mut impl Reader,
-    buffer: &mut BytesMut,
-) -> Result<(), NetError> {
+pub(super) async fn discard(socket: &mut Reader, buffer: &mut BytesMut) -> Result<(), NetError> {
     while socket.read(buffer).await? > 0 {
         buffer.clear();
         yield_now().await;
@@ -158,9 +232,8 @@ pub(super) async fn discard(
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
     use std::pin::{Pin, pin};
-    use std::task::{Context, Waker};
+    use std::task::Waker;
 
     use super::super::frame::tests::masked;
     use super::*;
@@ -169,27 +242,41 @@ mod tests {
     #[derive(Clone, Default)]
     struct Socket(Rc<RefCell<Vec<u8>>>);
 
-    impl Reader for Socket {
-        async fn readable(&mut self) -> Result<(), NetError> {
-            std::future::pending().await
+    impl ReaderBackend for Socket {
+        fn poll_readable(&mut self, _: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+            Poll::Pending
         }
 
-        async fn read(&mut self, _: &mut BytesMut) -> Result<usize, NetError> {
-            std::future::pending().await
+        fn poll_read(
+            &mut self,
+            _: &mut Context<'_>,
+            _: &mut BytesMut,
+        ) -> Poll<Result<usize, NetError>> {
+            Poll::Pending
         }
     }
 
-    impl Writer for Socket {
-        async fn write_all(&mut self, parts: &mut Vec<Bytes>) -> Result<(), NetError> {
-            for part in parts.drain(..) {
-                self.0.borrow_mut().extend(part);
-                yield_now().await;
+    impl WriterBackend for Socket {
+        fn poll_write_all(
+            &mut self,
+            _: &mut Context<'_>,
+            parts: &mut Vec<Bytes>,
+        ) -> Poll<Result<(), NetError>> {
+            if parts.is_empty() {
+                return Poll::Ready(Ok(()));
             }
-            Ok(())
+            self.0.borrow_mut().extend(parts.remove(0));
+            Poll::Pending
         }
 
-        async fn shutdown(&mut self) -> Result<(), NetError> {
-            Ok(())
+        fn poll_shutdown(&mut self, _: &mut Context<'_>) -> Poll<Result<(), NetError>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    impl Socket {
+        fn split(&self, early: Bytes) -> (Reader, Writer, Rc<Output>) {
+            split(Reader::new(self.clone()), Writer::new(self.clone()), early)
         }
     }
 
@@ -204,7 +291,7 @@ mod tests {
     fn a_pong_waits_for_the_end_of_the_current_frame_and_a_close_frame_is_echoed_once() {
         let (socket, mut into) = (Socket::default(), BytesMut::with_capacity(4));
         let frames = [masked(0x89, b"p"), masked(0x88, b"\x03\xe9")].concat();
-        let (mut reader, mut writer, output) = split(socket.clone(), socket.clone(), frames.into());
+        let (mut reader, mut writer, output) = socket.split(frames.into());
         let (mut pongs, mut parts) = (pin!(output.send_pongs()), vec![Bytes::from("data")]);
         {
             let mut write = pin!(writer.write_all(&mut parts));
@@ -223,7 +310,7 @@ mod tests {
     #[test]
     fn nothing_follows_a_partly_written_frame() {
         let socket = Socket::default();
-        let (_, mut writer, _) = split((), socket.clone(), Bytes::new());
+        let (_, mut writer, _) = socket.split(Bytes::new());
         assert!(poll(1, pin!(writer.write_all(&mut vec!["data".into()]))).is_pending());
         let closed = poll(9, pin!(writer.shutdown()));
         assert_eq!(closed, Poll::Ready(Err(NetError::Closed)));

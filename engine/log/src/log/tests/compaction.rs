@@ -2,7 +2,6 @@
 //! passes themselves.
 
 use highwater_record::{BatchFacts, TransactionMarker, TransactionOutcome};
-use highwater_runtime::Disk;
 use highwater_types::CleanOffsets;
 
 use super::*;
@@ -88,7 +87,7 @@ fn clean(rt: &TestRuntime, log: &mut TestLog, now_ms: i64) {
             let mut input = log.open_input(&pass, id).expect("intact");
             while !pass.rewrite_step(&mut input, &mut output).expect("intact") {}
         }
-        let new = rt.block_on(output.writer.expect("it writes").finish(true));
+        let new = rt.block_on(output.writer.expect("it writes").finish());
         tally.add(&output.tally);
         log.prepare_swap(&pass, &tally).expect("unchanged");
         sync(rt, log);

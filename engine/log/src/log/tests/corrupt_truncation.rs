@@ -86,7 +86,7 @@ fn a_log_with_an_unreadable_sector_can_be_truncated_and_appended_to() {
                 let what = format!("truncated at {cut}, sector {sector} of segment {no}");
                 let (rt, mut log) = reopened();
                 let path = format!("orders-0/{no}.msg");
-                assert!(rt.disk().make_unreadable(&path, sector * 512, 512));
+                assert!(rt.sim_disk().make_unreadable(&path, sector * 512, 512));
                 truncate_and_append(&rt, &mut log, cut, &what);
             }
         }
@@ -99,9 +99,9 @@ fn a_truncation_during_read_failures_loses_no_record() {
         for cut in (1..OLD_END).step_by(3) {
             let what = format!("truncated at {cut} while {reads} reads fail");
             let (rt, mut log) = reopened();
-            rt.disk().fail_reads(reads);
+            rt.sim_disk().fail_reads(reads);
             assert_eq!(log.truncate_to(Offset(cut), NOW_MS), Ok(Offset(cut)));
-            rt.disk().end_failures();
+            rt.sim_disk().end_failures();
             let (count, log) = truncate_and_append(&rt, &mut log, cut, &what);
             assert_eq!(count, cut, "{what}");
             assert_eq!(records(&log).len() as u64, cut + 3, "{what}");
@@ -117,9 +117,9 @@ fn truncate_with_failing_reads(seed: u64, keep_percent: u32, cut: u64, new_end: 
     append_branch(&mut log, "old", 1, 5);
     sync(&rt, &mut log);
     append_branch(&mut log, "old", 1, 8);
-    rt.disk().fail_reads(99);
+    rt.sim_disk().fail_reads(99);
     assert_eq!(log.truncate_to(Offset(cut), NOW_MS), Ok(Offset(cut)));
-    rt.disk().end_failures();
+    rt.sim_disk().end_failures();
     append_branch(&mut log, "new", 2, new_end);
     let checkpoint = log.checkpoint();
     drop(log);
@@ -172,9 +172,9 @@ fn timestamp_lookup_works_after_a_truncation_during_read_failures() {
             .expect("space");
     }
     sync(&rt, &mut log);
-    rt.disk().fail_reads(99);
+    rt.sim_disk().fail_reads(99);
     assert_eq!(log.truncate_to(Offset(2), late_ms), Ok(Offset(2)));
-    rt.disk().end_failures();
+    rt.sim_disk().end_failures();
     let found = log.offset_for_time(late_ms, Offset(2));
     assert_eq!(found, Ok(Some((Offset(1), late_ms, LeaderEpoch(1)))));
 }

@@ -1,10 +1,9 @@
 //! Corrupt files: derived state is rebuilt, and log corruption is reported with its position.
 
-use super::*;
 use highwater_record::BatchHead;
-use highwater_runtime::{Disk, File, Kv};
-use highwater_sim_disk::SimKv;
+use highwater_runtime::Kv;
 
+use super::*;
 use crate::ReadError;
 use crate::segment::FIRST_BATCH_AT;
 
@@ -27,7 +26,7 @@ fn corruption_in_a_sealed_segment_is_reported_with_its_position_and_the_rest_is_
     drop(log);
     let rt = rt.kill();
     let at = second[0].bytes / 2;
-    assert!(rt.disk().corrupt("orders-0/1.msg", at, 3));
+    assert!(rt.sim_disk().corrupt("orders-0/1.msg", at, 3));
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert!(
         !report.is_notable(),
@@ -85,7 +84,7 @@ fn a_flip_of_any_bit_of_a_sealed_segment_is_never_served() {
         sync(&rt, &mut log);
         drop(log);
         assert!(
-            rt.disk()
+            rt.sim_disk()
                 .corrupt("orders-0/0.msg", bit / 8, (bit % 8) as u8)
         );
         let rt = rt.kill();
@@ -146,7 +145,7 @@ fn check_timestamp_lookups(first: i64) {
     let batch = BatchHead::parse(&stray[at..], Position(0), crc_seed()).expect("whole");
     let stray = &stray[at..at + batch.expect("a batch").len()];
     assert!(
-        rt.disk()
+        rt.sim_disk()
             .misdirect_write("orders-0/0.msg", at as u64, stray)
     );
     let (log, _) = open(&rt, Some(checkpoint), false);
@@ -166,12 +165,15 @@ fn a_corrupt_header_below_the_checkpoint_loses_no_record_if_the_first_batch_is_i
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt("orders-0/1.msg", 40, 0));
+    assert!(rt.sim_disk().corrupt("orders-0/1.msg", 40, 0));
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.corrupt_headers, 1);
     assert_eq!(records(&log), before);
     drop(log);
-    assert!(rt.disk().corrupt("orders-0/1.msg", FIRST_BATCH_AT + 40, 0));
+    assert!(
+        rt.sim_disk()
+            .corrupt("orders-0/1.msg", FIRST_BATCH_AT + 40, 0)
+    );
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.broken_segments, ["orders-0/1.msg"]);
     let broken = log.segments().nth(1).expect("still listed");
@@ -204,7 +206,7 @@ fn a_corrupt_partition_meta_is_rebuilt_from_the_log() {
         .collect();
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt("orders-0/partition.meta", 9, 1));
+    assert!(rt.sim_disk().corrupt("orders-0/partition.meta", 9, 1));
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert!(report.meta_rebuilt && report.epochs_rebuilt, "{report}");
     assert_eq!(log.start(), Offset(2));
@@ -230,12 +232,15 @@ fn an_unreadable_partition_meta_is_rebuilt() {
     let (checkpoint, end) = (log.checkpoint(), log.end());
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().make_unreadable("orders-0/partition.meta", 0, 512));
+    assert!(
+        rt.sim_disk()
+            .make_unreadable("orders-0/partition.meta", 0, 512)
+    );
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert!(report.meta_rebuilt, "{report}");
     assert_eq!(log.end(), end);
     sync(&rt, &mut log);
-    assert!(rt.disk().is_readable("orders-0/partition.meta"));
+    assert!(rt.sim_disk().is_readable("orders-0/partition.meta"));
 }
 
 #[test]
@@ -244,7 +249,10 @@ fn a_corrupt_version_in_the_newest_segment_is_not_a_newer_format() {
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
     let newest = checkpoint.segment;
-    assert!(rt.disk().corrupt(&format!("orders-0/{newest}.msg"), 16, 5));
+    assert!(
+        rt.sim_disk()
+            .corrupt(&format!("orders-0/{newest}.msg"), 16, 5)
+    );
     let (log, _) = open(&rt, Some(checkpoint), false);
     assert_eq!(records(&log), before);
 }
@@ -287,7 +295,7 @@ fn a_corrupt_snapshot_falls_back_to_an_older_one_and_a_longer_replay() {
         .collect();
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt("orders-0/60.producers", 30, 1));
+    assert!(rt.sim_disk().corrupt("orders-0/60.producers", 30, 1));
     let (log, report) = open(&rt, Some(checkpoint), true);
     assert_eq!(report.snapshots_dropped, 1);
     assert!(report.batches_replayed > 0);
@@ -329,10 +337,7 @@ fn a_snapshot_of_a_truncated_and_rewritten_tail_is_ignored() {
 }
 
 /// A log with entries in an index store, reopened so that no index is in memory.
-pub(super) fn with_kv(
-    rt: &TestRuntime,
-    change: impl FnOnce(&SimKv),
-) -> (TestLog, Vec<(u64, String)>) {
+pub(super) fn with_kv(rt: &TestRuntime, change: impl FnOnce(&Kv)) -> (TestLog, Vec<(u64, String)>) {
     let kv = rt.open_kv("index").expect("a new store");
     let config = LogConfig {
         segment_bytes: 400_000,
@@ -363,7 +368,7 @@ pub(super) fn with_kv(
 #[test]
 fn a_missing_or_wrong_index_does_not_change_results() {
     use highwater_runtime::KvOp;
-    type Change = fn(&SimKv);
+    type Change = fn(&Kv);
     let changes: [(&str, Change); 4] = [
         ("good", |_| {}),
         ("missing", |kv| {
@@ -423,7 +428,7 @@ fn an_unreadable_first_sector_of_a_sealed_segment_does_not_keep_the_log_offline(
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
-    assert!(rt.disk().make_unreadable("orders-0/1.msg", 0, 512));
+    assert!(rt.sim_disk().make_unreadable("orders-0/1.msg", 0, 512));
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.broken_segments, ["orders-0/1.msg"]);
     let segments: Vec<_> = log.segments().collect();
@@ -454,7 +459,7 @@ fn an_unreadable_sector_loses_no_producer_state() {
         for sector in 0..segment.bytes.div_ceil(512) {
             let (rt, checkpoint, _) = written();
             let rt = rt.kill();
-            assert!(rt.disk().make_unreadable(&path, sector * 512, 512));
+            assert!(rt.sim_disk().make_unreadable(&path, sector * 512, 512));
             let (mut log, _) = open(&rt, Some(checkpoint), false);
             let again = log.append(&mut of_producer(), LeaderEpoch(0), NOW_MS);
             let is_known = again.is_ok_and(|again| again.duplicate);
@@ -483,7 +488,7 @@ fn an_idle_log_with_an_unreadable_tail_keeps_its_producer_state() {
     assert!(
         sector > 0
             && rt
-                .disk()
+                .sim_disk()
                 .make_unreadable("orders-0/0.msg", sector * 512, 512)
     );
     let (mut log, _) = open(&rt, Some(checkpoint), false);
@@ -514,7 +519,7 @@ fn records_truncated_by_an_unclean_election_stay_truncated_with_a_corrupt_header
     let (before, checkpoint) = (records(&log), log.checkpoint());
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt("orders-0/1.msg", 40, 0));
+    assert!(rt.sim_disk().corrupt("orders-0/1.msg", 40, 0));
     let (log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.corrupt_headers, 1);
     assert_eq!(records(&log), before);
@@ -527,7 +532,7 @@ fn open_fails_if_the_start_of_the_first_segment_is_unknown() {
     let rt = rt.kill();
     for file in ["partition.meta", "0.msg"] {
         assert!(
-            rt.disk()
+            rt.sim_disk()
                 .make_unreadable(&format!("orders-0/{file}"), 0, 512)
         );
     }
@@ -541,7 +546,7 @@ fn a_segment_is_served_once_its_header_is_readable_again() {
     let rt = TestRuntime::new(1);
     let (before, checkpoint) = some_segments(&rt);
     let rt = rt.kill();
-    let flip = |at| assert!(rt.disk().corrupt("orders-0/1.msg", at, 3));
+    let flip = |at| assert!(rt.sim_disk().corrupt("orders-0/1.msg", at, 3));
     let front = [1, FIRST_BATCH_AT + 1];
     front.into_iter().for_each(flip);
     let (mut log, report) = open(&rt, Some(checkpoint), false);
@@ -641,7 +646,7 @@ fn corruption_of_previously_verified_bytes_is_not_served() {
         let last = Offset(segment.end.0 - 1);
         assert!(log.read(last, segment.end, 1, true).is_ok());
         let path = format!("orders-0/{}.msg", segment.no.0);
-        assert!(rt.disk().corrupt(&path, segment.bytes - 1, 3));
+        assert!(rt.sim_disk().corrupt(&path, segment.bytes - 1, 3));
         if segment.end == log.end() {
             log.reset_verified();
         }

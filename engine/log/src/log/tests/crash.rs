@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_sim_disk::Tear;
 
@@ -106,7 +105,7 @@ fn crash_at(seed: u64, steps: usize, moment: Duration, tear: Tear, with_checkpoi
     let before = records(&log);
     let end = log.end();
     drop(log);
-    let violations = rt.disk().take_violations();
+    let violations = rt.sim_disk().take_violations();
     assert!(violations.is_empty(), "{what}: {violations:?}");
     let rt = rt.power_loss(tear);
     if !Log::exists(&rt, &name()).expect("no fault is injected") {
@@ -202,7 +201,7 @@ fn a_log_start_survives_any_number_of_failed_reads_in_a_row() {
         sync(&rt, &mut log);
         drop(log);
         let rt = rt.kill();
-        rt.disk().fail_reads(count);
+        rt.sim_disk().fail_reads(count);
         let opened = (0..=count).find_map(|_| try_open(&rt, Some(checkpoint), false).ok());
         let (log, _) = opened.expect("the device reads again");
         assert_eq!(log.start(), Offset(2), "{count} failed reads");

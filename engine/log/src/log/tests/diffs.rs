@@ -55,7 +55,7 @@ fn the_first_differing_record_is_reported_with_the_kind_of_difference() {
 fn a_record_that_one_log_cannot_read_is_missing_there() {
     let left = log_of(1, &[(0, &["a"]), (0, &["b"]), (0, &["c"])]);
     let right = log_of(2, &[(0, &["a"]), (0, &["b"]), (0, &["c"])]);
-    assert!(right.disk().corrupt("orders-0/1.msg", 160, 3));
+    assert!(right.sim_disk().corrupt("orders-0/1.msg", 160, 3));
     let missing = DifferenceKind::Missing(Side::Right);
     assert_eq!(compared(&left, &right).difference, difference(1, missing));
 }

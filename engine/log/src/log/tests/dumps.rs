@@ -1,6 +1,5 @@
 //! Snapshot tests of log dumps after rolls, truncations, torn writes and recovery.
 
-use highwater_runtime::{Disk, File};
 use highwater_sim_disk::Tear;
 
 use super::*;
@@ -122,7 +121,7 @@ fn a_log_with_corruption_in_every_file() {
         ("partition.meta", 9),
     ] {
         assert!(
-            rt.disk().corrupt(&format!("orders-0/{file}"), at, 0),
+            rt.sim_disk().corrupt(&format!("orders-0/{file}"), at, 0),
             "{file}"
         );
     }

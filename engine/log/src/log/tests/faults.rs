@@ -1,15 +1,16 @@
 //! I/O errors in every log operation.
 
+use highwater_runtime::DiskErrorKind;
+
 use super::*;
 use crate::{AppendError, LogError, ReadError};
-use highwater_runtime::{Disk, DiskErrorKind};
 
 #[test]
 fn an_append_fails_on_a_full_disk_and_succeeds_later() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
-    rt.disk().set_free(20);
+    rt.sim_disk().set_free(20);
     let mut batch = batch_of(5, 0, 0, &["b"]);
     let rejected = log.append(&mut batch, LeaderEpoch(0), NOW_MS);
     assert!(
@@ -17,7 +18,7 @@ fn an_append_fails_on_a_full_disk_and_succeeds_later() {
         "{rejected:?}"
     );
     assert_eq!((log.end(), log.producers().count()), (Offset(1), 0));
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     let taken = log
         .append(&mut batch, LeaderEpoch(0), NOW_MS)
         .expect("space");
@@ -33,7 +34,7 @@ fn a_failed_append_takes_the_log_offline_and_synced_records_stay_readable() {
     append(&mut log, &["a"]);
     sync(&rt, &mut log);
     append(&mut log, &["b"]);
-    rt.disk().fail_appends(1);
+    rt.sim_disk().fail_appends(1);
     let failed = log.append(&mut batch(&["c"]), LeaderEpoch(0), NOW_MS);
     assert!(matches!(failed, Err(AppendError::Failed(_))), "{failed:?}");
     let again = log.append(&mut batch(&["c"]), LeaderEpoch(0), NOW_MS);
@@ -68,7 +69,7 @@ fn a_failed_sync_does_not_advance_synced() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
-    rt.disk().fail_syncs(1);
+    rt.sim_disk().fail_syncs(1);
     let error = rt
         .block_on(log.begin_sync().expect("dirty").run())
         .expect_err("it fails");
@@ -82,10 +83,10 @@ fn page_cache_content_after_a_failed_sync_is_not_reported_as_corruption() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
-    rt.disk().set_faults(|faults| {
+    rt.sim_disk().set_faults(|faults| {
         (faults.write_back_permille, faults.cache_reverts) = (0, true);
     });
-    rt.disk().fail_syncs(1);
+    rt.sim_disk().fail_syncs(1);
     let job = log.begin_sync().expect("dirty");
     log.fail(rt.block_on(job.run()).expect_err("it fails"));
     for found in [
@@ -102,7 +103,7 @@ fn a_read_only_disk_allows_only_reads() {
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
     sync(&rt, &mut log);
-    rt.disk().set_faults(|faults| faults.read_only = true);
+    rt.sim_disk().set_faults(|faults| faults.read_only = true);
     let failed = log.append(&mut batch(&["b"]), LeaderEpoch(0), NOW_MS);
     let Err(AppendError::Failed(error)) = failed else {
         panic!("{failed:?}")
@@ -121,7 +122,7 @@ fn a_failed_read_is_reported_and_the_next_one_may_succeed() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append(&mut log, &["a"]);
-    rt.disk().fail_reads(1);
+    rt.sim_disk().fail_reads(1);
     let failed = log.read(Offset(0), Offset(1), 100, true);
     assert!(matches!(failed, Err(ReadError::Disk(_))), "{failed:?}");
     assert_eq!(values(&log), ["a"]);
@@ -138,11 +139,12 @@ fn a_failed_read_while_opening_is_reported_and_changes_nothing() {
     for reads in 1..200 {
         // Reads fail at random, in every second round so rarely that later ones fail, too.
         let rate = if reads % 2 == 0 { 30 } else { 200 };
-        rt.disk()
+        rt.sim_disk()
             .set_faults(|faults| faults.read_fail_permille = rate);
         failures += usize::from(try_open(&rt, None, false).is_err());
     }
-    rt.disk().set_faults(|faults| faults.read_fail_permille = 0);
+    rt.sim_disk()
+        .set_faults(|faults| faults.read_fail_permille = 0);
     assert!(failures > 20, "{failures}");
     let (log, _) = open(&rt, None, false);
     assert_eq!(records(&log), before);
@@ -169,11 +171,11 @@ fn truncation_on_a_full_disk_fails_without_changes() {
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 2);
     let before = records(&log);
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     let rejected = log.truncate_to(Offset(1), NOW_MS);
     assert!(matches!(rejected, Err(LogError::Disk(_))), "{rejected:?}");
     assert_eq!(records(&log), before);
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     assert_eq!(log.truncate_to(Offset(1), NOW_MS), Ok(Offset(1)));
     assert_eq!(records(&log), before[..1]);
 }
@@ -183,11 +185,11 @@ fn a_log_reopened_after_a_truncation_on_a_full_disk_rejects_appends_until_synced
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     log.truncate_to(Offset(0), NOW_MS)
         .expect("truncated in place");
-    rt.disk().set_free(u64::MAX);
-    rt.disk().fail_syncs(1);
+    rt.sim_disk().set_free(u64::MAX);
+    rt.sim_disk().fail_syncs(1);
     let job = log.begin_sync().expect("the truncation is not durable");
     log.fail(rt.block_on(job.run()).expect_err("it fails"));
     let (mut again, _) = open(&rt, Some(log.checkpoint()), false);
@@ -206,7 +208,7 @@ fn with_stale_meta(rt: &TestRuntime) -> TestLog {
         log.append(&mut batch(&["a"]), LeaderEpoch(epoch), NOW_MS)
             .expect("space");
     }
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     sync(rt, &mut log);
     assert_eq!(log.synced(), Offset(2));
     log
@@ -233,7 +235,7 @@ fn epochs_are_recovered_if_the_disk_was_too_full_to_persist_them() {
 fn a_clean_shutdown_persists_epochs_that_did_not_fit_on_a_full_disk() {
     let rt = TestRuntime::new(1);
     let mut log = with_stale_meta(&rt);
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     log.close();
     sync(&rt, &mut log);
     let (before, checkpoint) = (log.end_offset_for(LeaderEpoch(1)), log.checkpoint());

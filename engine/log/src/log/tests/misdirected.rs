@@ -1,7 +1,7 @@
 //! Every reader rejects a batch of another partition, although its offsets and length fit.
 
 use highwater_record::{Corrupt, CorruptReason};
-use highwater_runtime::Disk;
+use highwater_runtime::DiskBackend;
 
 use super::*;
 use crate::segment::FIRST_BATCH_AT;
@@ -32,7 +32,7 @@ fn misdirected() -> (TestRuntime, LogCheckpoint) {
     drop(log);
     let (rt, foreign) = (rt.kill(), foreign_batch());
     assert_eq!(foreign.len(), own.len());
-    let disk = rt.disk();
+    let disk = rt.sim_disk();
     assert!(disk.misdirect_write("orders-0/0.msg", FIRST_BATCH_AT, foreign.bytes()));
     (rt, checkpoint)
 }
@@ -83,14 +83,14 @@ fn a_follower_rejects_a_batch_of_another_partition() {
 #[test]
 fn verify_takes_the_partition_from_partition_meta_and_not_from_the_segment() {
     let (rt, _) = misdirected();
-    let disk = rt.disk();
+    let disk = rt.sim_disk();
     let segment = disk.read("orders-0/0.msg").expect("the file exists");
     let header = highwater_record::SegmentHeader::decode(&segment);
     let mut header = header.expect("valid").expect("complete");
     header.partition = 1;
     assert!(disk.misdirect_write("orders-0/0.msg", 0, &header.encode()));
-    assert_eq!(stored_crc_seed(disk, "orders-0"), Ok(crc_seed()));
-    let findings = verify(disk, "orders-0").expect("no I/O error");
+    assert_eq!(stored_crc_seed(rt.disk(), "orders-0"), Ok(crc_seed()));
+    let findings = verify(rt.disk(), "orders-0").expect("no I/O error");
     let (file, corrupt) = ("0.msg".to_owned(), MISMATCH);
     assert_eq!(findings.first(), Some(&Finding::Corrupt { file, corrupt }));
 }

@@ -1,7 +1,6 @@
 //! Packed segments: they read like the plain ones, also after crashes, truncation and corruption.
 
-use highwater_runtime::Disk;
-use highwater_sim_disk::{SimDisk, Tear};
+use highwater_sim_disk::Tear;
 use highwater_types::SealedSegment;
 
 use super::*;
@@ -52,7 +51,7 @@ fn plain_log(rt: &TestRuntime) -> TestLog {
 }
 
 /// Writes the packed file of the next segment that is due, unless there is none or it is declined.
-fn write_next(rt: &TestRuntime, log: &mut TestLog) -> Option<PackedSegment<SimDisk>> {
+fn write_next(rt: &TestRuntime, log: &mut TestLog) -> Option<PackedSegment> {
     let mut packer = log.begin_packing(log.end(), NOW_MS).expect("it opens")?;
     loop {
         let step = packer.step().expect("it is intact");
@@ -63,7 +62,7 @@ fn write_next(rt: &TestRuntime, log: &mut TestLog) -> Option<PackedSegment<SimDi
         log.create_packed_file(&mut packer).expect("space");
         rt.block_on(packer.write(rt)).expect("space");
         if step == PackStep::Done {
-            return Some(rt.block_on(packer.finish(true)).expect("it syncs"));
+            return Some(rt.block_on(packer.finish()).expect("it syncs"));
         }
     }
 }
@@ -126,7 +125,7 @@ fn after_a_prefetch_a_read_does_not_touch_the_file() {
         .expect("it is not cached");
     rt.block_on(unpacking).expect("it reads");
     assert!(log.prefetch(&rt, Offset(5), 2_000).is_none());
-    rt.disk().fail_reads(100);
+    rt.sim_disk().fail_reads(100);
     assert!(log.read(Offset(5), log.end(), 2_000, true).is_ok());
 }
 
@@ -155,7 +154,7 @@ fn after_two_prefetches_a_lookup_by_timestamp_does_not_touch_the_file() {
             rt.block_on(load.expect("it is not cached"))
                 .expect("it reads");
         }
-        rt.disk().fail_reads(100);
+        rt.sim_disk().fail_reads(100);
         let found = log.offset_for_time(timestamp, log.end());
         let found = found.expect("it is cached").map(|(offset, ..)| offset);
         assert_eq!(found, Some(Offset(timestamp as u64)));
@@ -267,7 +266,7 @@ fn a_flip_of_any_byte_is_found_by_a_scrub_and_never_served() {
     let (all, checkpoint) = packed(&rt);
     for at in 0..rt.disk().read(FILE).expect("it exists").len() as u64 {
         let (rt, bit) = (rt.kill(), (at % 8) as u8);
-        assert!(rt.disk().corrupt(FILE, at, bit));
+        assert!(rt.sim_disk().corrupt(FILE, at, bit));
         let (log, _) = open(&rt, Some(checkpoint), false);
         let mut lost_count = 0;
         for (offset, value) in &all {
@@ -282,7 +281,7 @@ fn a_flip_of_any_byte_is_found_by_a_scrub_and_never_served() {
             "byte {at} hides {lost_count} records, more than a block"
         );
         assert!(scrub(&rt, &log).is_err(), "byte {at}");
-        assert!(rt.disk().corrupt(FILE, at, bit));
+        assert!(rt.sim_disk().corrupt(FILE, at, bit));
     }
 }
 
@@ -422,7 +421,7 @@ fn a_read_from_a_packed_segment_is_bounded_and_covered_by_its_prefetch() {
     let unpacking = log.prefetch(&rt, Offset(3), 50 << 20);
     rt.block_on(unpacking.expect("it is not cached"))
         .expect("it reads");
-    rt.disk().fail_reads(100);
+    rt.sim_disk().fail_reads(100);
     let slice = log.read(Offset(3), log.end(), 50 << 20, true);
     assert_eq!(slice.map(|slice| slice.end), Ok(Offset(23)));
 }

@@ -1,19 +1,19 @@
 //! Prefetches of plain segments: the read that follows does not need the index store.
 
-use highwater_sim_disk::SimKv;
+use highwater_runtime::Kv;
 
 use super::corruption::with_kv;
 use super::*;
 use crate::segment::FIRST_BATCH_AT;
 
 /// A reopened log in which each record's timestamp is its offset, and its index store.
-fn reopened(rt: &TestRuntime) -> (TestLog, SimKv) {
+fn reopened(rt: &TestRuntime) -> (TestLog, Kv) {
     let mut store = None;
     let (log, _) = with_kv(rt, |kv| store = Some(kv.clone()));
     (log, store.expect("it was set"))
 }
 
-fn clear(kv: &SimKv) {
+fn clear(kv: &Kv) {
     crate::delete_partition_index(kv, TOPIC, 0).expect("the store is good");
 }
 
@@ -26,7 +26,7 @@ fn a_read_uses_the_index_entries_that_its_prefetch_loaded() {
         let first = &log.segments[0];
         let second = FIRST_BATCH_AT + (first.len - FIRST_BATCH_AT) / first.end.0;
         for at in second..second + 24 {
-            assert!(rt.disk().corrupt(&first.path(&log.dir), at, 0));
+            assert!(rt.sim_disk().corrupt(&first.path(&log.dir), at, 0));
         }
         if prefetches {
             let load = log.prefetch(&rt, Offset(300), 1);
@@ -62,6 +62,6 @@ fn loaded_timestamps_let_a_lookup_skip_segments_without_reading() {
     log.set_max_timestamps(rt.block_on(load.expect("they are not in memory")));
     assert!(log.load_max_timestamps(&rt).is_none());
     clear(&kv);
-    rt.disk().fail_reads(100);
+    rt.sim_disk().fail_reads(100);
     assert_eq!(log.offset_for_time(900, log.end()), Ok(None));
 }

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
+use highwater_runtime::Kv;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{Kv, Runtime};
-use highwater_sim_disk::{SimKv, Tear, stream};
+use highwater_sim_disk::{Tear, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -19,7 +19,7 @@ pub(super) struct Run {
     pub seed: u64,
     rng: ChaCha8Rng,
     pub rt: TestRuntime,
-    kv: Option<SimKv>,
+    kv: Option<Kv>,
     pub log: TestLog,
     pub model: Model,
     checkpoint: Option<LogCheckpoint>,
@@ -328,12 +328,12 @@ impl Run {
             return;
         };
         let (start, older) = (self.model.start, self.model.older.len());
-        self.rt.disk().set_faults(|faults| {
+        self.rt.sim_disk().set_faults(|faults| {
             faults.sync_fail_permille = 500;
             faults.sync_dir_fail_permille = 300;
         });
         let ended = self.rt.block_on(job.run());
-        self.rt.disk().set_faults(|faults| {
+        self.rt.sim_disk().set_faults(|faults| {
             faults.sync_fail_permille = 0;
             faults.sync_dir_fail_permille = 0;
         });
@@ -364,11 +364,11 @@ impl Run {
             return;
         }
         let (mut staged, batch) = self.next_batch(self.log.end().0);
-        self.rt.disk().fail_appends(1);
+        self.rt.sim_disk().fail_appends(1);
         let failed = self
             .log
             .append(&mut staged, LeaderEpoch(self.epoch), self.now_ms);
-        self.rt.disk().fail_appends(0);
+        self.rt.sim_disk().fail_appends(0);
         assert!(
             matches!(failed, Err(AppendError::Failed(_))),
             "{}",
@@ -383,7 +383,7 @@ impl Run {
     }
 
     fn fill_disk(&mut self) {
-        self.rt.disk().set_free(0);
+        self.rt.sim_disk().set_free(0);
         let (mut staged, _) = self.next_batch(self.log.end().0);
         let rejected = self
             .log
@@ -393,7 +393,7 @@ impl Run {
             "{}",
             self.what()
         );
-        self.rt.disk().set_free(u64::MAX / 2);
+        self.rt.sim_disk().set_free(u64::MAX / 2);
         self.trace.push("full".to_owned());
     }
 
@@ -457,7 +457,7 @@ fn the_log_matches_the_model_under_random_operations_and_faults() {
         }
         let what = run.what();
         run.model.check(&run.log, &what);
-        let violations = run.rt.disk().take_violations();
+        let violations = run.rt.sim_disk().take_violations();
         assert!(violations.is_empty(), "{what}: {violations:#?}");
     }
 }

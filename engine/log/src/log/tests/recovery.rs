@@ -1,8 +1,8 @@
 //! Opening a log after a clean shutdown, a kill and a power loss.
 
-use super::*;
-use highwater_runtime::{Disk, File};
 use highwater_sim_disk::Tear;
+
+use super::*;
 
 const NOTHING_KEPT: Tear = Tear {
     unit: 512,
@@ -219,7 +219,7 @@ fn a_lost_head_is_reported_again_until_the_loss_is_accepted() {
     let (mut checkpoint, end) = (log.checkpoint(), log.end());
     drop(log);
     let mut rt = rt.kill();
-    assert!(rt.disk().lose_file("orders-0/0.msg"));
+    assert!(rt.sim_disk().lose_file("orders-0/0.msg"));
     let mut first = Offset(0);
     for round in 0..4 {
         let (mut log, report) = open(&rt, Some(checkpoint), round % 2 == 1);
@@ -251,7 +251,7 @@ fn a_corrupt_header_of_the_newest_segment_loses_no_record() {
     sync(&rt, &mut log);
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt("orders-0/0.msg", 40, 0));
+    assert!(rt.sim_disk().corrupt("orders-0/0.msg", 40, 0));
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert_eq!(report.corrupt_headers, 1);
     append(&mut log, &["d"]);
@@ -286,7 +286,7 @@ fn a_failed_sync_before_a_crash_loses_no_record_acknowledged_afterwards() {
         sync(&rt, &mut log);
         let checkpoint = log.checkpoint();
         append(&mut log, &["in the page cache only"]);
-        rt.disk().fail_syncs(1);
+        rt.sim_disk().fail_syncs(1);
         let job = log.begin_sync().expect("a record is not durable");
         let error = rt.block_on(job.run()).expect_err("the sync fails");
         log.fail(error);
@@ -375,16 +375,16 @@ fn startup_on_a_full_disk_after_a_failed_sync_loses_nothing_to_a_power_loss() {
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
     let checkpoint = log.checkpoint();
-    rt.disk().fail_syncs(1);
+    rt.sim_disk().fail_syncs(1);
     let job = log.begin_sync().expect("dirty");
     assert!(rt.block_on(job.run()).is_err());
     drop(log);
     let rt = rt.kill();
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     let (mut log, report) = open(&rt, Some(checkpoint), false);
     assert!(!report.no_space, "rewriting needs no space");
     assert_eq!(values(&log), ["a"]);
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     append(&mut log, &["b"]);
     sync(&rt, &mut log);
     let checkpoint = log.checkpoint();
@@ -406,7 +406,7 @@ fn startup_on_a_full_disk_serves_a_torn_log_and_reports_no_space() {
     let file = rt.disk().open("orders-0/0.msg").expect("the segment");
     file.append(&[b"torn"]).expect("space");
     drop(file);
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     let (log, report) = open(&rt, None, false);
     assert!(report.no_space);
     assert_eq!(values(&log), ["a"]);

@@ -1,6 +1,5 @@
 //! Repair of a corrupt sealed segment: concurrent readers, and crashes at each step.
 
-use highwater_runtime::{Disk, File};
 use highwater_sim_disk::Tear;
 use highwater_types::{SealedSegment, SegmentNo};
 
@@ -38,7 +37,7 @@ fn corrupt_log(seed: u64) -> CorruptLog {
     let (records, checkpoint) = (records(&log), log.checkpoint());
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt(FILE, CORRUPT_AT, 3));
+    assert!(rt.sim_disk().corrupt(FILE, CORRUPT_AT, 3));
     CorruptLog {
         rt,
         records,
@@ -139,7 +138,7 @@ fn consecutive_repairs_restore_all_epochs() {
     for order in [[0, 1], [1, 0]] {
         for (path, ..) in &good {
             // This corruption in the first batch hides all later batches.
-            assert!(rt.disk().corrupt(path, FIRST_BATCH_AT + 1, 3));
+            assert!(rt.sim_disk().corrupt(path, FIRST_BATCH_AT + 1, 3));
         }
         rt.disk().remove("orders-0/partition.meta").expect("there");
         let (mut log, _) = open(&rt, Some(checkpoint), false);
@@ -192,7 +191,7 @@ fn replicas_get_no_corrupt_bytes_of_a_segment_that_this_process_wrote() {
     let mut log = create_synced(&rt);
     append_until_rolled(&mut log, 2);
     let before = records(&log);
-    assert!(rt.disk().corrupt(FILE, CORRUPT_AT, 3));
+    assert!(rt.sim_disk().corrupt(FILE, CORRUPT_AT, 3));
     let mut rejected = 0;
     for (at, value) in &before {
         match log.replica_read(Offset(*at), 1) {
@@ -210,8 +209,8 @@ fn replicas_get_no_corrupt_bytes_of_a_segment_that_this_process_wrote() {
 /// The progress of a replacement.
 enum Progress {
     Nothing,
-    Coming(Replacement<highwater_sim_disk::SimDisk>),
-    Whole(SyncedReplacement<highwater_sim_disk::SimDisk>),
+    Coming(Replacement),
+    Whole(SyncedReplacement),
     Published,
 }
 

@@ -1,14 +1,13 @@
 //! Tests of replication from a leader's log to a follower's log.
 
-use highwater_runtime::{Disk, DiskErrorKind};
+use highwater_runtime::DiskErrorKind;
 use highwater_sim_disk::stream;
-use highwater_types::SegmentNo;
+use highwater_types::{SegmentBoundary, SegmentNo};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::*;
 use crate::ReplicaError;
-use highwater_types::SegmentBoundary;
 
 const FOLLOWER_MS: i64 = NOW_MS + 77;
 
@@ -312,14 +311,14 @@ fn a_batch_that_holds_the_log_start_goes_into_an_empty_log_only() {
         log.append_replicated(&slice.bytes, slice.segment, LeaderEpoch(0), NOW_MS)
     };
     // The log begins at the batch's base with the batch, or not at all.
-    right.disk().set_free(150);
+    right.sim_disk().set_free(150);
     let rejected = append(&mut follower);
     assert!(
         matches!(rejected, Err(ReplicaError::Full(_))),
         "{rejected:?}"
     );
     assert_eq!((follower.start(), follower.end()), (Offset(2), Offset(2)));
-    right.disk().set_free(u64::MAX);
+    right.sim_disk().set_free(u64::MAX);
     assert_eq!(
         append(&mut follower).expect("an empty log accepts it").end,
         Offset(4)
@@ -358,7 +357,7 @@ fn corrupt_data_is_not_sent_to_a_follower() {
     let end = log.size();
     drop(log);
     let rt = rt.kill();
-    assert!(rt.disk().corrupt("orders-0/0.msg", end - 1, 0));
+    assert!(rt.sim_disk().corrupt("orders-0/0.msg", end - 1, 0));
     let (log, _) = open(&rt, Some(checkpoint), true);
     assert_eq!(
         log.replica_read(Offset(0), 10_000).expect("a").end,
@@ -372,13 +371,13 @@ fn a_follower_append_fails_on_a_full_disk_and_succeeds_later() {
     let (bytes, place) = leaders_batches();
     let rt = TestRuntime::new(2);
     let mut log = create_synced(&rt);
-    rt.disk().set_free(20);
+    rt.sim_disk().set_free(20);
     let rejected = log.append_replicated(&bytes, place, LeaderEpoch(2), NOW_MS);
     let Err(ReplicaError::Full(error)) = rejected else {
         panic!("{rejected:?}")
     };
     assert_eq!((error.kind, log.end()), (DiskErrorKind::Full, Offset(0)));
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     log.append_replicated(&bytes, place, LeaderEpoch(2), NOW_MS)
         .expect("space");
     assert_eq!(values(&log), ["a", "b", "c", "d"]);

@@ -1,7 +1,6 @@
 //! Retention by time, size and log start; deleting records.
 
 use super::*;
-use highwater_runtime::Disk;
 
 fn files(rt: &TestRuntime) -> Vec<String> {
     let entries = rt.disk().list("orders-0").expect("the directory is there");
@@ -181,7 +180,7 @@ fn a_slice_stays_readable_after_its_segment_is_deleted() {
 fn on_a_full_disk_retention_still_frees_space() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |_| {});
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     log.delete_before(Offset(6)).expect("below the end");
     assert_eq!(log.apply_retention(log.end(), NOW_MS).segments, 3);
     for _ in 0..5 {
@@ -198,7 +197,7 @@ fn on_a_full_disk_retention_still_frees_space() {
 /// Runs the next sync job, for whose `partition.meta` there is no space.
 fn sync_without_space(rt: &TestRuntime, log: &mut TestLog) {
     let job = log.begin_sync().expect("there is something to sync");
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     let done = rt.block_on(job.run()).expect("a full disk is no failure");
     log.finish_sync(done);
 }
@@ -219,7 +218,7 @@ fn removing_a_file_on_a_full_disk_loses_no_other_segment() {
     assert!(!files(&rt).contains(&"0.msg".to_owned()));
     drop(log);
     let rt = rt.kill();
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     let (log, _) = open(&rt, Some(checkpoint), false);
     assert_eq!(records(&log), kept);
 }
@@ -241,7 +240,7 @@ fn a_full_disk_removes_no_file_before_the_next_one_is_durable() {
     let job = log.begin_sync().expect("the log start is new");
     log.roll(NOW_MS).expect("space");
     log.apply_retention(log.end(), NOW_MS);
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     let done = rt.block_on(job.run()).expect("a full disk is no failure");
     log.finish_sync(done);
     assert_eq!(files(&rt), ["2.msg", "3.msg"]);
@@ -265,7 +264,7 @@ fn epochs_not_persisted_on_a_full_disk_are_rebuilt_from_the_log() {
     assert_eq!(epochs.entries(), [(LeaderEpoch(4), Offset(0))]);
     drop(log);
     let rt = rt.kill();
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     let (log, _) = open(&rt, Some(checkpoint), false);
     assert_eq!(log.epochs, epochs);
 }

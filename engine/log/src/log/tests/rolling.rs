@@ -88,10 +88,10 @@ fn a_roll_on_a_full_disk_fails_without_changes() {
     let rt = TestRuntime::new(1);
     let mut log = create(&rt);
     append(&mut log, &["a"]);
-    rt.disk().set_free(10);
+    rt.sim_disk().set_free(10);
     assert!(matches!(log.roll(NOW_MS), Err(AppendError::Full(_))));
     assert_eq!((log.segments().count(), log.end()), (1, Offset(1)));
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     assert_eq!(log.roll(NOW_MS), Ok(true));
     append(&mut log, &["b"]);
     assert_eq!(values(&log), ["a", "b"]);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use highwater_record::{BatchFacts, TransactionMarker, TransactionOutcome};
-use highwater_runtime::Disk;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
@@ -171,7 +170,7 @@ fn transactions_that_corruption_hides_are_unknown_until_the_segment_is_repaired(
     remove_snapshots(&rt, || true);
     let flip = || {
         assert!(
-            rt.disk()
+            rt.sim_disk()
                 .corrupt("orders-0/1.msg", crate::segment::FIRST_BATCH_AT + 20, 1)
         )
     };

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{Disk, Runtime};
 use highwater_sim_disk::Tear;
 
 use super::*;
@@ -192,9 +191,9 @@ fn unsynced_records_can_be_truncated_on_a_full_disk() {
     append(&mut log, &["a"]);
     sync(&rt, &mut log);
     append(&mut log, &["part of a change that does not fit"]);
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     assert_eq!(log.truncate_to(Offset(1), NOW_MS), Ok(Offset(1)));
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     sync(&rt, &mut log);
     append(&mut log, &["b"]);
     assert_eq!(values(&log), ["a", "b"]);
@@ -229,7 +228,7 @@ fn an_offline_log_is_not_truncated() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
-    rt.disk().fail_appends(1);
+    rt.sim_disk().fail_appends(1);
     log.append(&mut batch(&["b"]), LeaderEpoch(0), NOW_MS)
         .expect_err("it fails");
     assert!(matches!(
@@ -247,7 +246,7 @@ fn an_offline_log_is_not_truncated() {
 fn truncate_in_place_and_kill(seed: u64, is_synced: bool, new: &[&str], epoch: u32) -> usize {
     let old = ["a", "b", "c", "d", "e"];
     let rt = TestRuntime::new(seed);
-    rt.disk()
+    rt.sim_disk()
         .set_faults(|faults| faults.write_back_permille = 900);
     let mut log = create_synced(&rt);
     append(&mut log, &old[..1]);
@@ -255,9 +254,9 @@ fn truncate_in_place_and_kill(seed: u64, is_synced: bool, new: &[&str], epoch: u
     let checkpoint = log.checkpoint();
     append(&mut log, &old[1..3]);
     append(&mut log, &old[3..]);
-    rt.disk().set_free(0);
+    rt.sim_disk().set_free(0);
     assert_eq!(log.truncate_to(Offset(1), NOW_MS), Ok(Offset(1)));
-    rt.disk().set_free(u64::MAX);
+    rt.sim_disk().set_free(u64::MAX);
     drop(log);
     let rt = rt.kill();
     let (mut log, _) = open(&rt, Some(checkpoint), false);

@@ -74,7 +74,7 @@ fn a_pass_stops_at_corruption_and_queues_the_segment_for_repair() {
     write_segment(&mut world, &["a=1"]);
     write_segment(&mut world, &["a=2"]);
     let (rt, partition) = (&world.replicas[0].rt, world.at(0));
-    assert!(rt.disk().corrupt("orders-0/1.msg", 133 + 39, 0));
+    assert!(rt.sim_disk().corrupt("orders-0/1.msg", 133 + 39, 0));
     let result = rt.block_on(partition.clean(Offset::MAX, 1 << 10));
     assert!(matches!(result, Err(CleanError::Read(_))), "{result:?}");
     assert_eq!(partition.take_suspects(), [SegmentNo(1)].into());
@@ -118,16 +118,16 @@ fn replicas_agree_on_every_key_under_random_schedules() {
                 34 => world.write_checkpoint(at),
                 35 => {
                     let replica = &world.replicas[at];
-                    images[at] = Some((replica.rt.disk().image(), replica.checkpoint));
+                    images[at] = Some((replica.rt.sim_disk().image(), replica.checkpoint));
                 }
                 36 if is_follower => {
                     let (image, checkpoint) = images[at].take().unzip();
                     world.replicas[at].checkpoint = checkpoint.flatten();
                     world.restart(at, |rt| {
-                        rt.disk().kill();
+                        rt.sim_disk().kill();
                         match image {
-                            Some(image) => rt.disk().restore(image),
-                            None => rt.disk().wipe(),
+                            Some(image) => rt.sim_disk().restore(image),
+                            None => rt.sim_disk().wipe(),
                         }
                         rt.kill()
                     });

@@ -91,7 +91,7 @@ impl World {
     }
 
     fn start(&self, at: usize, rt: TestRuntime, checkpoint: Option<LogCheckpoint>) -> Replica {
-        rt.disk().set_faults(|faults| faults.cold_permille = 0);
+        rt.sim_disk().set_faults(|faults| faults.cold_permille = 0);
         let (config, now_ms) = (self.config.clone(), rt.wall_ms());
         let log = if Log::exists(&rt, &name()).expect("no I/O error") {
             let options = OpenOptions {
@@ -301,7 +301,7 @@ impl World {
             sources.push(state);
         }
         let is_repaired = self.replicas[at].rt.block_on(async {
-            let new = writer.finish(true).await.expect("space");
+            let new = writer.finish().await.expect("space");
             partition.finish_compacted_repair(new, &sources).await
         });
         self.settle();
@@ -378,7 +378,7 @@ impl World {
             "{context}: replica {at}"
         );
         assert_eq!(
-            self.replicas[at].rt.disk().take_violations(),
+            self.replicas[at].rt.sim_disk().take_violations(),
             [""; 0],
             "{context}"
         );

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use highwater_broker::{Broker, Catalog};
 use highwater_metadata::acl::Operation;
-use highwater_runtime::Runtime;
 
 use crate::authorization::Access;
 use crate::error_code::ResponseError;
 use crate::fetch_session::{FetchParams, Key};
 
 /// Whether the client may read at least one of the `asked` partitions.
-pub(super) fn may_read_any<R: Runtime>(
-    broker: &Broker<R>,
+pub(super) fn may_read_any(
+    broker: &Broker,
     access: Access<'_>,
     asked: &[(Key, FetchParams)],
 ) -> bool {
@@ -25,14 +24,14 @@ pub(super) fn may_read_any<R: Runtime>(
 }
 
 /// Decides once for consecutive partitions of one topic.
-pub(super) struct ReadAccess<'a, R: Runtime> {
+pub(super) struct ReadAccess<'a> {
     access: Access<'a>,
-    catalog: Arc<Catalog<R>>,
+    catalog: Arc<Catalog>,
     last: Option<(Arc<str>, Result<(), ResponseError>)>,
 }
 
-impl<'a, R: Runtime> ReadAccess<'a, R> {
-    pub(super) fn new(broker: &Broker<R>, access: Access<'a>) -> Self {
+impl<'a> ReadAccess<'a> {
+    pub(super) fn new(broker: &Broker, access: Access<'a>) -> Self {
         Self {
             access,
             catalog: broker.catalog(),

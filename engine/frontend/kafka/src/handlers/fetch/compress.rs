@@ -7,7 +7,6 @@ use bytes::{Bytes, BytesMut};
 use highwater_metadata::settings::Compression;
 use highwater_protocol_kafka::batch::{BatchError, Codec, Compressor};
 use highwater_protocol_kafka::message::messages::FetchResponse;
-use highwater_runtime::Runtime;
 
 use super::{Fetch, FetchTarget, Records};
 use crate::compression::codec_of;
@@ -34,23 +33,23 @@ pub(super) fn codec_and_level(
 }
 
 /// A partition of a response whose batches are still uncompressed.
-pub(super) struct Uncompressed<'a, R: Runtime> {
+pub(super) struct Uncompressed<'a> {
     /// The position among the partitions of the response.
     pub(super) at: usize,
-    pub(super) target: &'a FetchTarget<R>,
+    pub(super) target: &'a FetchTarget,
     pub(super) codec_and_level: (Codec, Option<i32>),
 }
 
-impl<R: Runtime> Fetch<'_, R> {
+impl Fetch<'_> {
     /// Replaces the records of the `uncompressed` partitions by compressed batches. `records` has
     /// one entry for each partition of `response`.
     ///
     /// A partition's records end before its first corrupt batch. If none is left, it gets an error.
     pub(super) async fn compress(
         &self,
-        uncompressed: Vec<Uncompressed<'_, R>>,
+        uncompressed: Vec<Uncompressed<'_>>,
         response: &mut FetchResponse,
-        records: &mut [Records<R>],
+        records: &mut [Records],
     ) {
         let input_len = uncompressed.iter().map(|one| records[one.at].len());
         let _reservation = self.broker.response_memory().hold(input_len.sum());

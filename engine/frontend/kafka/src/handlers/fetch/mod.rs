@@ -18,8 +18,7 @@ use highwater_metadata::acl::Operation;
 use highwater_partition::{Isolation, Partition};
 use highwater_protocol_kafka::batch::Codec;
 use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
-use highwater_runtime::Runtime;
-use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId};
+use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId, plant};
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -33,8 +32,8 @@ use read_result::{ReadResult, Records};
 
 /// Handles Fetch. Responds once `min_bytes` are available, an error occurs, or `max_wait_ms`
 /// elapses.
-pub(crate) async fn handle<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn handle(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: FetchRequest,
 ) -> Reply {
@@ -42,10 +41,8 @@ pub(crate) async fn handle<R: Runtime>(
     let runtime = broker.runtime();
     let version = context.version();
     let asked = requested_partitions(&request, version);
-    let forgotten = match runtime.planted_bug("bug.session-forgets-by-name") {
-        true => forgotten_partitions(&request, version.min(12)),
-        false => forgotten_partitions(&request, version),
-    };
+    let forgotten = forgotten_partitions(&request, version);
+    plant!(SessionForgetsByName => let forgotten = forgotten_partitions(&request, version.min(12)));
     let (quotas, throttles) = (&*frontend.quotas, context.throttles);
     let allowance = throttles.fetch_allowance(quotas, context.quota_client());
     let at = match request.session_epoch {
@@ -78,25 +75,23 @@ pub(crate) async fn handle<R: Runtime>(
             .with_throttle_time_ms(throttle_time_ms(throttles.mute_time(quotas)));
         return crate::dispatch::encoded(broker, context.header, &response);
     }
-    let mut plan = match plan(frontend, begin, asked) {
+    let plan = match plan(frontend, begin, asked) {
         Ok(plan) => plan,
         Err(error) => return reject(broker, context, error),
     };
-    if matches!(begin, FetchContext::Incremental { .. })
-        && runtime.planted_bug("bug.session-forgets-epoch")
-    {
-        // Planted bug: only the first fetch of a session has its leader epoch checked (KAFKA-9338).
-        plan.iter_mut()
-            .for_each(|(_, asked)| asked.current_epoch = -1);
-    }
+    plant!(SessionForgetsEpoch => let plan = {
+        let mut plan = plan;
+        if matches!(begin, FetchContext::Incremental { .. }) {
+            plan.iter_mut().for_each(|(_, it)| it.current_epoch = -1);
+        }
+        plan
+    });
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
     let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
     let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
     // The partitions of a session are checked in every request, so a revocation applies at once.
     let is_checked = !(context.access.is_exempt()
-        || is_follower && context.access.allows_on_cluster(Operation::ClusterAction)
-        || matches!(begin, FetchContext::Incremental { .. })
-            && runtime.planted_bug("bug.fetch-session-unchecked"));
+        || is_follower && context.access.allows_on_cluster(Operation::ClusterAction));
     let mut plan = resolve_all(&broker.catalog(), plan, version);
     if is_checked {
         let mut reader = ReadAccess::new(broker, context.access);
@@ -163,7 +158,7 @@ pub(crate) async fn handle<R: Runtime>(
 
 /// Returns the live brokers in the consumer's `rack`. Empty if this broker is in that rack, or
 /// the consumer specified no rack.
-fn brokers_in_rack<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> {
+fn brokers_in_rack(broker: &Broker, rack: &str) -> Vec<BrokerId> {
     if rack.is_empty() || broker.settings().rack.as_deref() == Some(rack) {
         return Vec::new();
     }
@@ -175,11 +170,7 @@ fn brokers_in_rack<R: Runtime>(broker: &Broker<R>, rack: &str) -> Vec<BrokerId> 
 }
 
 /// Builds the top-level error response for a fetch session error.
-fn reject<R: Runtime>(
-    broker: &Arc<Broker<R>>,
-    context: &Context<'_>,
-    error: SessionError,
-) -> Reply {
+fn reject(broker: &Arc<Broker>, context: &Context<'_>, error: SessionError) -> Reply {
     let response = FetchResponse::default().with_error_code(error.code());
     crate::dispatch::encoded(broker, context.header, &response)
 }
@@ -232,8 +223,8 @@ fn forgotten_partitions(request: &FetchRequest, version: i16) -> Vec<Key> {
 
 /// Returns the partitions to read: all in the fetch session or, without a session, those in the
 /// request.
-fn plan<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+fn plan(
+    frontend: &Arc<KafkaFrontend>,
     begin: FetchContext,
     asked: Vec<(Key, FetchParams)>,
 ) -> Result<Vec<(Key, FetchParams)>, SessionError> {
@@ -259,20 +250,16 @@ fn deduplicate(mut requested: Vec<(Key, FetchParams)>) -> Vec<(Key, FetchParams)
 }
 
 /// One partition to read.
-struct FetchTarget<R: Runtime> {
+struct FetchTarget {
     key: Key,
     params: FetchParams,
-    partition: Result<Arc<Partition<R>>, ResponseError>,
+    partition: Result<Arc<Partition>, ResponseError>,
     /// How re-encoded batches are compressed; `None` if they are not.
     codec_and_level: Option<(Codec, Option<i32>)>,
 }
 
 /// Looks up the partitions to read. As in Kafka, those that do not exist come last.
-fn resolve_all<R: Runtime>(
-    catalog: &Catalog<R>,
-    plan: Vec<(Key, FetchParams)>,
-    version: i16,
-) -> Vec<FetchTarget<R>> {
+fn resolve_all(catalog: &Catalog, plan: Vec<(Key, FetchParams)>, version: i16) -> Vec<FetchTarget> {
     let resolve = |(key, asked)| FetchTarget::resolve(catalog, key, asked, version);
     let mut targets: Vec<_> = plan.into_iter().map(resolve).collect();
     if targets.iter().any(FetchTarget::is_unknown) {
@@ -281,8 +268,8 @@ fn resolve_all<R: Runtime>(
     targets
 }
 
-impl<R: Runtime> FetchTarget<R> {
-    fn resolve(catalog: &Catalog<R>, key: Key, asked: FetchParams, version: i16) -> Self {
+impl FetchTarget {
+    fn resolve(catalog: &Catalog, key: Key, asked: FetchParams, version: i16) -> Self {
         let topic = match &key.name {
             Some(name) => catalog
                 .named(name)
@@ -346,14 +333,14 @@ impl<R: Runtime> FetchTarget<R> {
     }
 }
 
-struct Fetch<'a, R: Runtime> {
-    frontend: &'a KafkaFrontend<R>,
-    broker: &'a Arc<Broker<R>>,
+struct Fetch<'a> {
+    frontend: &'a KafkaFrontend,
+    broker: &'a Arc<Broker>,
     counters: &'a CoreCounters,
     peer: SocketAddr,
     listener: &'a str,
     version: i16,
-    plan: Vec<FetchTarget<R>>,
+    plan: Vec<FetchTarget>,
     isolation: Isolation,
     bytes_min: usize,
     bytes_max: usize,

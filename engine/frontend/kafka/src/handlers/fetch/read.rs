@@ -14,9 +14,8 @@ use highwater_partition::{
 };
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
 use highwater_record::Corrupt;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{LeaderEpoch, Offset, plant};
 
 use super::stored::StoredRead;
 use super::{Fetch, FetchTarget, ReadResult, Records, compress};
@@ -35,10 +34,10 @@ const LOADS_MAX: usize = 16;
 /// of a larger one would leave the block cache before they are sent.
 const LOADED_BYTES_MAX: usize = 16 << 20;
 
-impl<R: Runtime> Fetch<'_, R> {
+impl Fetch<'_> {
     /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
     /// elapses (kafka rule 62). Kafka: DelayedFetch.
-    pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult<R>> {
+    pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult> {
         let runtime = self.broker.runtime();
         let knows_more = || self.plan.iter().any(FetchTarget::client_has_newer_epoch);
         let deadline = runtime.mono() + wait;
@@ -57,7 +56,7 @@ impl<R: Runtime> Fetch<'_, R> {
             let left = deadline.saturating_sub(runtime.mono());
             // Simulates a response that is sent before `min_bytes` or the deadline is reached.
             let is_early = runtime.buggify("fetch.early-response");
-            let is_early = is_early || bytes > 0 && runtime.planted_bug("bug.min-bytes-ignored");
+            plant!(MinBytesIgnored => let is_early = is_early || bytes > 0);
             let is_due = bytes >= self.bytes_min || left.is_zero() || is_early;
             if is_due || urgent || found.is_empty() || self.reads_older_segment(&found) {
                 if left.is_zero() {
@@ -90,8 +89,8 @@ impl<R: Runtime> Fetch<'_, R> {
     /// Whether a partition was read from a segment that ends before its readable records do. A read
     /// from the log covers one segment, so waiting would add nothing to it. As in Kafka, a lagging
     /// consumer then gets its response at once, even below `min_bytes`.
-    fn reads_older_segment(&self, found: &[ReadResult<R>]) -> bool {
-        let is_older = |(planned, found): (&FetchTarget<R>, &ReadResult<R>)| {
+    fn reads_older_segment(&self, found: &[ReadResult]) -> bool {
+        let is_older = |(planned, found): (&FetchTarget, &ReadResult)| {
             let (Ok(partition), Some(offsets), 1..) =
                 (&planned.partition, &found.offsets, found.len)
             else {
@@ -100,15 +99,14 @@ impl<R: Runtime> Fetch<'_, R> {
             let from = Offset::from_wire(planned.params.fetch_offset).unwrap_or(Offset::ZERO);
             partition.with_log(|log| log.segment_end(from)) < self.isolation.limit(offsets)
         };
-        let runtime = self.broker.runtime();
-        !runtime.planted_bug("bug.waits-at-segment-end")
-            && self.plan.iter().zip(found).any(is_older)
+        plant!(WaitsAtSegmentEnd => return false);
+        self.plan.iter().zip(found).any(is_older)
     }
 
     /// For 5 s after the lease expires, an empty long poll returns NOT_LEADER_OR_FOLLOWER if
     /// another replica can lead, so consumers refresh their metadata. Otherwise they would poll
     /// this broker forever.
-    fn redirect_if_lease_expired(&self, found: &mut [ReadResult<R>]) {
+    fn redirect_if_lease_expired(&self, found: &mut [ReadResult]) {
         if !self.broker.in_failover_window() {
             return;
         }
@@ -124,7 +122,7 @@ impl<R: Runtime> Fetch<'_, R> {
 
     /// Reads every partition, within the request's `max_bytes` (kafka rule 63). At the first page
     /// cache miss, the bytes of the following partitions are loaded too, concurrently.
-    async fn read(&self) -> Vec<ReadResult<R>> {
+    async fn read(&self) -> Vec<ReadResult> {
         let memory = self.broker.response_memory();
         let mut left = self.bytes_max.min(memory.room());
         let mut results = Vec::with_capacity(self.plan.len());
@@ -206,11 +204,11 @@ impl<R: Runtime> Fetch<'_, R> {
 
     fn read_one(
         &self,
-        planned: &FetchTarget<R>,
+        planned: &FetchTarget,
         left: usize,
         at_least_one: bool,
         stall: bool,
-    ) -> ReadResult<R> {
+    ) -> ReadResult {
         let partition = match &planned.partition {
             Ok(partition) => partition,
             Err(error) => return ReadResult::failed(*error),
@@ -223,7 +221,7 @@ impl<R: Runtime> Fetch<'_, R> {
         let Some(from) = Offset::from_wire(requested.fetch_offset) else {
             return ReadResult::failed(ResponseError::OffsetOutOfRange);
         };
-        match diverging(self.broker.runtime(), partition, requested, from) {
+        match diverging(partition, requested, from) {
             Ok(None) => {}
             Ok(Some(diverging)) => {
                 return ReadResult {
@@ -286,11 +284,11 @@ impl<R: Runtime> Fetch<'_, R> {
     /// Converts the batches that were read to v2 batches. Fails if the first one is corrupt.
     fn encode(
         &self,
-        planned: &FetchTarget<R>,
-        partition: &Arc<Partition<R>>,
+        planned: &FetchTarget,
+        partition: &Arc<Partition>,
         readable: Readable,
         from: Offset,
-    ) -> Result<ReadResult<R>, Corrupt> {
+    ) -> Result<ReadResult, Corrupt> {
         let mut records = Records::default();
         let (len, offsets, aborted) = match readable {
             Readable::Tail {
@@ -339,7 +337,7 @@ impl<R: Runtime> Fetch<'_, R> {
         })
     }
 
-    fn read_failed(&self, planned: &FetchTarget<R>, error: OffsetError) -> ReadResult<R> {
+    fn read_failed(&self, planned: &FetchTarget, error: OffsetError) -> ReadResult {
         if let OffsetError::Log(error) | OffsetError::Corrupt(error) = &error
             && !matches!(error, ReadError::OutOfRange { .. })
         {
@@ -350,7 +348,7 @@ impl<R: Runtime> Fetch<'_, R> {
 
     /// Converts a read error to a result. OFFSET_OUT_OF_RANGE makes a client reset its position, so
     /// a broker whose lease has expired must not return it: a new leader may have the record.
-    fn error_result(&self, error: OffsetError) -> ReadResult<R> {
+    fn error_result(&self, error: OffsetError) -> ReadResult {
         match error {
             OffsetError::OutOfRange { .. } if self.broker.lease_expired() => {
                 self.broker.runtime().mark("fetch.lease-expired");
@@ -363,9 +361,8 @@ impl<R: Runtime> Fetch<'_, R> {
 
 /// Returns the epoch and end offset at which the client's log diverges from this one, if it does.
 /// Requires the request's `last_fetched_epoch` (kafka rule 34).
-fn diverging<R: Runtime>(
-    runtime: &R,
-    partition: &Partition<R>,
+fn diverging(
+    partition: &Partition,
     asked: &FetchParams,
     from: Offset,
 ) -> Result<Option<(LeaderEpoch, Offset)>, OffsetError> {
@@ -381,9 +378,8 @@ fn diverging<R: Runtime>(
             end,
         });
     };
-    let parts = end.epoch < last
-        || end.end_offset < from
-        || end.end_offset == from && runtime.planted_bug("bug.diverges-at-epoch-end");
+    let parts = end.epoch < last || end.end_offset < from;
+    plant!(DivergesAtEpochEnd => let parts = parts || end.end_offset == from);
     Ok(parts.then_some((end.epoch, end.end_offset)))
 }
 

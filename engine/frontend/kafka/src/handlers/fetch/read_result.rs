@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use highwater_log::AbortedTransaction;
 use highwater_partition::{Fetching, OffsetError, Offsets};
-use highwater_runtime::Runtime;
 use highwater_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::stored::Remainder;
 use crate::error_code::{ResponseError, WireCode};
 
 /// The result of reading one partition. Kafka: LogReadResult.
-pub(super) struct ReadResult<R: Runtime> {
+pub(super) struct ReadResult {
     /// The watermarks that limited the read; `None` if the read failed.
     pub(super) offsets: Option<Offsets>,
     /// The watermarks, if the error may be transient. Such an error is returned only after
@@ -20,7 +19,7 @@ pub(super) struct ReadResult<R: Runtime> {
     pub(super) diverging: Option<(LeaderEpoch, Offset)>,
     /// The preferred read replica that the consumer should fetch from instead (KIP-392).
     pub(super) preferred: Option<BrokerId>,
-    pub(super) records: Records<R>,
+    pub(super) records: Records,
     /// With `read_committed`, the aborted transactions that overlap the records.
     pub(super) aborted: Vec<AbortedTransaction>,
     /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
@@ -29,7 +28,7 @@ pub(super) struct ReadResult<R: Runtime> {
     pub(super) len: usize,
 }
 
-impl<R: Runtime> ReadResult<R> {
+impl ReadResult {
     /// A result without records.
     pub(super) fn empty(offsets: Option<Offsets>) -> Self {
         Self {
@@ -66,15 +65,15 @@ impl<R: Runtime> ReadResult<R> {
 }
 
 /// The v2 batches of one partition.
-pub(super) struct Records<R: Runtime> {
+pub(super) struct Records {
     pub(super) encoded: Vec<Bytes>,
     /// The batches after `encoded`.
-    pub(super) remainder: Option<Remainder<R>>,
+    pub(super) remainder: Option<Remainder>,
     /// Whether the batches were encoded from the log, and so are uncompressed.
     pub(super) is_from_log: bool,
 }
 
-impl<R: Runtime> Default for Records<R> {
+impl Default for Records {
     fn default() -> Self {
         Self {
             encoded: Vec::new(),
@@ -84,7 +83,7 @@ impl<R: Runtime> Default for Records<R> {
     }
 }
 
-impl<R: Runtime> Records<R> {
+impl Records {
     pub(super) fn encoded_len(&self) -> usize {
         self.encoded.iter().map(Bytes::len).sum()
     }

@@ -8,7 +8,6 @@ use highwater_protocol_kafka::message::messages::fetch_response::{
 };
 use highwater_protocol_kafka::message::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
 use highwater_protocol_kafka::message::{StrBytes, fetch};
-use highwater_runtime::Runtime;
 
 use super::compress::Uncompressed;
 use super::stream::FetchStream;
@@ -17,14 +16,14 @@ use crate::dispatch::{Reply, log_bug};
 use crate::fetch_session::{FetchContext, Key, SentOffsets, SessionError};
 use crate::metrics::FirstError;
 
-impl<R: Runtime> Fetch<'_, R> {
+impl Fetch<'_> {
     /// Builds the response, and records in the fetch session which offsets were sent (KIP-227;
     /// kafka rule 68).
     pub(super) async fn build_response(
         &self,
         begin: FetchContext,
-        found: Vec<ReadResult<R>>,
-    ) -> Result<(FetchResponse, Vec<Records<R>>), SessionError> {
+        found: Vec<ReadResult>,
+    ) -> Result<(FetchResponse, Vec<Records>), SessionError> {
         let reported = self.update_session(begin, &found)?;
         let session_id = if self.version >= 7 { begin.id() } else { 0 };
         let mut response = FetchResponse::default().with_session_id(session_id);
@@ -66,7 +65,7 @@ impl<R: Runtime> Fetch<'_, R> {
         &self,
         correlation_id: i32,
         response: &FetchResponse,
-        records: Vec<Records<R>>,
+        records: Vec<Records>,
     ) -> Reply {
         let gap_lens: Vec<_> = records.iter().map(Records::remainder_len).collect();
         let mut remainders = VecDeque::new();
@@ -96,7 +95,7 @@ impl<R: Runtime> Fetch<'_, R> {
     fn update_session(
         &self,
         begin: FetchContext,
-        found: &[ReadResult<R>],
+        found: &[ReadResult],
     ) -> Result<Vec<bool>, SessionError> {
         let mut sessions = self.frontend.sessions();
         let Some(session) = sessions.session(begin)? else {
@@ -126,7 +125,7 @@ impl<R: Runtime> Fetch<'_, R> {
         Ok(reported.collect())
     }
 
-    fn partition_data(&self, planned: &FetchTarget<R>, found: &ReadResult<R>) -> PartitionData {
+    fn partition_data(&self, planned: &FetchTarget, found: &ReadResult) -> PartitionData {
         let mut data = PartitionData::default()
             .with_partition_index(planned.key.partition)
             .with_high_watermark(-1)

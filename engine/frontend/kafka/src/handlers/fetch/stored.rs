@@ -28,8 +28,8 @@ const AT_ONCE_BYTES_MAX: usize = WINDOW_BYTES / 2;
 const BATCH_COUNT_MAX: usize = 16 << 10;
 
 /// Unverified batches that were read from a partition.
-pub(super) struct StoredRead<'a, R: Runtime> {
-    pub(super) partition: &'a Arc<Partition<R>>,
+pub(super) struct StoredRead<'a> {
+    pub(super) partition: &'a Arc<Partition>,
     /// Not empty.
     pub(super) bytes: &'a [u8],
     pub(super) seed: CrcSeed,
@@ -39,7 +39,7 @@ pub(super) struct StoredRead<'a, R: Runtime> {
     pub(super) max_bytes: usize,
 }
 
-impl<R: Runtime> StoredRead<'_, R> {
+impl StoredRead<'_> {
     /// Returns the first batches, encoded, and the remainder if there is one. Both end before the
     /// first corrupt batch.
     ///
@@ -47,10 +47,10 @@ impl<R: Runtime> StoredRead<'_, R> {
     /// [`Corrupt`] if the first batch is.
     pub(super) fn encode(
         &self,
-        runtime: &R,
+        runtime: &Runtime,
         buffers: &Buffers,
         counters: &CoreCounters,
-    ) -> Result<(Bytes, Option<Remainder<R>>), Corrupt> {
+    ) -> Result<(Bytes, Option<Remainder>), Corrupt> {
         // Simulates a read that is large enough to be streamed.
         let (at_once_max, window_len) = match runtime.buggify("fetch.small-windows") {
             true => (0, 1),
@@ -86,7 +86,7 @@ impl<R: Runtime> StoredRead<'_, R> {
 
     /// Returns the stored length of the first batch, and the others in windows of `window_len`
     /// bytes or one batch. `None` if a batch is served in pieces, whose length is unknown.
-    fn plan(&self, stored: &[u8], window_len: usize) -> Option<(usize, Remainder<R>)> {
+    fn plan(&self, stored: &[u8], window_len: usize) -> Option<(usize, Remainder)> {
         let mut batches = batches(stored, self.seed).map_while(Result::ok);
         let first = batches
             .next()
@@ -126,8 +126,8 @@ impl<R: Runtime> StoredRead<'_, R> {
 }
 
 /// The batches of one partition that a response includes, but that are not encoded yet.
-pub(super) struct Remainder<R: Runtime> {
-    partition: Arc<Partition<R>>,
+pub(super) struct Remainder {
+    partition: Arc<Partition>,
     seed: CrcSeed,
     /// The base offset of the next batch.
     next: Offset,
@@ -144,7 +144,7 @@ struct Window {
     stored_len: usize,
 }
 
-impl<R: Runtime> Remainder<R> {
+impl Remainder {
     /// The bytes that [`Remainder::next_window`] has not returned yet.
     pub(super) fn len(&self) -> usize {
         self.len

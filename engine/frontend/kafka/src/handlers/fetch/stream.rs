@@ -5,7 +5,6 @@ use std::future::Future;
 use std::pin::Pin;
 
 use bytes::{BufMut, Bytes};
-use highwater_runtime::Runtime;
 use highwater_types::Offset;
 
 use super::stored::Remainder;
@@ -14,22 +13,22 @@ use crate::metrics::CoreCounters;
 use crate::response_stream::{ResponseStream, WINDOW_BYTES};
 
 /// The encoded sections of a response frame, and the records that go between them.
-pub(super) struct FetchStream<R: Runtime> {
+pub(super) struct FetchStream {
     buffers: Buffers,
     frame_len: usize,
     sections: VecDeque<Vec<Bytes>>,
     /// One after each section but the last.
-    remainders: VecDeque<Remainder<R>>,
+    remainders: VecDeque<Remainder>,
     /// The remainder that is being sent.
-    current: Option<Remainder<R>>,
+    current: Option<Remainder>,
 }
 
-impl<R: Runtime> FetchStream<R> {
+impl FetchStream {
     /// Alternates `sections` and `remainders`; there must be one more of the former.
     pub(super) fn new(
         buffers: &Buffers,
         sections: Vec<Vec<Bytes>>,
-        remainders: VecDeque<Remainder<R>>,
+        remainders: VecDeque<Remainder>,
     ) -> Self {
         assert_eq!(sections.len(), remainders.len() + 1);
         let encoded = sections.iter().flatten().map(Bytes::len);
@@ -61,7 +60,7 @@ impl<R: Runtime> FetchStream<R> {
     }
 }
 
-impl<R: Runtime> ResponseStream for FetchStream<R> {
+impl ResponseStream for FetchStream {
     fn frame_len(&self) -> usize {
         self.frame_len
     }

@@ -15,7 +15,6 @@ use highwater_protocol_kafka::message::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
     GroupId, ListGroupsRequest, ListGroupsResponse,
 };
-use highwater_runtime::Runtime;
 
 use super::{to_arc_str, to_str_bytes, unexpected_response};
 use crate::KafkaFrontend;
@@ -23,8 +22,8 @@ use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
 /// Handles ListGroups: returns the groups that match the state and type filters, if any.
-pub(crate) async fn list<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn list(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
@@ -78,8 +77,8 @@ pub(crate) async fn list<R: Runtime>(
 }
 
 /// Handles DescribeGroups: returns the state and members of each classic group.
-pub(crate) async fn describe<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn describe(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
@@ -148,8 +147,8 @@ fn described(
 }
 
 /// Handles DeleteGroups: deletes empty groups and their offsets.
-pub(crate) async fn delete<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn delete(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
@@ -169,10 +168,7 @@ pub(crate) async fn delete<R: Runtime>(
     DeleteGroupsResponse::default().with_results(results)
 }
 
-async fn delete_one<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
-    id: &GroupId,
-) -> Result<(), ResponseError> {
+async fn delete_one(frontend: &Arc<KafkaFrontend>, id: &GroupId) -> Result<(), ResponseError> {
     let shard = frontend
         .groups
         .shard(&id.0)?

@@ -15,7 +15,6 @@ use highwater_protocol_kafka::message::messages::{
     ConsumerGroupHeartbeatResponse, TopicName, consumer_group_describe_response as described,
     consumer_group_heartbeat_request, consumer_group_heartbeat_response as assigned,
 };
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use super::{draw_member_id, to_arc_str, to_str_bytes, unexpected_response};
@@ -27,8 +26,8 @@ use crate::groups::metadata_handle;
 use crate::handlers::topics::ApiError;
 
 /// Handles ConsumerGroupHeartbeat. Responds once every change that the response reveals is durable.
-pub(crate) async fn heartbeat<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn heartbeat(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
@@ -116,8 +115,8 @@ pub(crate) fn heartbeat_error((error, message): ApiError) -> ConsumerGroupHeartb
 }
 
 /// Handles ConsumerGroupDescribe: returns each group's epochs, members and assignments.
-pub(crate) async fn describe<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn describe(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
@@ -140,8 +139,8 @@ pub(crate) async fn describe<R: Runtime>(
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-async fn find<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+async fn find(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     id: &StrBytes,
 ) -> Result<ConsumerDescription, ApiError> {

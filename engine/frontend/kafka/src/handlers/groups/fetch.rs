@@ -17,8 +17,7 @@ use highwater_protocol_kafka::message::messages::offset_fetch_response::{
 use highwater_protocol_kafka::message::messages::{
     OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
-use highwater_runtime::Runtime;
-use highwater_types::TopicId;
+use highwater_types::{TopicId, plant};
 
 use super::offsets::PartitionOffset;
 use super::to_str_bytes;
@@ -29,8 +28,8 @@ use crate::error_code::{ResponseError, WireCode};
 
 /// Handles OffsetFetch. A partition without a committed offset gets offset -1 and no error (kafka
 /// rule 106).
-pub(crate) async fn fetch<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn fetch(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
@@ -87,8 +86,8 @@ pub(crate) async fn fetch<R: Runtime>(
     }
 }
 
-fn fetch_group<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+fn fetch_group(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     require_stable: bool,
     request: OffsetFetchRequestGroup,
@@ -97,12 +96,12 @@ fn fetch_group<R: Runtime>(
     let group = request.group_id.clone();
     // Use the metadata rather than the catalog: this broker may not serve a new topic yet.
     let state = broker.metadata().state();
+    plant!(UnstableOffsetServed => let require_stable = false);
     let view = View {
         state: &state,
         access,
         version,
-        require_stable: require_stable
-            && !broker.runtime().planted_bug("bug.unstable-offset-served"),
+        require_stable,
         group: &group.0,
     };
     let look = |coordinator: Option<&Coordinator>| match &request.topics {

@@ -13,7 +13,6 @@ use highwater_protocol_kafka::message::messages::{
     HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
     LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use highwater_runtime::Runtime;
 
 use super::{draw_member_id, identity, to_arc_str, to_str_bytes, unexpected_response};
 use crate::KafkaFrontend;
@@ -22,8 +21,8 @@ use crate::error_code::{ResponseError, WireCode};
 use crate::groups::metadata_handle;
 
 /// Handles JoinGroup. Responds when the join phase of the rebalance completes.
-pub(crate) async fn join<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn join(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
@@ -103,8 +102,8 @@ fn join_response(version: i16, code: i16, response: &JoinResponse) -> JoinGroupR
 }
 
 /// Handles SyncGroup. Responds once the group leader's assignment is durable.
-pub(crate) async fn sync<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn sync(
+    frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
@@ -157,8 +156,8 @@ fn while_loading(error: ResponseError, instead: i16) -> i16 {
 }
 
 /// Handles Heartbeat: keeps a member's session alive.
-pub(crate) async fn heartbeat<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn heartbeat(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
@@ -183,8 +182,8 @@ pub(crate) async fn heartbeat<R: Runtime>(
 }
 
 /// Handles LeaveGroup: removes the listed members or, before version 3, the requesting member.
-pub(crate) async fn leave<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn leave(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {

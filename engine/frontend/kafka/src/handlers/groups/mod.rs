@@ -32,8 +32,8 @@ const TRANSACTION: i8 = 1;
 
 /// Handles FindCoordinator. The coordinator of a group or a transactional id is the leader of its
 /// partition of `__consumer_offsets` or `__transaction_state`.
-pub(crate) async fn find<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn find(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
@@ -74,8 +74,8 @@ pub(crate) async fn find<R: Runtime>(
 }
 
 /// Returns the id, host and port of the coordinator for `key`.
-async fn coordinator<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+async fn coordinator(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     key_type: i8,
     key: &str,
@@ -126,7 +126,7 @@ pub(crate) fn to_arc_str(text: &StrBytes) -> Arc<str> {
 }
 
 /// Draws the random part of a new member id.
-fn draw_member_id<R: Runtime>(runtime: &R) -> u128 {
+fn draw_member_id(runtime: &Runtime) -> u128 {
     let (high, low) = (runtime.draw("member-id"), runtime.draw("member-id"));
     u128::from(high) << 64 | u128::from(low)
 }

@@ -19,7 +19,6 @@ use highwater_protocol_kafka::message::messages::offset_delete_response::{
 use highwater_protocol_kafka::message::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
 };
-use highwater_runtime::Runtime;
 use highwater_types::TopicId;
 
 use super::{identity, to_arc_str, unexpected_response};
@@ -29,8 +28,8 @@ use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
 /// Handles OffsetCommit. Responds once the offsets are durable.
-pub(crate) async fn commit<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn commit(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
@@ -140,8 +139,8 @@ fn validate_topic(
 }
 
 /// Commits the offsets through the coordinator. Returns one error code per offset.
-pub(crate) async fn commit_offsets<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn commit_offsets(
+    frontend: &KafkaFrontend,
     commit: Commit,
 ) -> Result<Vec<i16>, ResponseError> {
     let broker = &frontend.broker;
@@ -169,8 +168,8 @@ fn existing(count: usize, index: i32) -> Option<u32> {
 }
 
 /// Handles OffsetDelete: deletes offsets of topics that the group is not subscribed to.
-pub(crate) async fn delete<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+pub(crate) async fn delete(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
@@ -215,8 +214,8 @@ pub(crate) async fn delete<R: Runtime>(
     OffsetDeleteResponse::default().with_topics(topics.collect())
 }
 
-async fn delete_offsets<R: Runtime>(
-    frontend: &Arc<KafkaFrontend<R>>,
+async fn delete_offsets(
+    frontend: &Arc<KafkaFrontend>,
     request: &OffsetDeleteRequest,
     partitions: Vec<(Arc<str>, u32)>,
 ) -> Result<Vec<i16>, ResponseError> {

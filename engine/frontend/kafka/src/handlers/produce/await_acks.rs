@@ -8,7 +8,6 @@ use highwater_partition::{AckError, PartitionKey};
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_protocol_kafka::message::messages::ProduceResponse;
 use highwater_protocol_kafka::message::messages::produce_response::TopicProduceResponse;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_types::TopicId;
 
@@ -41,8 +40,8 @@ pub(super) struct PendingResponses {
 
 /// Waits until every pending partition response is final or the request times out at `deadline`
 /// (kafka rule 50).
-pub(super) async fn await_acks<R: Runtime>(
-    broker: &Arc<Broker<R>>,
+pub(super) async fn await_acks(
+    broker: &Arc<Broker>,
     listener: &str,
     header: &RequestHeader,
     mut response: ProduceResponse,
@@ -99,8 +98,8 @@ pub(super) async fn await_acks<R: Runtime>(
 
 /// Returns the error for a batch that timed out, if the ISR is smaller than `min.insync.replicas`
 /// (kafka rule 50).
-fn under_min_isr_error<R: Runtime>(
-    broker: &Broker<R>,
+fn under_min_isr_error(
+    broker: &Broker,
     topic: &TopicProduceResponse,
     index: i32,
 ) -> Option<AckError> {

@@ -9,9 +9,7 @@ use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
-use highwater_record::{BatchBuilder, Flags, NewRecord, StagedBatch};
-use highwater_runtime::Runtime;
-use highwater_types::ProducerIdAndEpoch;
+use highwater_types::{ProducerIdAndEpoch, plant};
 
 use crate::KafkaFrontend;
 use crate::compression::codec_of;
@@ -25,11 +23,11 @@ use crate::unsupported::Feature;
 const COPY_BYTES_MAX: usize = 16 << 10;
 
 /// State shared by all batches of one Produce request.
-pub(super) struct Shared<'a, R: Runtime> {
-    pub(super) frontend: &'a KafkaFrontend<R>,
+pub(super) struct Shared<'a> {
+    pub(super) frontend: &'a KafkaFrontend,
     pub(super) context: &'a Context<'a>,
-    pub(super) broker: &'a Arc<Broker<R>>,
-    pub(super) catalog: Arc<Catalog<R>>,
+    pub(super) broker: &'a Arc<Broker>,
+    pub(super) catalog: Arc<Catalog>,
     pub(super) version: i16,
     pub(super) acks: Result<Acks, ResponseError>,
     /// The producer of the first transactional batch, if the request has a transactional id.
@@ -40,12 +38,12 @@ pub(super) struct Shared<'a, R: Runtime> {
     pub(super) bytes: usize,
 }
 
-impl<R: Runtime> Shared<'_, R> {
+impl Shared<'_> {
     /// Decodes one batch outside the partition lock and appends it. Adds the number of record bytes
     /// processed to `work`.
     pub(super) fn append(
         &self,
-        topic: &TopicEntry<R>,
+        topic: &TopicEntry,
         index: i32,
         records: Option<Bytes>,
         work: &mut usize,
@@ -65,7 +63,7 @@ impl<R: Runtime> Shared<'_, R> {
 
     fn append_at(
         &self,
-        topic: &TopicEntry<R>,
+        topic: &TopicEntry,
         index: i32,
         records: Option<&Bytes>,
         work: &mut usize,
@@ -100,8 +98,8 @@ impl<R: Runtime> Shared<'_, R> {
 
     fn append_to(
         &self,
-        partition: &Arc<Partition<R>>,
-        topic: &TopicEntry<R>,
+        partition: &Arc<Partition>,
+        topic: &TopicEntry,
         wire: &Bytes,
         acks: Acks,
         work: &mut usize,
@@ -121,9 +119,22 @@ impl<R: Runtime> Shared<'_, R> {
                 .log_unsupported(self.broker.runtime(), Feature::MessageFormat, error);
         }
         let mut decoded = decoded?;
-        if self.broker.runtime().planted_bug("bug.empty-value-as-null") {
-            store_empty_values_as_null(&mut decoded.batch);
-        }
+        plant!(EmptyValueAsNull => {
+            use highwater_record::{BatchBuilder, Flags, NewRecord};
+            if decoded.batch.frames().any(|it| it.value == Some(b"")) {
+                let (facts, len) = (decoded.batch.facts(), decoded.batch.len());
+                let mut batch = BatchBuilder::new(Flags(0), facts.attributes, facts.producer, len);
+                for frame in decoded.batch.frames() {
+                    batch.push(&NewRecord {
+                        timestamp: frame.timestamp,
+                        key: frame.key,
+                        value: frame.value.filter(|value| !value.is_empty()),
+                        headers: frame.headers,
+                    });
+                }
+                decoded.batch = batch.finish();
+            }
+        });
         if topic.settings.cleanup_policy.compact {
             decoded.check_keys()?;
         }
@@ -162,7 +173,7 @@ impl<R: Runtime> Shared<'_, R> {
     /// that error again, not OUT_OF_ORDER_SEQUENCE_NUMBER.
     fn to_rejection(
         &self,
-        partition: &Partition<R>,
+        partition: &Partition,
         wire: &Bytes,
         error: ProduceError,
     ) -> BatchRejection {
@@ -181,24 +192,6 @@ impl<R: Runtime> Shared<'_, R> {
         }
         error.into()
     }
-}
-
-/// Planted bug: the stored format does not distinguish an empty value from a null value.
-fn store_empty_values_as_null(batch: &mut StagedBatch) {
-    if batch.frames().all(|frame| frame.value != Some(b"")) {
-        return;
-    }
-    let facts = batch.facts();
-    let mut builder = BatchBuilder::new(Flags(0), facts.attributes, facts.producer, batch.len());
-    for frame in batch.frames() {
-        builder.push(&NewRecord {
-            timestamp: frame.timestamp,
-            key: frame.key,
-            value: frame.value.filter(|value| !value.is_empty()),
-            headers: frame.headers,
-        });
-    }
-    *batch = builder.finish();
 }
 
 fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {

@@ -7,7 +7,6 @@ use highwater_broker::Broker;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::produce_response::PartitionProduceResponse;
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
-use highwater_runtime::Runtime;
 
 use super::topic_response;
 use crate::context::Context;
@@ -31,8 +30,8 @@ pub(crate) fn has_repeated_partition(request: &ProduceRequest) -> bool {
 }
 
 /// Rejects every batch of `request`.
-pub(crate) fn reject_all<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) fn reject_all(
+    broker: &Broker,
     context: &Context<'_>,
     request: &ProduceRequest,
     (error, why): (ResponseError, &'static str),

@@ -6,7 +6,6 @@ use highwater_partition::{Partition, PartitionKey, Verification};
 use highwater_protocol_kafka::batch;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_record::{BatchFacts, Producer};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
 use highwater_types::ProducerIdAndEpoch;
 
@@ -21,12 +20,12 @@ const ABORTABLE_SINCE: i16 = 11;
 /// The first version whose clients leave it to the leader to add the partition (TV2).
 const ADDS_SINCE: i16 = 12;
 
-type Pending<R> = BTreeMap<PartitionKey, Verification<R>>;
+type Pending = BTreeMap<PartitionKey, Verification>;
 
-impl<R: Runtime> Shared<'_, R> {
+impl Shared<'_> {
     /// Returns the partitions to which `request` writes for the first time in its transaction, if
     /// there are any.
-    pub(super) fn begin_verification(&mut self, request: &ProduceRequest) -> Option<Pending<R>> {
+    pub(super) fn begin_verification(&mut self, request: &ProduceRequest) -> Option<Pending> {
         request.transactional_id.as_ref()?;
         let (mut pending, mut first) = (Pending::new(), None);
         for topic in &request.topic_data {
@@ -54,7 +53,7 @@ impl<R: Runtime> Shared<'_, R> {
     }
 
     /// Asks the transaction coordinator about the `pending` partitions of `request`.
-    pub(super) async fn verify(&mut self, request: &ProduceRequest, pending: Pending<R>) {
+    pub(super) async fn verify(&mut self, request: &ProduceRequest, pending: Pending) {
         let (id, producer) = (request.transactional_id.as_ref().zip(self.producer))
             .expect("only a transactional request has pending partitions");
         let add = self.version >= ADDS_SINCE;
@@ -72,7 +71,7 @@ impl<R: Runtime> Shared<'_, R> {
     /// Checks a batch with the transactional attribute. The partition checks again under its lock.
     pub(super) fn check_transactional(
         &self,
-        partition: &Partition<R>,
+        partition: &Partition,
         facts: &BatchFacts,
     ) -> Result<(), BatchRejection> {
         let reject = |error, why: &str| Err(BatchRejection::new(error, why.to_owned()));

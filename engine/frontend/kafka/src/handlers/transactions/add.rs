@@ -12,7 +12,6 @@ use highwater_protocol_kafka::message::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
 };
-use highwater_runtime::Runtime;
 
 use super::{fenced_since, partition_key, producer, submit};
 use crate::KafkaFrontend;
@@ -21,8 +20,8 @@ use crate::error_code::ResponseError;
 
 /// Handles AddPartitionsToTxn. From version 4, a request has several transactions and may only
 /// verify their partitions.
-pub(crate) async fn partitions<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn partitions(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
@@ -45,8 +44,8 @@ pub(crate) async fn partitions<R: Runtime>(
 }
 
 /// Adds all partitions of `transaction`, or none.
-async fn add<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+async fn add(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
@@ -108,8 +107,8 @@ async fn add<R: Runtime>(
 }
 
 /// Handles AddOffsetsToTxn: adds the group's partition of `__consumer_offsets`.
-pub(crate) async fn offsets<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn offsets(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {

@@ -17,7 +17,6 @@ use highwater_protocol_kafka::message::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
     ListTransactionsResponse, ProducerId,
 };
-use highwater_runtime::Runtime;
 use regex_lite::{Regex, RegexBuilder};
 
 use crate::KafkaFrontend;
@@ -33,8 +32,8 @@ const TRANSIENT_STATES: [&str; 2] = ["PrepareEpochFence", "Dead"];
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 
 /// Handles ListTransactions: lists the transactional ids that this broker coordinates.
-pub(crate) async fn list<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn list(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
@@ -51,8 +50,8 @@ pub(crate) async fn list<R: Runtime>(
     }
 }
 
-async fn matching<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+async fn matching(
+    frontend: &KafkaFrontend,
     access: Access<'_>,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<Listed>, ResponseError> {
@@ -113,8 +112,8 @@ fn whole_match(pattern: &str) -> Result<Regex, ResponseError> {
 }
 
 /// Handles DescribeTransactions.
-pub(crate) async fn describe<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn describe(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {

@@ -14,8 +14,7 @@ use highwater_coordinator::transactions::{Event, Granted, Request, TransactionEr
 use highwater_metadata::state::MetadataState;
 use highwater_partition::PartitionKey;
 use highwater_protocol_kafka::message::messages::{self, EndTxnRequest, EndTxnResponse};
-use highwater_runtime::Runtime;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, plant};
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -25,20 +24,24 @@ use crate::error_code::{ResponseError, WireCode};
 const NEW_EPOCH_SINCE: i16 = 5;
 
 /// Handles EndTxn. Responds once the decision is durable; the markers follow (kafka rule 84).
-pub(crate) async fn end<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn end(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: EndTxnRequest,
 ) -> EndTxnResponse {
-    let runtime = frontend.broker.runtime();
     let bumps_epoch = context.version() >= NEW_EPOCH_SINCE;
     let end = Request::End {
         producer: producer(request.producer_id, request.producer_epoch),
         commit: request.committed,
-        // Planted bug: without a new epoch, a late EndTxn ends the next transaction.
-        bumps_epoch: bumps_epoch && !runtime.planted_bug("bug.end-keeps-epoch"),
+        bumps_epoch,
         new_id: None,
     };
+    plant!(EndKeepsEpoch => let end = Request::End {
+        producer: producer(request.producer_id, request.producer_epoch),
+        commit: request.committed,
+        bumps_epoch: false,
+        new_id: None,
+    });
     let response = EndTxnResponse::default();
     match submit(frontend, &request.transactional_id, end).await {
         Ok(granted) if bumps_epoch => response
@@ -54,8 +57,8 @@ pub(crate) async fn end<R: Runtime>(
 ///
 /// # Errors
 /// The error code for the client.
-pub(super) async fn submit<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(super) async fn submit(
+    frontend: &KafkaFrontend,
     id: &str,
     mut request: Request,
 ) -> Result<Granted, ResponseError> {

@@ -10,7 +10,6 @@ use highwater_protocol_kafka::message::messages::txn_offset_commit_response::{
 use highwater_protocol_kafka::message::messages::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use highwater_runtime::Runtime;
 
 use super::{partition_key, producer};
 use crate::context::Context;
@@ -27,8 +26,8 @@ const ADDS_SINCE: i16 = 5;
 
 /// Handles TxnOffsetCommit. Responds once the offsets are durable; they take effect with the
 /// transaction's commit marker.
-pub(crate) async fn commit<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn commit(
+    frontend: &KafkaFrontend,
     context: &Context<'_>,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
@@ -93,8 +92,8 @@ pub(crate) async fn commit<R: Runtime>(
 }
 
 /// Returns one error code per offset.
-async fn verify_and_commit<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+async fn verify_and_commit(
+    frontend: &KafkaFrontend,
     version: i16,
     request: &TxnOffsetCommitRequest,
     offsets: Vec<CommitOffset>,
@@ -114,17 +113,14 @@ async fn verify_and_commit<R: Runtime>(
             return Err(error.wire(version >= ABORTABLE_SINCE, retriable));
         }
     }
-    let is_planted = frontend
-        .broker
-        .runtime()
-        .planted_bug("bug.offsets-outside-transaction");
+
     let commit = Commit {
         group: to_arc_str(&request.group_id),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
         supports_member_epoch: true,
         retention_ms: None,
-        transaction: Some(producer).filter(|_| !is_planted),
+        transaction: Some(producer),
         offsets,
     };
     commit_offsets(frontend, commit).await

@@ -17,7 +17,7 @@ use highwater_protocol_kafka::message::messages::{
     DescribeProducersRequest, DescribeProducersResponse, ProducerId, WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 };
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::warn;
 use highwater_types::{EndTransaction, Offset, TransactionSequence};
 
 use super::producer;
@@ -27,8 +27,8 @@ use crate::error_code::{ResponseError, WireCode};
 use crate::transactions::append_marker;
 
 /// Handles DescribeProducers. Any replica responds with its own state.
-pub(crate) async fn describe_producers<R: Runtime>(
-    broker: &Broker<R>,
+pub(crate) async fn describe_producers(
+    broker: &Broker,
     context: &Context<'_>,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
@@ -56,7 +56,7 @@ pub(crate) async fn describe_producers<R: Runtime>(
     DescribeProducersResponse::default().with_topics(topics.collect())
 }
 
-fn producers<R: Runtime>(log: &Log<R>) -> Vec<ProducerState> {
+fn producers(log: &Log) -> Vec<ProducerState> {
     let producers = log.producers().map(|(id, entry)| {
         ProducerState::default()
             .with_producer_id(ProducerId(id.0))
@@ -71,8 +71,8 @@ fn producers<R: Runtime>(log: &Log<R>) -> Vec<ProducerState> {
 
 /// Handles WriteTxnMarkers, with which an administrator ends a transaction in a partition without
 /// its coordinator.
-pub(crate) async fn write_markers<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+pub(crate) async fn write_markers(
+    frontend: &KafkaFrontend,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let mut response = WriteTxnMarkersResponse::default();
@@ -101,8 +101,8 @@ pub(crate) async fn write_markers<R: Runtime>(
     response
 }
 
-async fn write_marker<R: Runtime>(
-    frontend: &KafkaFrontend<R>,
+async fn write_marker(
+    frontend: &KafkaFrontend,
     marker: &WritableTxnMarker,
     topic: &str,
     index: i32,
