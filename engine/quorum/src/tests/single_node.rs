@@ -103,7 +103,7 @@ fn a_new_quorum_leads_at_once_and_costs_three_syncs() {
 }
 
 #[test]
-fn a_commit_costs_one_fsync_and_concurrent_proposals_share_the_next() {
+fn a_commit_fsyncs_journal_and_marker_and_concurrent_proposals_share_the_next() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     let node = Node::start(&world, &Arc::default());
     let syncs = count_syncs(&world);
@@ -114,10 +114,12 @@ fn a_commit_costs_one_fsync_and_concurrent_proposals_share_the_next() {
         node.propose();
     }
     world.advance(SYNC);
-    assert_eq!(node.machine.state().numbers.len(), 1);
+    assert_eq!(node.machine.state().numbers.len(), 0, "no marker yet");
     world.advance(SYNC);
+    assert_eq!(node.machine.state().numbers.len(), 1);
+    world.advance(SYNC * 2);
     assert_eq!(node.machine.state().numbers.len(), 51);
-    assert_eq!(*syncs.lock().expect("no panic"), 2);
+    assert_eq!(*syncs.lock().expect("no panic"), 4);
 }
 
 #[test]
@@ -301,7 +303,8 @@ fn stop_completes_only_the_write_in_flight() {
     node.propose();
     let before = world.mono();
     world.block_on(node.quorum.stop());
-    assert_eq!(world.mono() - before, SYNC / 2);
+    // The rest of the journal's fsync, then that of the sync marker.
+    assert_eq!(world.mono() - before, SYNC / 2 + SYNC);
     assert_eq!(node.machine.state().numbers, [0]);
     node.propose();
     world.block_on(async {
