@@ -135,6 +135,13 @@ fn a_partition_waits_for_a_lost_replica_until_an_operator_elects_a_leader() {
             partition(&nodes[0], "u").leader == Some(BrokerId(1))
         })
         .await;
+        // The high watermark advances only once the ISR has `min.insync.replicas` members again.
+        wipe(&machines[1]);
+        let _replaced = begin(&machines[1], 2, 3).await.expect("it starts");
+        until(&world, "the new replica is in the ISR", || {
+            partition(&nodes[0], "u").in_sync.len() == 2
+        })
+        .await;
         let mut client = client_of_leader(&world, &nodes, "u").await;
         assert_eq!(client.read("u", 0).await, [(0, "a".to_owned())]);
     });

@@ -10,16 +10,16 @@ use super::*;
 /// Stops all brokers, lets `misplace` change the disk of broker 1, which leads `u-0`, and starts
 /// broker 1 well before the other replica.
 fn records_survive(misplace: impl Fn(&TestRuntime)) {
-    records_survive_for(Duration::from_secs(5), misplace);
+    records_survive_with("1", misplace);
 }
 
-/// Like [`records_survive`], with the other replica starting after `late`.
-fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
+/// Like [`records_survive`], with `min_isr` as `min.insync.replicas`.
+fn records_survive_with(min_isr: &'static str, misplace: impl Fn(&TestRuntime)) {
     for is_clean in [true, false] {
         let world = TestRuntime::new(43);
         world.block_on(async {
             let nodes = three_with_topic(&world).await;
-            fill(&world).await;
+            fill(&world, min_isr).await;
             let mut machines = Vec::new();
             // Broker 1 stops last, so that it cannot hand over its leaderships.
             for node in nodes.into_iter().rev() {
@@ -32,7 +32,7 @@ fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
             misplace(&machines[0]);
 
             let early = [begin(&machines[0], 1, 3), begin(&machines[2], 3, 3)];
-            world.sleep(late).await;
+            world.sleep(Duration::from_secs(5)).await;
             let runtime = machines[1].clone();
             let broker = begin(&runtime, 2, 3).await.expect("it starts");
             let second = Node { runtime, broker };
@@ -52,7 +52,7 @@ fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
 }
 
 /// Creates `u` with two partitions on brokers 1 and 2. Their logs have the same size and offsets.
-async fn fill(world: &TestRuntime) {
+async fn fill(world: &TestRuntime, min_isr: &'static str) {
     let on_both = |index| {
         CreatableReplicaAssignment::default()
             .with_partition_index(index)
@@ -63,7 +63,7 @@ async fn fill(world: &TestRuntime) {
         .with_num_partitions(-1)
         .with_replication_factor(-1)
         .with_assignments(vec![on_both(0), on_both(1)])
-        .with_configs(vec![min_config("1")]);
+        .with_configs(vec![min_config(min_isr)]);
     let mut client = Client::connect(world, "10.0.0.1:9092").await;
     create(&mut client, topic).await;
     for (index, value) in [(0, "a"), (1, "b")] {
@@ -106,7 +106,8 @@ fn a_directory_is_replaced_by_that_of_an_unknown_topic() {
 
 #[test]
 fn a_directory_is_deleted_together_with_the_checkpoints_that_list_it() {
-    records_survive_for(Duration::from_secs(1), |machine| {
+    // Only a comparison of logs shows this loss, and that needs two of them (ADR 17).
+    records_survive_with("2", |machine| {
         let disk = machine.disk();
         disk.remove_dir("u-0").expect("it is there");
         disk.remove("checkpoint").expect("it is there");
