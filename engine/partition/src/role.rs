@@ -15,7 +15,7 @@ use std::time::Duration;
 use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
-use highwater_runtime::error;
+use highwater_runtime::{error, warn};
 use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, plant};
 
 use crate::partition::State;
@@ -148,7 +148,7 @@ impl Partition {
             return;
         }
         if lacks_committed {
-            self.report_unclean_election(epoch, end, is_copying);
+            self.report_unclean_election(wanted, end, is_copying);
         }
         state.epoch = epoch;
         state.abandoned_below = Offset::ZERO;
@@ -226,12 +226,24 @@ impl Partition {
 
     /// Logs what an unclean election of a log that ends at `end` loses. `is_copying` is set if the
     /// log holds compacted batches whose newer values it had not fetched yet.
-    fn report_unclean_election(&self, epoch: LeaderEpoch, end: Offset, is_copying: bool) {
+    fn report_unclean_election(&self, wanted: &PartitionState, end: Offset, is_copying: bool) {
         self.runtime.mark("partition.leads-uncleanly");
         let earlier = match is_copying {
             true => ", and so may all earlier values of their keys, which compaction had removed",
             false => "",
         };
+        let (epoch, unclean) = (wanted.leader_epoch, wanted.unclean);
+        if unclean < epoch {
+            return warn!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = epoch.0,
+                "partition {}: became leader in epoch {epoch}; the earlier unclean leader election \
+                 in epoch {unclean} may have lost acknowledged records from offset {end} on",
+                self.name()
+            );
+        }
         error!(
             self.runtime,
             topic = %self.name().topic,

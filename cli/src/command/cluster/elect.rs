@@ -25,6 +25,10 @@ With --unclean, a partition without a leader stops waiting for the brokers that 
 status` names. The live ISR or ELR member with the longest log becomes the leader, or else any live
 replica. Acknowledged records that the new leader lacks are lost.";
 
+const UNDER_MIN_ISR: &str = "\
+While its ISR is below min.insync.replicas, a partition rejects acks=all and its records may not be
+readable. Replace the lost broker, or run `highwater topic alter TOPIC -c min.insync.replicas=1`.";
+
 /// Arguments of `cluster elect`.
 #[derive(Args)]
 pub struct ElectArgs {
@@ -56,6 +60,13 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     let is_all = args.unclean || !skip_drained(&mut client, &mut due)?;
     let place = |(topic, partition): (String, Partition)| (topic, partition.index);
     let due: Vec<(String, i32)> = due.into_iter().map(place).collect();
+    if due.is_empty() && client.quorum()?.leader < 0 {
+        return Err(Failure::failed(
+            "the cluster has no controller, so the broker's metadata may be stale and no leader can \
+             be elected. Start a majority of the voters; `highwater cluster status` lists them.",
+        ));
+    }
+    let mut outcome = Ok(());
     if !moving.dry_run && !due.is_empty() {
         let count = output::count(due.len() as u64, "partition");
         let plan = format!("possible data loss from unclean election in {count}");
@@ -66,7 +77,15 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
             true => Election::Unclean,
             false => Election::Preferred,
         };
-        check_all(client.elect(election, &due)?)?;
+        let outcomes = client.elect(election, &due)?;
+        let is_any_elected = outcomes.iter().any(|(_, outcome)| outcome.is_ok());
+        outcome = check_all(outcomes);
+        if !is_any_elected {
+            return outcome;
+        }
+        if args.unclean {
+            writeln!(io::stderr(), "{UNDER_MIN_ISR}")?;
+        }
     }
     let after = match moving.dry_run {
         true => before.clone(),
@@ -101,7 +120,8 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
         false if is_all => "nothing to do: every partition is led by its preferred replica",
         false => "nothing else to do",
     };
-    moving.print_leaders(&moved.collect::<Vec<_>>(), nothing)
+    moving.print_leaders(&moved.collect::<Vec<_>>(), nothing)?;
+    outcome
 }
 
 /// Removes from `due` the partitions whose preferred replica is on a drained broker, and reports

@@ -118,7 +118,9 @@ fn broker_state(
     listed: &mut BTreeSet<i32>,
 ) -> Result<BrokerState, ClientError> {
     let configs = match client.configs(ConfigResource::Broker(id)) {
-        Err(ClientError::Connect { .. }) => return Ok(BrokerState::Unreachable),
+        Err(ClientError::Connect { .. } | ClientError::TimedOut { .. }) => {
+            return Ok(BrokerState::Unreachable);
+        }
         // The broker has died since it was listed; the controller has just fenced it or soon will.
         Err(
             ClientError::Closed { .. }

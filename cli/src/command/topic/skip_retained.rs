@@ -33,6 +33,9 @@ pub struct SkipRetainedArgs {
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
+    /// Show what would be skipped.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(super) fn run(args: &SkipRetainedArgs) -> Result<(), Failure> {
@@ -40,6 +43,9 @@ pub(super) fn run(args: &SkipRetainedArgs) -> Result<(), Failure> {
     let (name, before) = (format!("{}-{}", args.topic, args.partition), args.before);
     let plan =
         format!("the retained messages of {name} that are not copied before offset {before}");
+    if args.dry_run {
+        return Ok(writeln!(io::stdout(), "would skip {plan}")?);
+    }
     if !args.yes && !confirmed("skip", &plan)? {
         return Err(Failure::failed("cancelled: nothing was skipped"));
     }

@@ -74,7 +74,7 @@ impl fmt::Display for LeaderlessPartitions {
             f,
             "No live replica is known to have all acknowledged records. Start the missing brokers; \
              if they are permanently lost, `highwater cluster elect {}:{} --unclean` elects a live \
-             replica, which may lose records.",
+             replica, if there is one, and may lose records.",
             first.topic, first.partition
         )
     }

@@ -126,3 +126,26 @@ fn requests_that_create_a_topic_implicitly_do_not_wait_for_a_controller() {
         });
     }
 }
+
+#[test]
+fn a_forwarded_request_whose_response_is_lost_times_out() {
+    let world = TestRuntime::new(22);
+    world.block_on(async {
+        let nodes = three_with_topic(&world).await;
+        let id_of = |is_controller| {
+            let mut brokers = nodes.iter().map(|it| &it.broker);
+            let found = brokers.find(|it| it.metadata().is_controller() == is_controller);
+            found.expect("a controller and two others").node_id() as u8
+        };
+        let address = format!("10.0.0.{}:9092", id_of(false));
+        let mut it = Survivor {
+            world: world.clone(),
+            client: Client::connect(&world.machine(9), &address).await,
+            limit: Duration::from_secs(19),
+        };
+        world.sim_net().block(id_of(true), id_of(false));
+        let request = m::IncrementalAlterConfigsRequest::default().with_resources(one());
+        let response = it.call(1, request).await;
+        assert_eq!(response.responses[0].error_code, REQUEST_TIMED_OUT);
+    });
+}

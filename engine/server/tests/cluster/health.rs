@@ -66,7 +66,7 @@ fn partitions_without_a_leader_or_under_min_isr_are_counted() {
             "1 partition is without a leader. offline-0 waits for broker 3. No live replica is \
              known to have all acknowledged records. Start the missing brokers; if they are \
              permanently lost, `highwater cluster elect offline:0 --unclean` elects a live \
-             replica, which may lose records."
+             replica, if there is one, and may lose records."
         );
     });
 }

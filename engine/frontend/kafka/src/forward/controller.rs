@@ -18,7 +18,7 @@ use crate::KafkaFrontend;
 use crate::authorization::denial;
 use crate::client::{Caller, ClientSoftware};
 use crate::context::Context;
-use crate::deadline::{TIMEOUT_MAX, controller_time_limit};
+use crate::deadline::{TIMEOUT_MAX, controller_time_limit, timed_out};
 use crate::dispatch::{Reply, dispatch, encoded};
 use crate::handlers::produce::{self, Progress};
 use crate::metrics::api_key;
@@ -48,7 +48,7 @@ impl KafkaFrontend {
     /// Forwards `frame`, a request with API key `key`, to the controller.
     ///
     /// Returns `None` if no controller has handled it, so that it can be sent again.
-    /// The client's connection is closed if the outcome of the request is unknown.
+    /// If the controller's response is lost, the client gets REQUEST_TIMED_OUT.
     pub(crate) async fn forward(
         self: &Arc<Self>,
         caller: &Caller,
@@ -77,7 +77,8 @@ impl KafkaFrontend {
                     client_address = %client,
                     "cannot forward a request from {client} to the controller: {error}"
                 );
-                Reply::Close
+                let (header, request) = decode_request(&frame).expect("it was decoded before");
+                timed_out(&self.broker, &header, request)
             }
         };
         Some(reply)

@@ -89,7 +89,7 @@ pub(crate) async fn request_skip(
     let source = all.find(|(key, history)| history.name() == topic && key.1 == index);
     let Some(((partition, _), retained)) = source.zip(topics::retained_partition(broker)) else {
         return impossible(format!(
-            "{topic}-{index} stores no MQTT messages; see `highwater map list`"
+            "{topic}-{index} does not exist or stores no MQTT messages; see `highwater map list`"
         ));
     };
     match router.committed_end(partition).await {
