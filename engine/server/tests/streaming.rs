@@ -111,3 +111,23 @@ fn a_zstd_topic_is_served_as_compactly_as_a_producer_compresses() {
         assert!(len <= zstd_len, "{len} bytes, produced {zstd_len}");
     });
 }
+
+#[test]
+fn a_large_batch_waits_while_unread_responses_hold_twice_their_budget() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (broker, _, address) = start(&world).await;
+        let mut client = Client::connect(&world, &address).await;
+        client.make("t").await;
+        let large = "v".repeat(100 << 10);
+        assert_eq!(
+            client.produce("t", &batch_of(&[&large])).await.error_code,
+            0
+        );
+        for (unread_len, expected) in [(512 << 20, 0), (256 << 20, 1)] {
+            let _unread = broker.response_memory().hold(unread_len);
+            client.send_fetch("t", 0, 0).await;
+            assert_eq!(values(&client.fetched().await).len(), expected);
+        }
+    });
+}

@@ -11,6 +11,10 @@ const BYTES_MAX: usize = 256 << 20;
 /// The bytes that a fetch may always read, however much is unsent.
 const BYTES_MIN: usize = 64 << 10;
 
+/// Once unsent responses total this many bytes, a fetch does not even return a first batch that
+/// exceeds its limit. One batch can have tens of megabytes.
+const OVERSIZE_BYTES_MAX: usize = 2 * BYTES_MAX;
+
 /// Smaller responses are not counted: there is enough memory for one on every connection.
 const COUNTED_BYTES_MIN: usize = 16 << 10;
 
@@ -26,6 +30,11 @@ impl ResponseMemory {
     pub fn room(&self) -> usize {
         let left = BYTES_MAX.saturating_sub(self.bytes.load(Ordering::Relaxed));
         (left / 4).max(BYTES_MIN)
+    }
+
+    /// Whether a response may exceed [`ResponseMemory::room`] by its first batch (KIP-74).
+    pub fn allows_oversize(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) < OVERSIZE_BYTES_MAX
     }
 
     /// Whether less than half of the budget is left.

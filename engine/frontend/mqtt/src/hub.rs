@@ -62,6 +62,8 @@ pub struct Hub {
     publisher: RefCell<Publisher>,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) sessions: RefCell<BTreeMap<u64, Rc<Session>>>,
+    /// Each shared subscription on this core holds a clone, which counts them.
+    pub(crate) memberships: Rc<()>,
     next_session_id: Cell<u64>,
     /// Whether the task of [`Hub::run_checks`] is running.
     is_checking: Cell<bool>,
@@ -88,6 +90,7 @@ impl Hub {
             publisher: RefCell::default(),
             mailbox: frontend.mailboxes.add(),
             sessions: RefCell::default(),
+            memberships: Rc::default(),
             next_session_id: Cell::new(0),
             is_checking: Cell::new(false),
         })

@@ -104,3 +104,28 @@ fn a_member_that_loses_the_group_or_the_filter_leaves() {
         });
     }
 }
+
+#[test]
+fn a_core_with_many_shared_subscriptions_allows_a_session_only_a_few() {
+    super::on(1, async |world| {
+        let filters: Vec<_> = (0..1_024).map(|it| format!("$share/g/{it}")).collect();
+        let filters: Vec<_> = filters.iter().map(String::as_str).collect();
+        let mut clients = Vec::new();
+        for (id, count) in [
+            ("a", 1_024),
+            ("b", 1_024),
+            ("c", 1_024),
+            ("d", 1_024),
+            ("e", 17),
+        ] {
+            let mut client = world.connect(1, clean("admin", id)).await;
+            let response = client.subscribe(&filters[..count], 1).await;
+            assert_eq!(
+                response.matches("97").count(),
+                usize::from(id == "e"),
+                "{id}"
+            );
+            clients.push(client);
+        }
+    });
+}

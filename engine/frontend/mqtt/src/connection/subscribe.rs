@@ -31,6 +31,11 @@ const STORED_BYTES_MAX: usize = 1 << 20;
 const MEMBERSHIPS_MAX: usize = 1_024;
 const SHARED_FILTER_BYTES_MAX: usize = 4_096;
 
+/// Once a core has this many shared subscriptions, of about 16 KiB each, a session may have only
+/// [`SMALL_MEMBERSHIPS_MAX`].
+const HUB_MEMBERSHIPS_MAX: usize = 4_096;
+const SMALL_MEMBERSHIPS_MAX: usize = 16;
+
 /// Limit on the filters in one packet, which is handled without yielding.
 const PACKET_FILTERS_MAX: usize = 1 << 16;
 
@@ -106,7 +111,13 @@ impl Connection {
             expiry_s: handle.map(|it| it.expiry_s.get()),
         };
         let epoch = handle.map_or(0, |it| it.epoch);
-        let membership = Membership::new((id, epoch, sent_below), filter, options, properties);
+        let membership = Membership::new(
+            (id, epoch, sent_below),
+            filter,
+            options,
+            properties,
+            &self.hub,
+        );
         self.session
             .memberships
             .borrow_mut()
@@ -202,6 +213,15 @@ pub(super) async fn subscribe(connection: &Connection, packet: &[u8]) -> Result<
     Ok(())
 }
 
+/// How many shared subscriptions a session may have on a core that has `hub_count`.
+fn memberships_max(hub_count: usize) -> usize {
+    if hub_count < HUB_MEMBERSHIPS_MAX {
+        MEMBERSHIPS_MAX
+    } else {
+        SMALL_MEMBERSHIPS_MAX
+    }
+}
+
 /// Adds or replaces one shared subscription, and returns its reason code.
 async fn join(
     connection: &Connection,
@@ -212,8 +232,9 @@ async fn join(
     let Connection { hub, session, .. } = connection;
     until(|| !(connection.find_membership(filter)).is_some_and(|it| it.is_revoked.get())).await;
     let (runtime, old) = (hub.runtime(), connection.find_membership(filter));
-    let fits = session.memberships.borrow().len() < MEMBERSHIPS_MAX
-        && filter.len() <= SHARED_FILTER_BYTES_MAX;
+    let count_max = memberships_max(Rc::strong_count(&hub.memberships) - 1);
+    let fits =
+        session.memberships.borrow().len() < count_max && filter.len() <= SHARED_FILTER_BYTES_MAX;
     let membership = match &old {
         Some(old) => Rc::clone(old),
         None if fits && connection.reserve(filter) => {

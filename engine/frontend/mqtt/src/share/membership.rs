@@ -54,6 +54,8 @@ pub(crate) struct Membership {
     is_stopped: Cell<bool>,
     /// Wakes the task of [`Membership::run`].
     waker: Cell<Option<Waker>>,
+    /// See [`Hub::memberships`].
+    _counted: Rc<()>,
 }
 
 /// Why a member was not added.
@@ -73,6 +75,7 @@ impl Membership {
         filter: &str,
         options: (SubscriptionOptions, Option<u32>),
         properties: ShareMember,
+        hub: &Hub,
     ) -> Rc<Self> {
         Rc::new(Self {
             id,
@@ -88,6 +91,7 @@ impl Membership {
             denied: RefCell::default(),
             is_stopped: Cell::new(false),
             waker: Cell::new(None),
+            _counted: Rc::clone(&hub.memberships),
         })
     }
 

@@ -146,7 +146,8 @@ impl Fetch<'_> {
                     planned.request_scrub();
                     break ReadResult::failed(ResponseError::KafkaStorageError);
                 }
-                let mut found = self.read_one(planned, left, none_yet, stall);
+                let at_least_one = none_yet && memory.allows_oversize();
+                let mut found = self.read_one(planned, left, at_least_one, stall);
                 load = found.fetching.take();
                 if load.is_none() {
                     break found;
