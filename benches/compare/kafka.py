@@ -6,8 +6,8 @@ import sys
 from brokers import Broker
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "tests/clients"))
-import apache_kafka  # noqa: E402
+sys.path.append(str(ROOT / "tests"))
+from harness import apache_kafka  # noqa: E402
 
 # The flags of kafka-server-start.sh and kafka-run-class.sh.
 JVM_FLAGS = ("-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",

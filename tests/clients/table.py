@@ -7,21 +7,15 @@ import re
 import sys
 from pathlib import Path
 
-import apps_runner
-import mqtt_runner
-import runner
-import security_runner
+from . import test_admin, test_apps, test_kafka, test_mqtt, test_security
+from .cases.model import PROGRAMS
 
 HERE = Path(__file__).resolve().parent
 PAGE = HERE.parents[1] / "docs" / "compatibility.md"
 BEGIN, END = "<!-- begin generated: clients -->\n", "<!-- end generated: clients -->"
 
-SUITES = {
-    "Kafka": runner.CASES,
-    "MQTT": mqtt_runner.CASES + mqtt_runner.SLOW_CASES,
-    "security": security_runner.CASES + security_runner.SLOW_CASES,
-    "applications": apps_runner.CASES,
-}
+SUITES = {"Kafka": test_kafka.CASES + test_admin.CASES, "MQTT": test_mqtt.CASES, "security": test_security.CASES,
+          "applications": test_apps.CASES}
 DEBIAN = "Debian's package"
 
 
@@ -46,34 +40,34 @@ def cargo(name):
 
 
 def programs():
-    """Returns (name, language, version, the values of `Case.client` that run it) for each row."""
+    """Returns (name, language, version) for each key of `PROGRAMS`."""
     librdkafka = cargo("rdkafka-sys").split("+")[1]
     return [
-        ("Apache Kafka's client", "Java", maven("kafka-clients"), {"java", "cluster", "kip-848 java"}),
-        ("Apache Kafka's console tools", "Java", maven("kafka-tools"), {"console tools", "tools", "kip-848 tools"}),
-        ("confluent-kafka", "Python", pip("confluent-kafka"), {"confluent-kafka", "kip-848 confluent-kafka"}),
-        ("kafka-python", "Python", pip("kafka-python"), {"kafka-python"}),
-        ("aiokafka", "Python", pip("aiokafka"), {"aiokafka"}),
-        ("kafkajs", "JavaScript", npm("kafkajs"), {"kafkajs"}),
-        ("rdkafka", "Rust", f"{cargo('rdkafka')}, with librdkafka {librdkafka}", {"rdkafka"}),
-        ("segmentio/kafka-go", "Go", pinned("go/go.mod", r"kafka-go v(\S+)"), {"kafka-go"}),
-        ("kcat", "C", DEBIAN, {"kcat"}),
-        ("Kafka Streams", "Java", maven("kafka-streams"), {"streams"}),
-        ("Kafka Connect", "Java", maven("connect-file"), {"connect"}),
-        ("MirrorMaker 2", "Java", maven("connect-mirror"), {"mirrormaker"}),
-        ("Quix Streams", "Python", pip("quixstreams", "quix/requirements.txt"), {"quix"}),
-        ("paho-mqtt", "Python", pip("paho-mqtt"), {"paho-mqtt", "paho"}),
-        ("MQTT.js", "JavaScript", npm("mqtt"), {"mqtt.js"}),
-        ("rumqttc", "Rust", cargo("rumqttc"), {"rumqttc"}),
-        ("Mosquitto's clients and bridge", "C", DEBIAN, {"mosquitto"}),
+        ("Apache Kafka's client", "Java", maven("kafka-clients")),
+        ("Apache Kafka's console tools", "Java", maven("kafka-tools")),
+        ("confluent-kafka", "Python", pip("confluent-kafka")),
+        ("kafka-python", "Python", pip("kafka-python")),
+        ("aiokafka", "Python", pip("aiokafka")),
+        ("kafkajs", "JavaScript", npm("kafkajs")),
+        ("rdkafka", "Rust", f"{cargo('rdkafka')}, with librdkafka {librdkafka}"),
+        ("segmentio/kafka-go", "Go", pinned("go/go.mod", r"kafka-go v(\S+)")),
+        ("kcat", "C", DEBIAN),
+        ("Kafka Streams", "Java", maven("kafka-streams")),
+        ("Kafka Connect", "Java", maven("connect-file")),
+        ("MirrorMaker 2", "Java", maven("connect-mirror")),
+        ("Quix Streams", "Python", pip("quixstreams", "quix/requirements.txt")),
+        ("paho-mqtt", "Python", pip("paho-mqtt")),
+        ("MQTT.js", "JavaScript", npm("mqtt")),
+        ("rumqttc", "Rust", cargo("rumqttc")),
+        ("Mosquitto's clients and bridge", "C", DEBIAN),
     ]
 
 
 def table():
     lines = ["| client or application | language | version | cases, by suite |", "|---|---|---|---|"]
-    for name, language, version, clients in programs():
+    for name, language, version in programs():
         # A case counts once, however many codecs, cluster sizes or interruptions it runs with.
-        counts = {suite: len({case.name.split("[")[0] for case in cases if case.client in clients})
+        counts = {suite: len({case.claim.split("[")[0] for case in cases if case.client in PROGRAMS[name]})
                   for suite, cases in SUITES.items()}
         if not any(counts.values()):
             sys.exit(f"no case runs {name}")

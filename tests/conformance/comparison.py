@@ -2,9 +2,10 @@
 
 import time
 
-import record_batch
-from errors import Error
-from kafka_protocol import ZERO_UUID
+from harness.kafka import record_batch
+from harness.kafka.protocol import ZERO_UUID
+
+from .errors import Error
 
 ERROR_NAMES = {error.value: f"{error.value} {error.name}" for error in Error}
 TIME_FIELDS = {"LogAppendTimeMs", "Timestamp", "MaxTimestamp", "BaseTimestamp", "LastTimestamp", "StartTimestamp",

@@ -3,10 +3,11 @@
 import itertools
 import time
 
-import record_batch
-from comparison import Normaliser, differences
-from connection import Connection, RequestFailed
-from errors import Error
+from harness.kafka import record_batch
+from harness.kafka.connection import Connection, RequestFailed
+
+from .comparison import Normaliser, differences
+from .errors import Error
 
 # No topic has this id.
 UNKNOWN_ID = "11111111-2222-3333-4444-555555555555"
@@ -17,9 +18,9 @@ LATEST, EARLIEST = -1, -2
 class Context:
     """`expected` and `results` map the label of each case to its value. Capitalised arguments are request fields."""
 
-    def __init__(self, name, brokers, expected):
-        self.name, self.brokers, self.expected = name, brokers, expected
-        self.node_of_port = {int(address.rsplit(":", 1)[1]): node for node, address in enumerate(brokers.addresses, 1)}
+    def __init__(self, name, cluster, expected):
+        self.name, self.cluster, self.expected = name, cluster, expected
+        self.node_of_port = {int(broker.bootstrap.rsplit(":", 1)[1]): node for node, broker in cluster.brokers.items()}
         self.nodes = list(self.node_of_port.values())
         self.normaliser = Normaliser(self.node_of_port)
         self.results, self.topic_ids = {}, {}
@@ -28,7 +29,7 @@ class Context:
     # Connections
 
     def connect(self, node=1):
-        self.connections.append(Connection(self.brokers.addresses[node - 1]))
+        self.connections.append(Connection(self.cluster.brokers[node].bootstrap, 15))
         return self.connections[-1]
 
     def call(self, api, version, node=1, timeout=15, connection=None, **body):

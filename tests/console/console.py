@@ -4,7 +4,7 @@ import json
 import time
 from urllib.parse import urlencode
 
-from browser import TIMEOUT, Browser
+from harness.browser import TIMEOUT, Browser
 
 IS_LOADED = "!!document.querySelector('main') && !document.querySelector('.skeleton')"
 # On a loaded machine a request may time out, and a search of records is repeated only on request.

@@ -7,27 +7,15 @@ import gzip
 import json
 import subprocess
 
-from driver import Broken
-from processes import HERE, eventually
+from harness.checks import equal, eventually, same
+from harness.process import WAIT_S
+
+from .processes import HERE
 
 KAFKA_LOGS = HERE.parent / "data/kafka-logs"
 LEVELS = ("read_uncommitted", "read_committed")
 COMMIT_KEY = "AAAAAQ=="
 ODD_GROUP = 'a "quoted", group'
-
-
-def expect(is_true, why):
-    if not is_true:
-        raise Broken(why)
-
-
-def equal(found, expected, what):
-    if found == expected:
-        return
-    if isinstance(found, list) and isinstance(expected, list):
-        pairs = zip([*found, None], [*expected, None])
-        found, expected = next(pair for pair in pairs if pair[0] != pair[1])
-    raise Broken(f"{what}: found {str(found)[:500]}, expected {str(expected)[:500]}")
 
 
 class Expected:
@@ -50,8 +38,8 @@ class Expected:
                 last = self.ends_after_aborts[partition]
                 first = last if are_aborted else (self.stable if level == "read_committed" else self.ends)[partition]
                 equal(found["start"], self.starts[partition], f"{what}: the start")
-                expect(first <= found["end"] <= last, f"{what}: the end {found['end']} is not in [{first}, {last}]")
-                equal(found["records"], [it for it in self.records[level][partition] if it[0] < found["end"]], what)
+                assert first <= found["end"] <= last, f"{what}: the end {found['end']} is not in [{first}, {last}]"
+                same(found["records"], [it for it in self.records[level][partition] if it[0] < found["end"]], what)
 
     def check_lookups(self, driver, address):
         """Looks up the timestamp of the middle record and the largest timestamp of each partition."""
@@ -65,12 +53,12 @@ class Expected:
         for query, offset, answer in zip(queries, found, answers):
             offsets = {it[0] for it in self.records["read_uncommitted"][query[0]]}
             is_marker = offset is not None and offset < answer and offset not in offsets
-            expect(offset == answer or is_marker, f"{self.name}: the offset for {query} is {offset}, not {answer}")
+            assert offset == answer or is_marker, f"{self.name}: the offset for {query} is {offset}, not {answer}"
 
     def check_offsets(self, driver, address, field_count):
         found = driver("offsets", bootstrap=address, groups=sorted({it[0] for it in self.offsets}))
         found, expected = (sorted(it[:field_count] for it in offsets) for offsets in (found, self.offsets))
-        equal(found, expected, f"{self.name}: the group offsets")
+        same(found, expected, f"{self.name}: the group offsets")
 
 
 def unpack(name, directory):
@@ -143,7 +131,7 @@ def produce_workload(driver, broker):
     def read(partitions):
         return driver("read", bootstrap=broker.address, partitions=partitions)
 
-    eventually("compaction", lambda: len(read(["table-0"])["table-0"]["records"]) == 8)
+    eventually(lambda: len(read(["table-0"])["table-0"]["records"]) == 8, "compaction", WAIT_S)
     expected = Expected("the workload")
     topics = ["first", "empty", "deleted", "stamped", "codecs", "orders", "table"]
     for partition, found in read([*(f"{topic}-0" for topic in topics), "orders-1"]).items():

@@ -5,16 +5,11 @@ import socket
 import sys
 
 
-class Broken(Exception):
-    """A check has failed."""
-
-
 def call(port, command, **fields):
     with socket.create_connection(("127.0.0.1", port), timeout=600) as connection:
         connection.sendall(json.dumps({"command": command, **fields}).encode() + b"\n")
         response = json.load(connection.makefile("rb"))
-    if "error" in response:
-        raise Broken(f"{command}: {response['error']}")
+    assert "error" not in response, f"{command}: {response['error']}"
     return response["result"]
 
 

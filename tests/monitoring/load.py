@@ -1,12 +1,12 @@
 """Clients that give every metric something to show: both protocols, groups, transactions and compaction."""
 
 import contextlib
-import socket
-import struct
 import subprocess
 import threading
+import time
 
-from prometheus import run
+from harness.kafka.connection import Connection, RequestFailed
+from harness.process import run
 
 # Its name needs every escape of the text format.
 ODD_GROUP = 'abandoned "a\\b"\nc'
@@ -14,12 +14,14 @@ ABANDONED_LAG = 500
 
 
 class Load:
+    """Runs until the process of the case ends."""
+
     def __init__(self, nodes):
-        self.nodes, self.processes, self.stopping = nodes, [], threading.Event()
+        self.nodes, self.processes = nodes, []
 
     def start(self):
         binary, brokers = self.nodes.binary, ("-b", self.nodes.bootstrap)
-        mqtt = {number: ("--mqtt", f"127.0.0.1:{it.mqtt_port}") for number, it in self.nodes.brokers.items()}
+        mqtt = {number: ("--mqtt", it.addresses["mqtt"]) for number, it in self.nodes.brokers.items()}
         run(binary, "topic", "create", "orders", "backlog", "payments", "-p", 3, *brokers)
         run(binary, "topic", "create", "prices", "--compact", "-c", "segment.ms=1000", *brokers)
         subprocess.run([binary, "topic", "create", "orders", *brokers], capture_output=True, check=False)
@@ -42,13 +44,13 @@ class Load:
         threading.Thread(target=self.feed, args=(writers,), daemon=True).start()
 
     def spawn(self, *command):
-        process = subprocess.Popen(command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-                                   stderr=subprocess.DEVNULL)
-        self.processes.append(process)
-        return process
+        self.processes.append(subprocess.Popen(command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
+                                               stderr=subprocess.DEVNULL))
+        return self.processes[-1]
 
     def feed(self, writers):
-        while not self.stopping.wait(0.1):
+        while True:
+            time.sleep(0.1)
             self.cause_error()
             for writer in writers:
                 # An MQTT client ends when its broker is killed.
@@ -57,13 +59,5 @@ class Load:
 
     def cause_error(self):
         """Sends ApiVersions in a version that does not exist."""
-        request = struct.pack(">hhihb", 18, 999, 1, -1, 0)
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.nodes.brokers[1].port), 5) as it:
-            it.sendall(struct.pack(">i", len(request)) + request)
-            it.recv(4096)
-
-    def stop(self):
-        self.stopping.set()
-        for process in self.processes:
-            process.kill()
-            process.wait()
+        with contextlib.suppress(RequestFailed), Connection(self.nodes.brokers[1].bootstrap, 5) as connection:
+            connection.call_raw(18, 999, b"\0")

@@ -2,7 +2,9 @@
 
 import time
 
-from .model import Record, equal, eventually, fresh, refused
+from harness.checks import equal, eventually
+
+from .model import Record, fresh, refused
 from .shared import claim
 from .wire import metadata
 

@@ -6,9 +6,11 @@ Compaction leaves gaps and empty batches, and clients differ in how they advance
 
 import itertools
 
+from harness.checks import equal, eventually
+
 from . import confluent, kafkapy
 from .external import HERE, JVM, NODE_ENVIRONMENT, program
-from .model import CASES, Case, Record, equal, eventually, fresh
+from .model import CASES, Case, Record, fresh
 
 TIMEOUT_S = 300
 ISOLATION_LEVELS = ("read_uncommitted", "read_committed")

@@ -2,8 +2,10 @@
 
 import re
 
+from harness.checks import equal
+
 from .external import JVM, program
-from .model import CASES, Case, equal, fresh
+from .model import CASES, Case, fresh
 
 TOOLS = {"topics": "org.apache.kafka.tools.TopicCommand", "configs": "kafka.admin.ConfigCommand",
          "groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",

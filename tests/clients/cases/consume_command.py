@@ -1,9 +1,10 @@
-"""`highwater consume --group` in one group with other clients. `run-mqtt` runs these cases, because they need the binary."""
+"""`highwater consume --group` in one group with other clients. test_mqtt.py runs these cases, because they need the binary."""
 
 import subprocess
 
+from harness.checks import equal, eventually
+
 from .kcat import kcat
-from .model import equal, eventually
 from .mqtt.mapping import highwater
 from .mqtt.world import case
 

@@ -14,8 +14,6 @@ JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xsh
         "-cp", f"{CACHE}/classes:{CACHE}/java/*"]
 JVM = [*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
 NODE_ENVIRONMENT = {"NODE_PATH": f"{CACHE}/node_modules"}
-# In place of the binary: runs a case against Apache Kafka.
-APACHE_KAFKA = "apache-kafka"
 # These change broker settings that other cases depend on.
 EXCLUSIVE = {"broker_configs_are_altered_dynamically"}
 
@@ -34,12 +32,11 @@ def program(arguments, stdin=None, timeout_s=50, code=0, environment=None, binar
     return got.stdout if binary else got.stdout.decode(errors="replace")
 
 
-def register_all(client, pattern, files, command, timeout_s, needs_cluster=False):
-    """Registers a case for each test that `pattern` matches in the source files."""
+def register_all(client, pattern, files, command, timeout_s, cases=CASES, faults=False):
+    """Adds a case to `cases` for each test that `pattern` matches in the source files."""
     for file in files:
         for claim in re.findall(pattern, file.read_text(), re.MULTILINE):
-            exclusive = needs_cluster or claim in EXCLUSIVE
-            CASES.append(Case(client, claim, runner(command, claim, timeout_s), timeout_s, needs_cluster, exclusive))
+            cases.append(Case(client, claim, runner(command, claim, timeout_s), timeout_s, claim in EXCLUSIVE, faults=faults))
 
 
 def runner(command, claim, timeout_s):
@@ -51,10 +48,6 @@ register_all("kafkajs", r"^claim\('(\w+)'", sorted((HERE / "js").glob("*.js")),
              ["node", str(HERE / "js" / "main.js")], 90)
 register_all("java", r"^    static void (\w+)\(World world\)", sorted((HERE / "java").glob("*.java")),
              [*JVM, "Main"], 120)
-# In this order: the last class kills one of the three brokers.
-register_all("cluster", r"^    static void (\w+)\(Cluster cluster\)",
-             [HERE / "java" / f"{name}.java" for name in ("Moves", "Brokers", "Traffic", "Loss")],
-             [*JVM, "Main"], 120, needs_cluster=True)
 register_all("rdkafka", r"^fn (\w+)\(world: &World\) \{", [HERE / "rust" / "src" / "main.rs"],
              [str(CACHE / "rust" / "release" / "highwater-client-cases")], 90)
 register_all("kafka-go", r'^\tclaim\("(\w+)"', sorted((HERE / "go").glob("*.go")),

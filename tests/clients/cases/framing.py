@@ -1,15 +1,17 @@
 """Batches in unusual encodings: once acknowledged, they are readable by every client."""
 
 import gzip
-import struct
 
 import lz4.frame
 import zstandard
 
+from harness.checks import equal
+from harness.kafka.record_batch import batch, encode_records, parse, record, varint
+
 from . import confluent, kafkapy, wire
 from .console import tool
 from .hostile import topic_of
-from .model import CASES, Case, Record, equal
+from .model import CASES, Case, Record
 
 CODECS = {"gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 # More than one LZ4 block: python-lz4 then links the blocks by default.
@@ -23,24 +25,24 @@ def claim(function):
 
 def unusual_batches():
     """Returns (name, batch) pairs; each batch has one record whose value is VALUE."""
-    record = wire.record(value=VALUE)
+    plain = encode_records([record(VALUE)])
     zstd = zstandard.ZstdCompressor().compress
     payloads = [
-        ("lz4 with linked blocks", "lz4", lz4.frame.compress(record)),
-        ("lz4 without an end mark", "lz4", lz4.frame.compress(record, block_linked=False)[:-4]),
-        ("two gzip members", "gzip", gzip.compress(record[:9]) + gzip.compress(record[9:])),
-        ("two zstd frames", "zstd", zstd(record[:9]) + zstd(record[9:])),
+        ("lz4 with linked blocks", "lz4", lz4.frame.compress(plain)),
+        ("lz4 without an end mark", "lz4", lz4.frame.compress(plain, block_linked=False)[:-4]),
+        ("two gzip members", "gzip", gzip.compress(plain[:9]) + gzip.compress(plain[9:])),
+        ("two zstd frames", "zstd", zstd(plain[:9]) + zstd(plain[9:])),
     ]
-    batches = [(name, wire.batch(attributes=CODECS[codec], raw=raw)) for name, codec, raw in payloads]
-    body = b"\0\0\0" + wire.varint(-2) + wire.varint(len(VALUE)) + VALUE + b"\0"
-    return [*batches, ("a null key of length -2", wire.batch([wire.varint(len(body)) + body]))]
+    batches = [(name, batch(attributes=CODECS[codec], body=raw)) for name, codec, raw in payloads]
+    body = b"\0\0\0" + varint(-2) + varint(len(VALUE)) + VALUE + b"\0"
+    return [*batches, ("a null key of length -2", batch(body=varint(len(body)) + body))]
 
 
 @claim
 def every_client_reads_batches_in_unusual_encodings(bootstrap):
     topic, batches = topic_of(bootstrap, "framing"), unusual_batches()
-    for name, batch in batches:
-        equal(wire.produce_error(bootstrap, topic, batch), 0, f"error code for {name}")
+    for name, encoded in batches:
+        equal(wire.produce_error(bootstrap, topic, encoded), 0, f"error code for {name}")
     java = tool(bootstrap, "consumer", "--topic", topic, "--partition", "0", "--offset", "0",
                 "--max-messages", str(len(batches)), binary=True)
     equal([line == VALUE for line in java.splitlines()], [True] * len(batches), "values read by Java")
@@ -51,16 +53,10 @@ def every_client_reads_batches_in_unusual_encodings(bootstrap):
 
 def served_codec(bootstrap, topic):
     """The codec id of the first batch of partition 0, from a Fetch request of version 10."""
-    partition = struct.pack(">iiqqi", 0, -1, 0, -1, 1 << 20)
-    body = (struct.pack(">iiiibii", -1, 0, 1, 1 << 20, 0, 0, -1)
-            + wire.array([wire.string(topic) + wire.array([partition])]) + wire.array([]))
-    with wire.Connection(wire.leader_of(bootstrap, topic)) as connection:
-        fields = wire.Fields(connection.ask(wire.FETCH, 10, body))
-    fields.take("ihii")
-    fields.string()
-    _, _, error, *_ = fields.take("iihqqqii")
-    equal(error, 0, "error code of the fetch")
-    return fields.take("qiibIh")[-1] & 7
+    response = wire.call(wire.leader_of(bootstrap, topic), "Fetch", 10, wire.fetch(topic, 1 << 20))
+    partition = response["Responses"][0]["Partitions"][0]
+    equal(partition["ErrorCode"], 0, "error code of the fetch")
+    return parse(partition["Records"])[0]["Codec"]
 
 
 @claim

@@ -3,7 +3,9 @@
 import threading
 import time
 
-from .model import Record, equal, eventually, fresh, in_threads, same_items
+from harness.checks import equal, eventually, in_threads, same_items
+
+from .model import Record, fresh
 from .shared import claim
 
 PARTITIONS = 6

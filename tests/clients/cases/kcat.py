@@ -4,8 +4,10 @@ import json
 import subprocess
 import time
 
+from harness.checks import equal, eventually
+
 from .external import program
-from .model import CASES, CODECS, Case, equal, eventually, fresh
+from .model import CASES, CODECS, Case, fresh
 from .wire import metadata
 
 BASE = ["-X", "message.timeout.ms=20000", "-X", "allow.auto.create.topics=true"]

@@ -1,13 +1,26 @@
-"""Shared test support: record types, the case registry and polling helpers."""
+"""What the cases of all clients share: record types, and the registry that pytest collects."""
 
-import collections
 import dataclasses
 import itertools
 import os
-import threading
 import time
+import zlib
+
+import pytest
+
+from harness.checks import short
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+# Name of a third-party client or application -> the values of `Case.client` that run it.
+PROGRAMS = {
+    "Apache Kafka's client": {"java", "cluster", "kip-848 java"},
+    "Apache Kafka's console tools": {"console tools", "tools", "kip-848 tools"},
+    "confluent-kafka": {"confluent-kafka", "kip-848 confluent-kafka"},
+    "kafka-python": {"kafka-python"}, "aiokafka": {"aiokafka"}, "kafkajs": {"kafkajs"}, "rdkafka": {"rdkafka"},
+    "segmentio/kafka-go": {"kafka-go"}, "kcat": {"kcat"}, "Kafka Streams": {"streams"}, "Kafka Connect": {"connect"},
+    "MirrorMaker 2": {"mirrormaker"}, "Quix Streams": {"quix"}, "paho-mqtt": {"paho-mqtt", "paho"}, "MQTT.js": {"mqtt.js"},
+    "rumqttc": {"rumqttc"}, "Mosquitto's clients and bridge": {"mosquitto"},
+}
 
 
 @dataclasses.dataclass
@@ -44,34 +57,45 @@ class Refused(Exception):
 
 @dataclasses.dataclass
 class Case:
-    """One test of one client. `run` takes the bootstrap address.
+    """One test of one client. `run` takes the bootstrap address or, if the case starts brokers, a `Launcher`.
 
-    No other case runs at the same time as an `exclusive` one, which measures or reconfigures the broker.
+    The flags are markers of pytest.ini, except for `faults`: the case kills, pauses or restarts a broker.
     """
 
     client: str
     claim: str
     run: object
     timeout_s: int
-    needs_cluster: bool = False
-    exclusive: bool = False
+    alone: bool = False
+    slow: bool = False
+    highwater_only: bool = False
+    faults: bool = False
 
     @property
-    def name(self):
-        return f"{self.client}: {self.claim}"
+    def third_party(self):
+        """A failure after a fault may be a rare loss of data, so such a case is not repeated."""
+        return not self.faults and any(self.client in clients for clients in PROGRAMS.values())
 
 
+# The cases that share their brokers.
 CASES = []
 
 
-def case(client, timeout_s=60):
-    """Registers the decorated function as a case; its name states the expected behaviour."""
+def parametrize(cases):
+    """Returns a decorator that runs a test for each `case`. Its id is `CLIENT:CLAIM`, with hyphens for spaces and commas."""
 
-    def register(function):
-        CASES.append(Case(client, function.__name__, function, timeout_s))
-        return function
+    def parameter(case):
+        marks = [getattr(pytest.mark, name) for name in ("alone", "slow", "highwater_only", "third_party") if getattr(case, name)]
+        name = f"{case.client}:{case.claim}".replace(",", "").replace(" ", "-")
+        return pytest.param(case, id=name, marks=[pytest.mark.timeout(case.timeout_s, func_only=True), *marks])
 
-    return register
+    # A fixed shuffle, so that cases that compute (JVMs) overlap with cases that wait.
+    order = sorted(cases, key=lambda case: 0 if case.alone else zlib.crc32(f"{case.client}: {case.claim}".encode()))
+    return pytest.mark.parametrize("case", [parameter(case) for case in order])
+
+
+def sized(claim, count):
+    return f"{claim}[{count} node{'s' * (count > 1)}]"
 
 
 _counter = itertools.count()
@@ -82,38 +106,12 @@ def fresh(prefix):
     return f"{prefix}-{os.getpid()}-{time.time_ns() // 1_000_000 % 100_000_000}-{next(_counter)}"
 
 
-def eventually(check, what, timeout_s=20, pause_s=0.1):
-    """Waits until `check()` returns something true and returns that."""
-    end = time.monotonic() + timeout_s
-    while True:
-        got = check()
-        if got:
-            return got
-        if time.monotonic() > end:
-            raise AssertionError(f"not seen within {timeout_s} s: {what}")
-        time.sleep(pause_s)
-
-
 def take_through(last, take):
     """Calls `take()` for more records until one has the offset `last` or a higher one; returns all of them."""
     records = take()
     while records[-1].offset < last:
         records += take()
     return records
-
-
-def equal(got, want, what):
-    """Fails with both values if they differ; long values are truncated."""
-    if got != want:
-        raise AssertionError(f"{what}: got {short(got)}, want {short(want)}")
-
-
-def same_items(got, want, what):
-    """Fails with the extra and the missing items, unless both hold each item equally often."""
-    got, want = collections.Counter(got), collections.Counter(want)
-    if got != want:
-        raise AssertionError(f"{what}: extra {short([*(got - want).elements()])}, "
-                             f"missing {short([*(want - got).elements()])}")
 
 
 def refused(action, codes, what):
@@ -125,31 +123,3 @@ def refused(action, codes, what):
             raise AssertionError(f"{what}: got error {error.code}, want {sorted(codes)}") from error
         return
     raise AssertionError(f"{what}: was accepted ({short(got)}), want error {sorted(codes)}")
-
-
-def short(value, limit=300):
-    """Returns `repr(value)`, truncated to `limit` characters."""
-    text = repr(value)
-    return text if len(text) <= limit else f"{text[:limit]}... ({len(text)} characters)"
-
-
-def in_threads(functions, timeout_s=50):
-    """Runs the functions concurrently and re-raises the first exception."""
-    errors = []
-
-    def guarded(function):
-        try:
-            function()
-        except BaseException as error:  # noqa: B902 - handed to the caller below
-            errors.append(error)
-
-    threads = [threading.Thread(target=guarded, args=(f,), daemon=True) for f in functions]
-    for thread in threads:
-        thread.start()
-    end = time.monotonic() + timeout_s
-    for thread in threads:
-        thread.join(max(0.0, end - time.monotonic()))
-    if errors:
-        raise errors[0]
-    if any(thread.is_alive() for thread in threads):
-        raise AssertionError(f"a thread did not finish within {timeout_s} s")

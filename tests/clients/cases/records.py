@@ -3,7 +3,9 @@
 import os
 import time
 
-from .model import Record, equal, fresh, in_threads, refused
+from harness.checks import equal, in_threads
+
+from .model import Record, fresh, refused
 from .shared import claim
 
 MESSAGE_TOO_LARGE = {10}

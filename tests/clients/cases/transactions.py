@@ -1,7 +1,9 @@
 """Transaction tests of the Python clients, which add partitions explicitly (transaction version 1)."""
 
+from harness.checks import equal, eventually
+
 from . import confluent
-from .model import Record, equal, eventually, fresh, refused
+from .model import Record, fresh, refused
 from .shared import claim
 
 # INVALID_PRODUCER_EPOCH, PRODUCER_FENCED, and librdkafka's own code for both.

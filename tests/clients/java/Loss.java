@@ -1,4 +1,4 @@
-// Tests the permanent loss of a broker. It kills broker 3, so it runs last.
+// Tests the permanent loss of a broker. It kills broker 3.
 
 import java.util.HashMap;
 import java.util.List;

@@ -3,13 +3,13 @@
 import struct
 import time
 
-import kafka_protocol
-from comparison import duration_class
-from connection import RequestFailed
+from harness.kafka import protocol
+from harness.kafka.connection import RequestFailed
 
-from . import Phase, scenario
+from ..comparison import duration_class
+from . import scenario
 
-NAMES = {v: k for k, v in kafka_protocol.keys().items()}
+NAMES = {v: k for k, v in protocol.keys().items()}
 
 CORE_KEYS = {0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 32, 33, 37, 42, 44, 47, 60, 74, 75}
 
@@ -33,7 +33,7 @@ def other_api_keys(ctx):
     check_version_ranges(ctx, sorted((k for k in NAMES if k not in CORE_KEYS)))
 
 
-@scenario("single", Phase.FIRST)
+@scenario("single", is_pristine=True)
 def api_versions(ctx):
     def shape(response):
         return {
@@ -187,7 +187,7 @@ def framing(ctx):
     connection.recv()
     ctx.check("a delayed fetch holds back later responses", duration_class(time.time() - started, 0.5))
     connection = ctx.connect()
-    request = kafka_protocol.request("Metadata", 12, 7, "x", {"Topics": [], "AllowAutoTopicCreation": False})
+    request = protocol.request("Metadata", 12, 7, "x", {"Topics": [], "AllowAutoTopicCreation": False})
     for b in struct.pack(">i", len(request)) + request:
         connection.socket.sendall(bytes([b]))
     connection.in_flight.append(("Metadata", 12, 7))
@@ -197,7 +197,7 @@ def framing(ctx):
         struct.pack(">hhih", 3, 12, 1, 1)
         + b"x"
         + b"\x01*\x03abc"
-        + kafka_protocol.encode("MetadataRequest", 12, {"Topics": [], "AllowAutoTopicCreation": False})
+        + protocol.encode("MetadataRequest", 12, {"Topics": [], "AllowAutoTopicCreation": False})
     )
     connection.socket.sendall(struct.pack(">i", len(frame)) + frame)
     connection.in_flight.append(("Metadata", 12, 1))
@@ -206,7 +206,7 @@ def framing(ctx):
     frame = (
         struct.pack(">hhih", 3, 12, 1, 1)
         + b"x\x00"
-        + kafka_protocol.encode("MetadataRequest", 12, {"Topics": [], "AllowAutoTopicCreation": False})[:-1]
+        + protocol.encode("MetadataRequest", 12, {"Topics": [], "AllowAutoTopicCreation": False})[:-1]
         + b"\x01c\x01z"
     )
     connection.socket.sendall(struct.pack(">i", len(frame)) + frame)
@@ -216,7 +216,7 @@ def framing(ctx):
     frame = (
         struct.pack(">hhih", 3, 1, 1, 1)
         + b"x"
-        + kafka_protocol.encode("MetadataRequest", 1, {"Topics": []})
+        + protocol.encode("MetadataRequest", 1, {"Topics": []})
         + b"trailing"
     )
     connection.socket.sendall(struct.pack(">i", len(frame)) + frame)

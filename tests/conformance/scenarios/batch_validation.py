@@ -2,10 +2,10 @@
 
 import time
 
-from connection import RequestFailed
-from errors import Error
-from record_batch import batch, compress, encode_records, record, varint
+from harness.kafka.connection import RequestFailed
+from harness.kafka.record_batch import batch, compress, encode_records, record, varint
 
+from ..errors import Error
 from . import scenario
 
 

@@ -1,24 +1,23 @@
 """A paused follower and a killed leader."""
 
-import signal
 import time
 
-from comparison import duration_class
-from errors import Error
-from record_batch import record
+from harness.kafka.record_batch import record
 
-from . import Phase, scenario
+from ..comparison import duration_class
+from ..errors import Error
+from . import scenario
 from .elections import elect, end_of_epoch, partition_state
 
 
-@scenario("cluster", Phase.FAULTS)
+@scenario("cluster", faults=True)
 def isr_below_min(ctx):
     ctx.create_topic("ibm3", assignment=[[1, 2, 3]], min_insync_replicas=3)
     ctx.create_topic("ibm2", assignment=[[1, 2, 3]], min_insync_replicas=2)
     ctx.create_topic("ibm1", assignment=[[1, 3]], min_insync_replicas=2)
     for t in ("ibm3", "ibm2", "ibm1"):
         ctx.produce(t, [record(b"before")])
-    ctx.brokers.signal(3, signal.SIGSTOP)
+    ctx.cluster.pause(3)
     try:
         started = time.time()
         response = ctx.produce("ibm1", [record(b"waits")], timeout_ms=1000)
@@ -65,7 +64,7 @@ def isr_below_min(ctx):
         )
         ctx.check("metadata", partition_state(ctx, "ibm1"))
     finally:
-        ctx.brokers.signal(3, signal.SIGCONT)
+        ctx.cluster.resume(3)
     ctx.check(
         "back in the ISR",
         bool(
@@ -86,7 +85,7 @@ def isr_below_min(ctx):
     ctx.check("acks all again", ctx.produce("ibm3", [record(b"again")])["ErrorCode"])
 
 
-@scenario("cluster", Phase.FAULTS)
+@scenario("cluster", faults=True)
 def leader_killed(ctx):
     ctx.create_topic("lk", assignment=[[3, 1, 2]])
     ctx.create_topic("lk-one", assignment=[[3]])
@@ -110,7 +109,7 @@ def leader_killed(ctx):
             }
         ],
     )
-    ctx.brokers.kill(3)
+    ctx.cluster.kill(3)
     try:
         ctx.check(
             "a new leader",
@@ -174,7 +173,7 @@ def leader_killed(ctx):
             ctx.call("OffsetFetch", 7, node=successor, GroupId="lk-g", Topics=None) if successor else None,
         )
     finally:
-        ctx.brokers.restart(3)
+        ctx.cluster.start(3)
         ctx.close()
     ctx.check("back in the ISR", bool(ctx.until(lambda: partition_state(ctx, "lk")["Isr"] == [1, 2, 3], 60)))
     ctx.check("it does not take over by itself", partition_state(ctx, "lk")["LeaderId"])

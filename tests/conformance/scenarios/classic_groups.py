@@ -2,9 +2,8 @@
 
 import time
 
-from comparison import duration_class
-from errors import Error
-
+from ..comparison import duration_class
+from ..errors import Error
 from . import scenario
 
 
@@ -309,7 +308,7 @@ def group_rejected(ctx):
         )
 
 
-@scenario("single")
+@scenario("single", has_deadline=True)
 def group_two_members(ctx):
     ctx.create_topic("g2-x")
     ctx.coordinator("g2")

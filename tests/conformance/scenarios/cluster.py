@@ -1,8 +1,8 @@
 """Cluster metadata, and requests to a broker that is not the leader or the coordinator."""
 
-from context import TRANSACTION
-from record_batch import batch, record
+from harness.kafka.record_batch import batch, record
 
+from ..context import TRANSACTION
 from . import scenario
 from .elections import end_of_epoch, partitions_of
 

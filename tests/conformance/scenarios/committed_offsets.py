@@ -1,7 +1,6 @@
 """OffsetCommit, OffsetFetch and OffsetDelete."""
 
-from context import UNKNOWN_ID
-
+from ..context import UNKNOWN_ID
 from . import scenario
 from .classic_groups import ClassicMember
 

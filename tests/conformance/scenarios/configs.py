@@ -1,9 +1,9 @@
 """DescribeConfigs, AlterConfigs and IncrementalAlterConfigs."""
 
-from errors import Error
-from record_batch import record
+from harness.kafka.record_batch import record
 
-from . import Phase, scenario
+from ..errors import Error
+from . import scenario
 
 KEYS = [
     "cleanup.policy",
@@ -211,7 +211,7 @@ def alter_configs(ctx):
     )
 
 
-@scenario("single", Phase.LAST)
+@scenario("single")
 def alter_broker_configs(ctx):
     def alter_incrementally(ops, name, **options):
         return ctx.call(

@@ -1,8 +1,7 @@
 """The consumer group protocol (KIP-848)."""
 
-from context import UNKNOWN_ID
-from errors import Error
-
+from ..context import UNKNOWN_ID
+from ..errors import Error
 from . import scenario
 from .classic_groups import ClassicMember
 

@@ -1,8 +1,8 @@
 """CreateTopics."""
 
-import kafka_protocol
-from errors import Error
+from harness.kafka import protocol
 
+from ..errors import Error
 from . import scenario
 
 
@@ -123,7 +123,7 @@ def create_topics(ctx):
         [
             response["Topics"][0]["NumPartitions"],
             response["Topics"][0]["ReplicationFactor"],
-            response["Topics"][0]["TopicId"] != kafka_protocol.ZERO_UUID,
+            response["Topics"][0]["TopicId"] != protocol.ZERO_UUID,
             {x["Name"]: x["Value"] for x in response["Topics"][0]["Configs"]}.get("retention.ms"),
         ],
     )

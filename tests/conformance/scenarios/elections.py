@@ -1,10 +1,10 @@
 """Leader elections, leader epochs and reassignments."""
 
-from connection import RequestFailed
-from errors import Error
-from record_batch import batch, record
+from harness.kafka.connection import RequestFailed
+from harness.kafka.record_batch import batch, record
 
-from . import Phase, scenario
+from ..errors import Error
+from . import scenario
 
 
 def partitions_of(ctx, topic, node=1):
@@ -176,7 +176,7 @@ def current_leader_in_fetch(ctx, topic, node, version, current_epoch):
     ]
 
 
-@scenario("cluster", Phase.FIRST)
+@scenario("cluster", is_pristine=True)
 def elect_leaders(ctx):
     """Runs alone: an election for all topics would elect in the other scenarios too."""
     ctx.create_topic("el", assignment=[[1, 2, 3], [2, 3, 1]])

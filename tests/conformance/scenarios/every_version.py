@@ -1,10 +1,10 @@
 """One request of each version of the data, group and admin APIs."""
 
-import kafka_protocol
-from connection import RequestFailed
-from errors import Error
-from record_batch import batch, record
+from harness.kafka import protocol
+from harness.kafka.connection import RequestFailed
+from harness.kafka.record_batch import batch, record
 
+from ..errors import Error
 from . import scenario
 
 
@@ -342,7 +342,7 @@ def every_version_admin(ctx):
         "DeleteTopics",
         range(1, 7),
         lambda version: (
-            {"Topics": [{"Name": f"eva{version + 1}", "TopicId": kafka_protocol.ZERO_UUID}], "TimeoutMs": 5000}
+            {"Topics": [{"Name": f"eva{version + 1}", "TopicId": protocol.ZERO_UUID}], "TimeoutMs": 5000}
             if version >= 6
             else {"TopicNames": [f"eva{version + 1}"], "TimeoutMs": 5000}
         ),

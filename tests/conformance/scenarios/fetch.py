@@ -2,11 +2,11 @@
 
 import time
 
-import kafka_protocol
-from comparison import duration_class
-from context import UNKNOWN_ID
-from record_batch import batch, record
+from harness.kafka import protocol
+from harness.kafka.record_batch import batch, record
 
+from ..comparison import duration_class
+from ..context import UNKNOWN_ID
 from . import scenario
 
 
@@ -57,7 +57,7 @@ def fetch_fields(ctx):
     ctx.check("unknown partition", ctx.fetch("ff", 0, 9))
     ctx.check("negative partition", ctx.fetch("ff", 0, -1)["ErrorCode"])
     ctx.check("unknown id", ctx.fetch(UNKNOWN_ID, version=13))
-    ctx.check("zero id", ctx.fetch(kafka_protocol.ZERO_UUID, version=13)["ErrorCode"])
+    ctx.check("zero id", ctx.fetch(protocol.ZERO_UUID, version=13)["ErrorCode"])
     ctx.check("known id, unknown partition", ctx.fetch("ff", partition=9, version=13)["ErrorCode"])
     ctx.check(
         "fetch does not create topics",
@@ -76,7 +76,7 @@ def fetch_fields(ctx):
     ctx.check("wrong cluster id", ctx.decode_records(ctx.fetch_raw([("ff", 0, 0)], ClusterId="nonsense"))["ErrorCode"])
 
 
-@scenario("single")
+@scenario("single", has_deadline=True)
 def fetch_waits(ctx):
     ctx.create_topic("fw", 2)
 

@@ -2,10 +2,10 @@
 
 import time
 
-from comparison import duration_class
-from context import UNKNOWN_ID
-from record_batch import batch, record
+from harness.kafka.record_batch import batch, record
 
+from ..comparison import duration_class
+from ..context import UNKNOWN_ID
 from . import scenario
 from .fetch import base_offsets, produce_batches
 

@@ -1,6 +1,6 @@
 """InitProducerId and the sequence numbers of idempotent producers."""
 
-from record_batch import batch, record
+from harness.kafka.record_batch import batch, record
 
 from . import scenario
 

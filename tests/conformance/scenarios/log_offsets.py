@@ -2,7 +2,7 @@
 
 import time
 
-from record_batch import record
+from harness.kafka.record_batch import record
 
 from . import scenario
 

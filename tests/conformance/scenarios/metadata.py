@@ -1,13 +1,13 @@
 """Metadata, DescribeCluster and DescribeTopicPartitions."""
 
-import kafka_protocol
-from context import UNKNOWN_ID
-from errors import Error
+from harness.kafka import protocol
 
-from . import Phase, scenario
+from ..context import UNKNOWN_ID
+from ..errors import Error
+from . import scenario
 
 
-@scenario("single", Phase.FIRST)
+@scenario("single", is_pristine=True)
 def metadata_empty(ctx):
     for version in (0, 1, 9, 12, 13):
         ctx.check_call(f"v{version} empty list", "Metadata", version, Topics=[])
@@ -48,7 +48,7 @@ def metadata(ctx):
         "null name and zero id is an error",
         "Metadata",
         12,
-        Topics=[{"Name": None, "TopicId": kafka_protocol.ZERO_UUID}],
+        Topics=[{"Name": None, "TopicId": protocol.ZERO_UUID}],
         select=lambda response: response["Topics"][0]["ErrorCode"] != Error.NONE,
     )
     ctx.check_call("name and id together", "Metadata", 12, Topics=[{"Name": "md-a", "TopicId": a}])

@@ -5,15 +5,15 @@ import time
 
 import cramjam
 
-import kafka_protocol
-from comparison import duration_class
-from context import UNKNOWN_ID
-from record_batch import batch, encode_records, record
+from harness.kafka import protocol
+from harness.kafka.record_batch import batch, encode_records, record
 
+from ..comparison import duration_class
+from ..context import UNKNOWN_ID
 from . import scenario
 
 
-@scenario("single")
+@scenario("single", has_deadline=True)
 def produce_acks(ctx):
     ctx.create_topic("pa", 2)
     for acks in (1, -1, -1):
@@ -81,7 +81,7 @@ def produce_acks(ctx):
     )
     ctx.check(
         "v13 zero id",
-        ctx.produce_raw({kafka_protocol.ZERO_UUID: {0: batch([record()])}}, 13)["Responses"][0]["PartitionResponses"],
+        ctx.produce_raw({protocol.ZERO_UUID: {0: batch([record()])}}, 13)["Responses"][0]["PartitionResponses"],
     )
     ctx.check(
         "v13 unknown partition",

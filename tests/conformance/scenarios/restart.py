@@ -1,12 +1,12 @@
 """The state of a single broker after SIGKILL and a restart."""
 
-from errors import Error
-from record_batch import record
+from harness.kafka.record_batch import record
 
-from . import Phase, scenario
+from ..errors import Error
+from . import scenario
 
 
-@scenario("single", Phase.FAULTS)
+@scenario("single", faults=True)
 def restart_after_kill(ctx):
     topic_id = ctx.create_topic("rk", 2, max_message_bytes=200000)
     producer_id, producer_epoch = ctx.init_producer_id()
@@ -34,8 +34,8 @@ def restart_after_kill(ctx):
     session_id = ctx.fetch_raw([("rk", 0, 0)], session_id=0, session_epoch=0)["SessionId"]
     cluster = ctx.call("Metadata", 12, Topics=[])["ClusterId"]
     epoch = ctx.list_offsets("rk", -1)["LeaderEpoch"]
-    ctx.brokers.kill(1)
-    ctx.brokers.restart(1)
+    ctx.cluster.kill(1)
+    ctx.cluster.start(1)
     ctx.check(
         "it leads again",
         bool(

@@ -1,6 +1,6 @@
 """ACLs, SASL and delegation tokens on a plaintext listener; SCRAM users and quotas."""
 
-from . import Phase, scenario
+from . import scenario
 
 
 @scenario("security")
@@ -95,7 +95,7 @@ def delegation_tokens(ctx):
     )
 
 
-@scenario("security", Phase.LAST)
+@scenario("security")
 def scram_users(ctx):
     def alter(upsertions=(), deletions=()):
         return sorted(
@@ -152,7 +152,7 @@ def scram_users(ctx):
     ctx.check("gone", bool(ctx.until(lambda: describe(None)["Results"] == [], 5)))
 
 
-@scenario("security", Phase.LAST)
+@scenario("security")
 def client_quotas(ctx):
 
     def alter(entity, ops, version=1, only=False):

@@ -2,9 +2,9 @@
 
 import uuid
 
-from errors import Error
-from record_batch import parse, record
+from harness.kafka.record_batch import parse, record
 
+from ..errors import Error
 from . import scenario
 
 

@@ -2,10 +2,11 @@
 
 import time
 
-from connection import RequestFailed
-from context import TRANSACTION
-from errors import Error
-from record_batch import record
+from harness.kafka.connection import RequestFailed
+from harness.kafka.record_batch import record
+
+from ..context import TRANSACTION
+from ..errors import Error
 
 
 class TransactionalProducer:

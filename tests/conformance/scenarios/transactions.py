@@ -2,11 +2,11 @@
 
 import time
 
-from comparison import duration_class
-from context import TRANSACTION
-from errors import Error
-from record_batch import record
+from harness.kafka.record_batch import record
 
+from ..comparison import duration_class
+from ..context import TRANSACTION
+from ..errors import Error
 from . import scenario
 from .transactional_producer import TransactionalProducer
 
@@ -85,7 +85,7 @@ def txn_init(ctx):
     ctx.check("timeout of exactly the maximum", init(timeout=900000)["ErrorCode"])
 
 
-@scenario("transactions")
+@scenario("transactions", has_deadline=True)
 def txn_commit(ctx):
     ctx.create_topic("tc", 2)
     producer = TransactionalProducer(ctx, "tc-t")

@@ -6,8 +6,9 @@ A user is named for its rights. They apply to the cluster, and to the names that
 import re
 import uuid
 
-from .. import wire
-from ..model import eventually
+from harness.checks import eventually
+from harness.kafka import record_batch
+
 from .summary import denials
 from .world import GROUP_KEY, TXN_KEY, acl, acl_filter, upsertion
 
@@ -119,10 +120,11 @@ def listings(m):
 def records(m):
     world = m.world
     m.ask("Produce", (3, 12, 13), lambda v: world.produce(MIXED, v >= 13))
-    m.ask("Produce", (12,), world.produce(ONE, batch=wire.batch(producer=(7777, 0, 0))), "idempotent", denials)
-    m.ask("Produce", (3, 11), world.produce(ONE, batch=wire.batch(attributes=16, producer=(7778, 0, 0)),
+    m.ask("Produce", (12,), world.produce(ONE, batch=record_batch.batch(producer_id=7777, epoch=0, sequence=0)),
+          "idempotent", denials)
+    m.ask("Produce", (3, 11), world.produce(ONE, batch=record_batch.batch(txn=True, producer_id=7778, epoch=0, sequence=0),
                                             TransactionalId=m.txn), "transactional", denials)
-    m.ask("Produce", (11,), world.produce(ONE, batch=wire.batch(attributes=16, producer=(7778, 0, 0))),
+    m.ask("Produce", (11,), world.produce(ONE, batch=record_batch.batch(txn=True, producer_id=7778, epoch=0, sequence=0)),
           "transactional without a transactional id", denials)
     m.ask("Fetch", (4, 12, 13, 18), lambda v: world.fetch(MIXED, v >= 13))
     m.ask("Fetch", (12, 18), lambda v: world.fetch(ONE, v >= 13, ReplicaId=9, ReplicaState={"ReplicaId": 9}),

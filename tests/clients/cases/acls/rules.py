@@ -1,7 +1,9 @@
 """How ACLs match, how they are validated and filtered, and how a change reaches open connections."""
 
-from .. import wire
-from ..model import eventually
+from harness.checks import eventually
+from harness.kafka import record_batch
+from harness.kafka.connection import Closed
+
 from ..security.brokers import ADMIN
 from .matrix import each
 from .summary import OPERATIONS, denials, error_name, summary
@@ -94,7 +96,7 @@ def validation(world):
             try:
                 results = session.call("CreateAcls", 3, Creations=[{**valid, **change}, valid])["Results"]
                 outcome = ", ".join(error_name(one["ErrorCode"]) for one in results)
-            except wire.Closed:
+            except Closed:
                 outcome = "connection closed"
         world.record("CreateAcls of a questionable ACL and a valid one", f"{title}: {outcome}")
 
@@ -126,7 +128,7 @@ def filters(world):
         with world.session(ADMIN) as session:
             try:
                 outcome = matches(session.call(api, 3, **body))
-            except wire.Closed:
+            except Closed:
                 outcome = "connection closed"
         title = " ".join(f"{key}={value}" for key, value in fields.items()) or "any"
         world.record(f"{api} with filters", f"{title}: {outcome}")
@@ -168,7 +170,7 @@ def revocation(world):
             if epoch == 1:
                 world.grant(allow("READ", "ab"))
         world.revoke(principal=USER)
-    session.post("Produce", 12, **world.produce(["ab"], Acks=0))
+    session.send("Produce", 12, world.produce(["ab"], Acks=0), expect=False)
     step("the request after a denied produce with acks=0", "Metadata", 12, {"Topics": []})
 
 
@@ -180,7 +182,7 @@ def transaction(world):
                 allow("WRITE", "b"), allow("READ", "abc"))
     producer = session.call("InitProducerId", 5, TransactionalId=txn, TransactionTimeoutMs=60_000)
     producer = {"TransactionalId": txn, "ProducerId": producer["ProducerId"], "ProducerEpoch": producer["ProducerEpoch"]}
-    batch = wire.batch(attributes=16, producer=(producer["ProducerId"], producer["ProducerEpoch"], 0))
+    batch = record_batch.batch(txn=True, producer_id=producer["ProducerId"], epoch=producer["ProducerEpoch"], sequence=0)
 
     def step(api, version, body):
         world.record("a transaction with the least rights", f"{api}: {world.outcome(session, api, version, **body)}")

@@ -1,9 +1,10 @@
 """SASL requests in the wrong order or with wrong contents. Each case ends by testing whether it has logged in."""
 
-from .. import wire
+from harness.kafka.connection import Closed
+
 from ..security import scram
 from ..security.brokers import ADMIN
-from .session import MECHANISM, LoginFailed, Session
+from ..security.session import MECHANISM, LoginFailed, Session
 from .summary import error_name
 
 PASSWORD = scram.password_of(ADMIN)
@@ -28,8 +29,8 @@ def log_in(user, password=None):
 
 def unframed(session):
     """After SaslHandshake v0, tokens have a length prefix and no Kafka header."""
-    session.send(f"\0{ADMIN}\0{PASSWORD}".encode())
-    assert session.exactly(4) == bytes(4)
+    session.send_frame(f"\0{ADMIN}\0{PASSWORD}".encode())
+    assert session.read_exactly(4) == bytes(4)
 
 
 def replay(session):
@@ -83,7 +84,7 @@ def run(world):
             try:
                 for step in [*steps, ("ListGroups", 4, {})]:
                     outcomes.append(perform(session, step))
-            except wire.Closed:
+            except Closed:
                 outcomes.append("connection closed")
         world.record("SASL, followed by ListGroups", f"{title}: {', '.join(outcomes)}")
 

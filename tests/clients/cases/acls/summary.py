@@ -4,7 +4,7 @@ import re
 
 import kafka.errors
 
-from .session import NO_ID
+from harness.kafka.protocol import ZERO_UUID
 
 OPERATIONS = ("UNKNOWN", "ANY", "ALL", "READ", "WRITE", "CREATE", "DELETE", "ALTER", "DESCRIBE", "CLUSTER_ACTION",
               "DESCRIBE_CONFIGS", "ALTER_CONFIGS", "IDEMPOTENT_WRITE", "CREATE_TOKENS", "DESCRIBE_TOKENS",
@@ -29,7 +29,7 @@ def summary(node, labels):
     """
     name = next((node[key] for key in NAMES if node.get(key)), "")
     words = [labels.get(name, name)]
-    if node.get("TopicId", NO_ID) != NO_ID:
+    if node.get("TopicId", ZERO_UUID) != ZERO_UUID:
         words[0] += "#" if name else f"#{labels.get(node['TopicId'], 'unknown')}"
     words += [error_name(node[key]) for key in CODES if node.get(key)]
     words = ["=".join(filter(None, words))]

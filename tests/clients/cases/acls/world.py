@@ -3,11 +3,13 @@
 import itertools
 import os
 
-from .. import wire
-from ..model import eventually
+from harness.checks import eventually
+from harness.kafka import record_batch
+from harness.kafka.connection import Closed
+
 from ..security import scram
 from ..security.brokers import ADMIN
-from .session import MECHANISM, LoginFailed, Session
+from ..security.session import MECHANISM, LoginFailed, Session
 from .summary import OPERATIONS, summary
 
 TYPES = {"unknown": 0, "any": 1, "topic": 2, "group": 3, "cluster": 4, "txn": 5, "token": 6, "user": 7}
@@ -68,7 +70,7 @@ class World:
         """Sends a request and returns the summary of its response."""
         try:
             return summary(session.call(api, version, **body), self.labels)
-        except wire.Closed:
+        except Closed:
             return "connection closed"
 
     def require(self, api, version, **body):
@@ -139,7 +141,7 @@ class World:
 
     def produce(self, names, by_id=False, batch=None, **fields):
         return {"Acks": -1, "TimeoutMs": 30_000, **fields, "TopicData": [
-            {**self.topic(name, by_id), "PartitionData": [{"Index": 0, "Records": batch or wire.batch()}]}
+            {**self.topic(name, by_id), "PartitionData": [{"Index": 0, "Records": batch or record_batch.batch()}]}
             for name in names]}
 
     def fetch(self, names, by_id=False, offset=0, **fields):

@@ -4,9 +4,9 @@ import json
 import urllib.error
 import urllib.request
 
-from ledgers.ports import reserve_port
+from harness.checks import equal
+from harness.ports import reserve_port
 
-from ..model import equal
 from .deployment import JVM, Follower, case
 
 claim = case("connect")
@@ -75,7 +75,7 @@ def configs_and_offsets_survive_a_worker_restart(deployment):
     # The worker has no local state: without its offsets, the connectors would copy the first lines again.
     worker.process.stop()
     append(1_000)
-    worker.process.start()
+    worker.process.spawn()
     check_sink()
     topic = Follower(deployment.client, "lines", 1)
     deployment.wait(lambda: len(topic.poll()) >= len(lines), "all records")

@@ -6,9 +6,11 @@ import json
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
 
+from harness.checks import equal, same_items
+from harness.launcher import APACHE_KAFKA
+
 from .. import confluent
-from ..external import APACHE_KAFKA, program
-from ..model import equal, same_items
+from ..external import program
 from .deployment import JVM, Follower, case
 from .members import GROUP, HOSTS, Members
 
@@ -20,10 +22,10 @@ COOPERATIVE = {"java": "org.apache.kafka.clients.consumer.CooperativeStickyAssig
                "confluent-kafka": "cooperative-sticky"}
 
 
-def claim(function):
+def claim(function, faults=False):
     """Registers the decorated function, which takes `Members`, for each client. The topic `in` exists."""
     for client in HOSTS:
-        @case(f"kip-848 {client}", SETTINGS)
+        @case(f"kip-848 {client}", SETTINGS, faults)
         @functools.wraps(function)
         def run(deployment, client=client):
             deployment.create_topics(PARTITIONS, "in")
@@ -157,7 +159,7 @@ def transactions_copy_each_record_once_across_rebalances(members):
     same_items([one.value.decode() for one in follower.poll()], members.produced(), "copies")
 
 
-@claim
+@functools.partial(claim, faults=True)
 def members_keep_their_partitions_when_the_coordinator_is_killed(members):
     def join_and_read():
         members.start("c", "in")
@@ -172,7 +174,7 @@ def members_keep_their_partitions_when_the_coordinator_is_killed(members):
     members.await_committed()
     ids, revoked = {one.member_id for one in members.describe().members}, len(members.reported("revoked"))
     deployment.crash_broker(members.describe().coordinator.id, join_and_read)
-    if not deployment.cluster:
+    if deployment.count == 1:
         join_and_read()
     members.produce("in", PARTITIONS)
     members.await_committed()

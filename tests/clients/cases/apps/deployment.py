@@ -1,23 +1,17 @@
 """The brokers and application processes of one case, and the case registry."""
 
-import dataclasses
-import shutil
-import signal
-import socket
-import subprocess
-import tempfile
-from pathlib import Path
+import functools
 
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
 
-import apache_kafka
-from ledgers.broker import HIGHWATER, Broker
-from ledgers.nodes import Nodes
+from harness import apache_kafka
+from harness.checks import eventually
+from harness.launcher import APACHE_KAFKA
 
 from .. import confluent
-from ..external import APACHE_KAFKA, JAVA
-from ..model import Case, eventually
+from ..external import JAVA
+from ..model import Case, sized
 
 CASES = []
 # The longest wait for one event, and for a whole case.
@@ -36,109 +30,47 @@ def until_exit(client):
     return client
 
 
-class Process:
-    """An application that can be stopped and started again; its output is appended to `log`."""
-
-    def __init__(self, command, log):
-        self.command, self.log, self.process = [str(part) for part in command], log, None
-
-    def start(self):
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log, stdin=subprocess.PIPE,
-                                            cwd=self.log.parent)
-
-    def send(self, line):
-        """Writes a line to the application's standard input."""
-        self.process.stdin.write(f"{line}\n".encode())
-        self.process.stdin.flush()
-
-    def stop(self, how=signal.SIGTERM):
-        if self.process:
-            self.process.send_signal(how)
-            self.process.wait(WAIT_S)
-            self.process = None
-
-    def kill(self):
-        self.stop(signal.SIGKILL)
-
-    def check(self):
-        """Fails if the process has exited without being told to."""
-        if self.process and self.process.poll() is not None:
-            raise AssertionError(f"{self.log.stem} exited with {self.process.returncode}")
-
-
 class Deployment:
     """One broker or three broker processes, and the applications that use them.
 
-    Apart from `settings`, all settings are defaults, except that three brokers create topics with three replicas.
+    Three brokers create topics with three replicas.
     """
 
-    def __init__(self, binary, count, settings):
-        self.binary, self.count, self.settings = binary, count, settings
-        self.directory = Path(tempfile.mkdtemp(prefix="highwater-apps-"))
-        self.processes, self.cluster, self.broker, self.bootstrap = [], None, None, None
+    def __init__(self, launcher, count, settings, faults):
+        self.launcher, self.binary, self.directory = launcher, launcher.binary, launcher.directory
+        self.count, self.processes = count, []
+        own = apache_kafka.SMALL_INTERNAL_TOPICS if self.binary == APACHE_KAFKA else {}
+        own = {"default.replication.factor": 3} if count > 1 else own
+        self.cluster = launcher.cluster(count, own | settings, faults=faults, listeners=("kafka", "mqtt")).start()
+        self.bootstrap = self.cluster.bootstrap
+        if count > 1:
+            self.cluster.await_whole(WAIT_S)
+        self.client = until_exit(confluent.Client(self.bootstrap))
 
     # Brokers
 
-    def start(self):
-        settings = [f"{key}={value}" for key, value in self.settings.items()]
-        if self.binary == APACHE_KAFKA:
-            self.broker, self.bootstrap = self.apache_kafka("broker")
-        elif self.count == 1:
-            self.broker = Broker(" -c ".join([HIGHWATER, *settings]), self.binary, self.directory)
-            self.broker.start()
-            self.bootstrap = self.broker.bootstrap
-        else:
-            self.cluster = Nodes(self.binary, self.directory, ["default.replication.factor=3", *settings])
-            self.cluster.start(*self.cluster.brokers)
-            self.cluster.await_whole(WAIT_S)
-            self.bootstrap = self.cluster.bootstrap
-        self.client = until_exit(confluent.Client(self.bootstrap))
-
     def crash_broker(self, number, meanwhile):
         """Kills a broker with SIGKILL and restarts it. If other brokers are left, calls `meanwhile()` in between."""
-        if self.cluster:
-            self.cluster.kill(number)
+        self.cluster.kill(number)
+        if self.count > 1:
             meanwhile()
-            self.cluster.start(number)
+        self.cluster.start(number)
+        if self.count > 1:
             self.cluster.await_whole(WAIT_S)
-        else:
-            self.broker.kill()
-            self.broker.start()
 
     def apache_kafka(self, name):
-        """Starts a single-node Apache Kafka; returns its process and its address."""
-        node = apache_kafka.Node(self.directory / name, apache_kafka.SMALL_INTERNAL_TOPICS | self.settings)
-        process = self.run(name, *node.command())
-        self.wait(lambda: accepts(node.bootstrap), f"{name} listens")
-        return process, node.bootstrap
-
-    def stop(self):
-        """Kills the applications and stops the brokers, each of which must exit with code 0."""
-        for process in self.processes:
-            process.check()
-            process.kill()
-        if self.cluster:
-            self.cluster.stop(*self.cluster.brokers)
-        elif self.binary != APACHE_KAFKA:
-            self.broker.stop()
-            assert self.broker.process.wait() == 0, f"the broker exited with {self.broker.process.returncode}"
-
-    def end(self):
-        """Ends every process, whatever its state."""
-        for process in self.processes:
-            process.kill()
-        if self.cluster:
-            self.cluster.end()
-        elif isinstance(self.broker, Broker):
-            self.broker.stop()
+        """Starts a single-node Apache Kafka, and returns its address."""
+        node = self.launcher.add(apache_kafka.Node(self.directory / name, apache_kafka.SMALL_INTERNAL_TOPICS))
+        self.processes.append(node)
+        node.spawn()
+        node.await_start()
+        return node.bootstrap
 
     # Applications
 
     def run(self, name, *command):
         """Starts an application, which must not exit by itself."""
-        self.processes.append(Process(command, self.directory / f"{name}.log"))
-        self.processes[-1].start()
+        self.processes.append(self.launcher.spawn(name, *command))
         return self.processes[-1]
 
     def properties(self, name, settings):
@@ -181,50 +113,22 @@ class Follower:
         return self.records
 
 
-def accepts(address):
-    host, port = address.split(":")
-    with socket.socket() as probe:
-        return probe.connect_ex((host, int(port))) == 0
+def run(function, count, settings, faults, launcher):
+    deployment = Deployment(launcher, count, settings, faults)
+    function(deployment)
+    for process in deployment.processes:
+        if process.popen:
+            process.kill()
 
 
-@dataclasses.dataclass
-class Run:
-    """Runs `function` in a new `Deployment`. The directory of a failed case is kept."""
-
-    function: object
-    count: int
-    settings: dict
-
-    def __call__(self, binary):
-        signal.signal(signal.SIGALRM, time_out)
-        signal.alarm(TIMEOUT_S)
-        deployment = Deployment(binary, self.count, self.settings)
-        try:
-            deployment.start()
-            self.function(deployment)
-            deployment.stop()
-        except Exception as error:
-            for log in sorted(deployment.directory.glob("*.log")) + sorted(deployment.directory.glob("node-*/*.log")):
-                lines = [line[:300] for line in log.read_text(errors="replace").splitlines() if line[:1] != "\t"]
-                print(f"--- {log}", *lines[-12:], sep="\n", flush=True)
-            raise AssertionError(f"{type(error).__name__}: {error} [data and logs: {deployment.directory}]"
-                                 ).with_traceback(error.__traceback__) from None
-        finally:
-            deployment.end()
-        shutil.rmtree(deployment.directory, ignore_errors=True)
-
-
-def time_out(*_):
-    raise AssertionError(f"no result within {TIMEOUT_S} s")
-
-
-def case(application, settings=None):
+def case(application, settings=None, faults=False, alone=False):
     """Registers the decorated function, which takes a `Deployment`, for one node and for three."""
 
     def register(function):
-        for count, size in ((1, "1 node"), (3, "3 nodes")):
-            run = Run(function, count, settings or {})
-            CASES.append(Case(application, f"{function.__name__}[{size}]", run, TIMEOUT_S + 120))
+        for count in (1, 3):
+            CASES.append(Case(application, sized(function.__name__, count),
+                              functools.partial(run, function, count, settings or {}, faults), TIMEOUT_S, alone,
+                              highwater_only=count > 1, faults=faults))
         return function
 
     return register

@@ -5,15 +5,15 @@ import random
 
 import confluent_kafka as ck
 
-from ..model import equal
+from harness.checks import equal
+
 from .deployment import WAIT_S, Follower, case, until_exit
 
 RECORD_COUNT = 60_000
 
-claim = case("confluent-kafka", {"log.segment.compression.delay.ms": 1000})
 
-
-@claim
+# Packing uses only idle CPU time.
+@case("confluent-kafka", {"log.segment.compression.delay.ms": 1000}, faults=True, alone=True)
 def zstd_logs_are_packed_and_survive_sigkill(deployment):
     deployment.create_topics(1, "logs")
     draw = random.Random(1)

@@ -2,8 +2,10 @@
 
 import confluent_kafka.admin as cka
 
+from harness.checks import equal
+
 from .. import confluent
-from ..model import Record, equal
+from ..model import Record
 from .deployment import JVM, Follower, case
 
 claim = case("mirrormaker")
@@ -32,7 +34,7 @@ def start(deployment, source):
 
 @claim
 def records_topic_configs_and_group_offsets_are_mirrored_from_apache_kafka(deployment):
-    source, target, sent = confluent.Client(deployment.apache_kafka("source")[1]), deployment.client, []
+    source, target, sent = confluent.Client(deployment.apache_kafka("source")), deployment.client, []
 
     def produce(count):
         # Every tenth record is a tombstone.

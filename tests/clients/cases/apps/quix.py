@@ -28,5 +28,5 @@ def count_across_a_loss_of_state(deployment, guarantee):
     application.stop()
     shutil.rmtree(state)
     words.send(500)
-    application.start()
+    application.spawn()
     words.check()

@@ -3,11 +3,12 @@
 import signal
 import time
 
-from ..model import Refused, equal
+from harness.checks import equal
+
+from ..model import Refused
 from .deployment import JVM, Follower, case
 from .words import PARTITIONS, Words
 
-claim = case("streams")
 CHANGELOG, REPARTITION = "wordcount-counts-changelog", "wordcount-words-repartition"
 SEARCH_S = 15
 
@@ -18,7 +19,7 @@ def start(deployment, *settings):
                           deployment.bootstrap, deployment.directory / "state", *settings)
 
 
-@claim
+@case("streams")
 def words_are_counted(deployment):
     words = Words(deployment)
     words.send(2_000)
@@ -30,7 +31,7 @@ def words_are_counted(deployment):
                     == words.expected, "the counts in the changelog")
 
 
-@claim
+@case("streams", faults=True)
 def exactly_once_counts_survive_sigkill_of_brokers_and_application(deployment):
     words = Words(deployment)
     application = start(deployment, "processing.guarantee=exactly_once_v2")
@@ -38,13 +39,13 @@ def exactly_once_counts_survive_sigkill_of_brokers_and_application(deployment):
     # Each broker in turn, which includes both coordinators and every partition leader.
     for number in range(1, deployment.count + 1):
         pause_in_transaction(deployment, application, words)
-        application.process.send_signal(signal.SIGCONT)
+        application.send_signal(signal.SIGCONT)
         deployment.crash_broker(number, meanwhile=words.await_progress)
         words.await_progress()
     pause_in_transaction(deployment, application, words)
     application.kill()
     # After a crash, Streams discards its stores and restores them from the committed part of the changelog.
-    application.start()
+    application.spawn()
     words.await_progress()
     words.check()
 
@@ -70,7 +71,7 @@ def pause_in_transaction(deployment, application, words):
         words.send(200)
         # Half of the commit interval: the application has begun a transaction, and has not ended it.
         time.sleep(0.05)
-        application.process.send_signal(signal.SIGSTOP)
+        application.send_signal(signal.SIGSTOP)
         if any(map(is_open, range(PARTITIONS))) or time.monotonic() > deadline:
             return
-        application.process.send_signal(signal.SIGCONT)
+        application.send_signal(signal.SIGCONT)

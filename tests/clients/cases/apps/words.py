@@ -6,7 +6,8 @@ import random
 
 import confluent_kafka as ck
 
-from ..model import equal
+from harness.checks import equal
+
 from .deployment import WAIT_S, Follower, until_exit
 
 PARTITIONS = 3

@@ -2,10 +2,11 @@
 
 import json
 
-from ..model import equal
+from harness.checks import equal
+from harness.mqtt.wire import Message
+
 from .kafka import MESSAGES
 from .mapping import highwater
-from .wire import Message
 from .world import case
 
 claim = case("containment", nodes=(1,))
@@ -44,7 +45,7 @@ def a_retained_message_is_not_delivered_while_its_name_is_exposed(world):
     equal([one.topic for one in reader.take(1) + reader.drain()], ["other"], "retained messages")
 
 
-@claim
+@case("containment", nodes=(1,), faults=True)
 def an_operator_can_skip_a_corrupt_record_that_blocks_the_retained_messages(world):
     def skip(before, code=0):
         return highwater(world, "topic", "skip-retained", MESSAGES, "-p", "0", "--before", before, "--yes", code=code)
@@ -57,10 +58,10 @@ def an_operator_can_skip_a_corrupt_record_that_blocks_the_retained_messages(worl
     for payload in (b"to be corrupted", *[bytes(100_000)] * 3):
         world.connect().publish(Message("other", payload))
     assert "nothing to skip" in skip("2")
-    world.stop()
+    world.cluster.stop()
     [segment] = [one for one in world.directory.glob(f"**/{MESSAGES}-0/*") if b"to be corrupted" in one.read_bytes()]
     segment.write_bytes(segment.read_bytes().replace(b"to be corrupted", b"now it is wrong"))
-    world.start()
+    world.cluster.start()
     world.connect().publish(last)
     waiting = world.subscriber("#")
     assert "ends at offset 6" in skip("7", code=1)

@@ -6,12 +6,14 @@ from dataclasses import replace
 
 from kafka.partitioner import murmur2
 
-from ..model import CODECS, Record, equal, eventually, in_threads
-from . import wire
-from .client import numbered, same
+from harness.checks import equal, eventually, in_threads, same
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
+from ..model import CODECS, Record
 from .kafka import ANY_PARTITION, MESSAGES, RETAINED, SESSIONS
 from .paho import Paho
-from .wire import Message
 from .world import case
 
 claim = case("cross-protocol")

@@ -3,15 +3,17 @@
 import threading
 from dataclasses import replace
 
-from ..model import Record, equal, eventually, in_threads
-from . import wire
-from .client import numbered, same
+from harness.checks import equal, eventually, in_threads, same
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
+from ..model import Record
 from .cross import PROPERTIES, USER
 from .kafka import MESSAGES, RETAINED
-from .wire import Message
 from .world import case
 
-claim = case("failures")
+claim = case("failures", faults=True)
 with_processes = case("failures", nodes=(3,), processes=True)
 
 
@@ -42,12 +44,12 @@ def retained_messages_survive_delete_records_and_a_restart(world):
     end = kafka.watermarks(MESSAGES)[1]
     equal(kafka.delete_records(MESSAGES, end), end, "log start offset")
     expect_retained(world, kept)
-    world.stop()
-    world.start()
+    world.cluster.stop()
+    world.cluster.start()
     expect_retained(world, kept)
 
 
-@case("failures", settings=("log.retention.check.interval.ms=100",))
+@case("failures", settings=("log.retention.check.interval.ms=100",), faults=True)
 def retained_messages_survive_retention_and_kill_9(world):
     kafka = world.kafka()
     kafka.create(1, configs={"retention.ms": "1", "segment.ms": "100"})
@@ -60,8 +62,8 @@ def retained_messages_survive_retention_and_kill_9(world):
 
     eventually(deleted, "retention deletes the retained records", 40)
     kafka.alter_topic(MESSAGES, "retention.ms", "-1")
-    world.brokers[0].kill()
-    world.start()
+    world.cluster.kill()
+    world.cluster.start()
     expect_retained(world, kept)
 
 
@@ -69,8 +71,8 @@ def retained_messages_survive_retention_and_kill_9(world):
 def retained_messages_survive_kill_9_right_after_their_acknowledgement(world):
     """nats-server#3745: one value for each topic after the restart."""
     kept = retain_some(world)
-    world.brokers[0].kill()
-    world.start()
+    world.cluster.kill()
+    world.cluster.start()
     expect_retained(world, kept)
 
 
@@ -82,9 +84,9 @@ def a_clean_stop_sends_0x8b_and_publishes_wills(world):
         # After a restart, the will needs partition leaders.
         world.connect().publish(Message("ready"))
         client = world.connect(node=node, will=will)
-        world.stop()
+        world.cluster.stop()
         equal(client.closed_with(), 0x8B, "DISCONNECT")
-        world.start()
+        world.cluster.start()
     expect_retained(world, wills)
 
 
@@ -98,7 +100,7 @@ def retained_messages_survive_the_loss_of_each_leader(world):
         world.connect().publish(kept[-1])
         world.cluster.kill(leader)
         expect_retained(world, kept, others(leader))
-        world.start(leader)
+        world.cluster.start(leader)
         expect_retained(world, kept, [leader])
 
 
@@ -141,7 +143,7 @@ def stream_across(world, fault):
 
 @with_processes
 def connections_lose_and_repeat_nothing_when_the_leader_is_killed(world):
-    world.start(stream_across(world, world.cluster.kill))
+    world.cluster.start(stream_across(world, world.cluster.kill))
 
 
 @with_processes
@@ -165,7 +167,7 @@ def a_paused_node_learns_of_a_takeover_when_it_resumes(world):
     world.cluster.pause(3)
     new = world.connect("device", node=1)
     new.publish(Message("t"))
-    world.cluster.go_on(3)
+    world.cluster.resume(3)
     # 0x89 if the pause outlasted the node's grace period.
     assert (reason := old.closed_with()) in (0x8E, 0x89), reason
     new.ping()
@@ -185,5 +187,5 @@ def without_a_quorum_nothing_is_acknowledged_or_delivered(world):
         equal((client.closed_with(), [*client.responses, *client.messages]), (0x89, []), "DISCONNECT, other packets")
     equal(world.socket(node=leader).connect("late"), 0x88, "CONNACK")
     for node in others(leader):
-        world.cluster.go_on(node)
+        world.cluster.resume(node)
     eventually(lambda: world.socket(node=leader).connect("late") == 0, "the node accepts clients again", 40)

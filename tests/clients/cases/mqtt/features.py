@@ -3,10 +3,11 @@
 import time
 from dataclasses import replace
 
-from ..model import equal
-from .client import numbered, same
+from harness.checks import equal, same
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
 from .paho import Paho, wait
-from .wire import Message
 from .world import case
 
 claim = case("paho-mqtt")

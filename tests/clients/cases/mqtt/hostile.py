@@ -9,11 +9,12 @@ import socket
 import threading
 from pathlib import Path
 
-from ..model import equal, eventually, in_threads
-from . import wire
-from .client import numbered, same
-from .raw import Closed, Raw
-from .wire import Message
+from harness.checks import equal, eventually, in_threads, same
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.raw import Closed, Raw
+from harness.mqtt.wire import Message
+
 from .world import case
 
 claim = case("hostile")

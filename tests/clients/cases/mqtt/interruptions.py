@@ -25,13 +25,13 @@ def reset_connections(world):
 
 
 def restart(world):
-    world.stop()
-    world.start()
+    world.cluster.stop()
+    world.cluster.start()
 
 
 def kill_and_restart(world):
-    world.brokers[0].kill()
-    world.start()
+    world.cluster.kill()
+    world.cluster.start()
 
 
 @dataclasses.dataclass
@@ -41,7 +41,7 @@ class Interruption:
     name: str
     apply: object
     is_crash: bool
-    # The cluster size of every run, and that of `--slow`.
+    # The cluster size of every run, and that of the `slow` cases.
     nodes: tuple
     slow_nodes: tuple = ()
 
@@ -54,7 +54,7 @@ RESTART = Interruption("a_clean_restart", restart, False, (3,), (1,))
 # Kills all nodes at once.
 KILL = Interruption("kill_9", kill_and_restart, True, (1,), (3,))
 # Kills node 1, which leads every partition, and does not start it again.
-FAILOVER = Interruption("a_failover", lambda world: world.lose(1), True, (3,))
+FAILOVER = Interruption("a_failover", lambda world: world.cluster.kill(1), True, (3,))
 EVERY = (RECONNECT, RESTART, KILL, FAILOVER)
 
 
@@ -76,7 +76,7 @@ def across(client, *interruptions, name=None):
 
     def register(function):
         for one in interruptions:
-            options = {"settings": ONE_COORDINATOR, "processes": True} if one is FAILOVER else {}
+            options = {"settings": ONE_COORDINATOR, "processes": True} if one is FAILOVER else {"faults": one is not RECONNECT}
             options["name"] = f"{name or function.__name__}_across_{one.name}"
             for nodes, slow in ((one.nodes, False), (one.slow_nodes, True)):
                 case(client, nodes, slow=slow, **options)(Interrupted(function, one))

@@ -3,9 +3,10 @@
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
 
+from harness.checks import eventually
+from harness.mqtt.client import MARKER
+
 from .. import confluent
-from ..model import eventually
-from .client import MARKER
 
 MESSAGES, RETAINED, SESSIONS = "mqtt.messages", "__mqtt_retained", "__mqtt_sessions"
 # Lets librdkafka's default partitioner choose.

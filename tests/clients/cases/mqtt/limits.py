@@ -2,15 +2,16 @@
 
 import time
 
-from ..model import equal
-from . import wire
-from .client import numbered
+from harness.checks import equal
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
 from .interruptions import ONE_COORDINATOR, RESTART
-from .wire import Message
 from .world import case
 
 
-@case("limits", settings=(*ONE_COORDINATOR, "mqtt.max.sessions=2"))
+@case("limits", settings=(*ONE_COORDINATOR, "mqtt.max.sessions=2"), faults=True)
 def a_stored_session_beyond_the_limit_gets_0x97(world):
     world.session("offline", "t").disconnect()
     world.session("connected", version=4)
@@ -74,7 +75,7 @@ def filter_levels_and_shared_groups_beyond_their_limits_get_0x97(world):
     equal(codes, [1] * 2 + [0x97], "SUBACK for each group")
 
 
-@case("limits", nodes=(1,), settings=("connection.authentication.timeout.ms=500",))
+@case("limits", nodes=(1,), settings=("connection.authentication.timeout.ms=500",), alone=True)
 def a_connection_without_a_connect_is_closed_after_the_timeout(world):
     begun = time.monotonic()
     world.socket().closed_with()

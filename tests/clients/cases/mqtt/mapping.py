@@ -5,18 +5,20 @@ import subprocess
 
 import confluent_kafka.admin as cka
 
+from harness.checks import equal, eventually
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
 from .. import confluent
-from ..model import Record, equal, eventually
-from . import wire
-from .client import numbered
+from ..model import Record
 from .kafka import MESSAGES
-from .wire import Message
 from .world import case
 
 
 def highwater(world, *arguments, code=0):
     """Runs a command against the running brokers; returns its output, or its error message if `code` is not 0."""
-    bootstrap = ",".join(broker.bootstrap for broker in world.brokers if broker.alive())
+    bootstrap = ",".join(broker.bootstrap for broker in world.brokers if broker.is_alive())
     got = subprocess.run([world.binary, *arguments, "-b", bootstrap], capture_output=True, text=True, timeout=90,
                          check=False)
     equal(got.returncode, code, f"exit code of {arguments} ({got.stderr.strip()})")
@@ -43,7 +45,7 @@ def expect(client, messages):
     equal(*(sorted(some, key=lambda one: one.topic) for some in (got, messages)), f"messages of {client.client_id}")
 
 
-@case("mapping", settings=("'mqtt.mapping.rules=a/b/# -> inner, a/# -> outer, dev/+/# -> devices hash 2'",))
+@case("mapping", settings=("mqtt.mapping.rules=a/b/# -> inner, a/# -> outer, dev/+/# -> devices hash 2",))
 def the_first_matching_rule_chooses_the_topic_and_its_levels_the_partition(world):
     highwater(world, "topic", "create", "devices", "--partitions", "8")
     reader = world.subscriber("#")
@@ -63,7 +65,7 @@ def the_first_matching_rule_chooses_the_topic_and_its_levels_the_partition(world
     expect(reader, from_kafka("a/d", "more"))
 
 
-@case("mapping")
+@case("mapping", faults=True)
 def changes_of_the_rules_lose_no_message_and_replay_no_history(world):
     produce(world, "moved", "a/history")
     live, publisher = world.subscriber("a/#"), world.connect()
@@ -82,8 +84,8 @@ def changes_of_the_rules_lose_no_message_and_replay_no_history(world):
     highwater(world, "map", "delete", "a/#")
     send("after", MESSAGES)
     expect(live, sent)
-    world.stop()
-    world.start()
+    world.cluster.stop()
+    world.cluster.start()
     expect(world.resume("offline"), sent)
 
 
@@ -104,7 +106,7 @@ def an_exposed_topic_is_delivered_under_its_prefix_from_then_on(world):
         expect(client, from_kafka("kafka/orders/eu/1", "kafka/orders", "kafka/orders", "kafka/later/first"))
 
 
-@case("mapping")
+@case("mapping", faults=True)
 def retained_messages_and_wills_follow_the_rules(world):
     for topic in ("one", "two"):
         highwater(world, "map", "set", f"{topic}/#", topic)
@@ -118,12 +120,12 @@ def retained_messages_and_wills_follow_the_rules(world):
     highwater(world, "map", "delete", "one/#", "two/#")
     kept[1] = Message("two/a", b"replaced", retain=True)
     world.connect().publish(kept[1])
-    world.stop()
-    world.start()
+    world.cluster.stop()
+    world.cluster.start()
     expect(world.subscriber("#"), kept)
 
 
-@case("mapping", nodes=(3,), processes=True, settings=("'mqtt.mapping.rules=down/# -> down'",))
+@case("mapping", nodes=(3,), processes=True, settings=("mqtt.mapping.rules=down/# -> down",))
 def an_unavailable_topic_blocks_only_the_subscriptions_that_can_match_it(world):
     kafka, kept = world.kafka(), Message("up/kept", b"kept", retain=True)
     confluent.result(kafka.admin().create_topics([cka.NewTopic("down", 1, replica_assignment=[[3]])]), "down")
@@ -136,7 +138,7 @@ def an_unavailable_topic_blocks_only_the_subscriptions_that_can_match_it(world):
     expect(readers[0], [kept, Message("up/live")])
     expect(readers[1], [Message("up/live")])
     highwater(world, "map", "set", "more/#", "down")
-    world.start(3)
+    world.cluster.start(3)
     reader = world.subscriber("down/#", "more/#", node=2)
     world.connect(node=1).publish(Message("more/new"))
     expect(reader, [Message("more/new")])

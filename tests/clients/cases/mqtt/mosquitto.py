@@ -5,12 +5,13 @@ import shutil
 import subprocess
 from functools import partial
 
-from ledgers.ports import reserve_port
+from harness.checks import equal, eventually, in_threads
+from harness.mqtt.raw import Raw
+from harness.mqtt.wire import Message
+from harness.ports import reserve_port
 
 from ..external import program
-from ..model import Record, equal, eventually, in_threads
-from .raw import Raw
-from .wire import Message
+from ..model import Record
 from .world import case
 
 claim = case("mosquitto")

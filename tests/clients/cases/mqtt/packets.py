@@ -11,9 +11,10 @@ import json
 import re
 from pathlib import Path
 
-from . import wire
-from .raw import Closed, Raw
-from .wire import Message
+from harness.mqtt import wire
+from harness.mqtt.raw import Closed, Raw
+from harness.mqtt.wire import Message
+
 from .world import case
 
 HERE = Path(__file__).resolve().parent

@@ -9,9 +9,9 @@ from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
-from ..model import equal
-from .client import LIMIT_S, Client
-from .wire import Message
+from harness.checks import equal
+from harness.mqtt.client import LIMIT_S, Client
+from harness.mqtt.wire import Message
 
 # The names of `wire.PROPERTIES` -> paho's.
 NAMES = {

@@ -4,11 +4,12 @@ import struct
 import time
 from dataclasses import replace
 
-from ..model import equal, in_threads
-from . import wire
-from .client import numbered, same
-from .raw import Closed
-from .wire import Message
+from harness.checks import equal, in_threads, same
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.raw import Closed
+from harness.mqtt.wire import Message
+
 from .world import case
 
 claim = case("protocol")
@@ -152,7 +153,7 @@ def a_silent_client_is_closed_after_one_and_a_half_keep_alives_unless_it_is_0(wo
     unlimited.ping()
 
 
-@case("protocol", nodes=(1,))
+@case("protocol", nodes=(1,), alone=True)
 def any_packet_restarts_the_keep_alive_timer(world):
     client = world.connect(keep_alive=3)
     for _ in range(11):

@@ -1,10 +1,11 @@
 """QoS 2 of stored sessions is exactly once, wherever the exchange is interrupted."""
 
-from ..model import equal
-from . import wire
-from .client import numbered, same
+from harness.checks import equal, same
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
 from .interruptions import EVERY, across
-from .wire import Message
 from .world import case
 
 

@@ -12,13 +12,14 @@ import paho.mqtt.client as mqtt
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
+from harness.checks import equal, same
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
 from ..external import CACHE, HERE, NODE_ENVIRONMENT
-from ..model import equal
 from .balancer import Balancer
-from .client import numbered, same
 from .interruptions import FAILOVER, KILL, RESTART, across
 from .mosquitto import edge_broker, running
-from .wire import Message
 
 READY = b"ready"
 

@@ -3,22 +3,22 @@
 from functools import partial
 from pathlib import Path
 
-from ..model import equal
-from .client import same
+from harness.checks import equal, same
+from harness.mqtt.wire import Message
+
 from .hostile import MIB, anonymous_rss, unharmed
 from .interruptions import KILL
 from .kafka import RETAINED
-from .wire import Message
 from .world import case
 
 
-def sizes(small, large):
+def sizes(small, large, faults=False):
     """Registers a function of a `World` and a count. The count replaces the `n` in its name."""
 
     def register(function):
         for count, nodes in ((small, (1,)), (large, (1, 3))):
             name = f"_{function.__name__}_".replace("_n_", f"_{count}_").strip("_")
-            case("scale", nodes, name=name, slow=count == large)(partial(function, count=count))
+            case("scale", nodes, faults=faults, name=name, slow=count == large)(partial(function, count=count))
 
     return register
 
@@ -56,7 +56,7 @@ def n_retained_messages_pass_through_a_receive_maximum_of_1(world, count):
     assert peak - before <= 32, f"anonymous RSS grew from {before} to {peak} MiB"
 
 
-@sizes(10_000, 1_000_000)
+@sizes(10_000, 1_000_000, faults=True)
 def a_retained_message_that_is_overwritten_n_times_is_kept_once(world, count):
     """nats-server#3745, nats-server#3570."""
 

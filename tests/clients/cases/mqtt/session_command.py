@@ -2,12 +2,13 @@
 
 import json
 
-from ..model import equal, eventually
-from . import wire
-from .client import numbered
+from harness.checks import equal, eventually
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
 from .kafka import MESSAGES
 from .mapping import highwater
-from .wire import Message
 from .world import case
 
 

@@ -4,14 +4,16 @@ import contextlib
 import time
 from dataclasses import replace
 
-from ..model import Record, equal, eventually, in_threads
-from . import wire
-from .client import numbered, same, without_repeats
+from harness.checks import equal, eventually, in_threads, same
+from harness.mqtt import wire
+from harness.mqtt.client import numbered, without_repeats
+from harness.mqtt.raw import Closed
+from harness.mqtt.wire import Message
+
+from ..model import Record
 from .cross import by_topic, keyed, now_ms
 from .interruptions import EVERY, FAILOVER, KILL, ONE_COORDINATOR, RECONNECT, RESTART, across, lead_everything
 from .kafka import ANY_PARTITION, MESSAGES, SESSIONS
-from .raw import Closed
-from .wire import Message
 from .world import case
 
 claim = case("sessions")
@@ -295,7 +297,7 @@ def kafka_records_of_old_and_new_partitions_reach_an_offline_session(world):
     same(by_topic(client.take(len(sent)) + client.drain()), by_topic(sent), "messages of each topic")
 
 
-@claim
+@case("sessions", faults=True)
 def a_session_continues_at_the_log_start_and_the_gap_is_logged(world):
     sent, kafka, first = numbered("t", 100), world.kafka(), world.session("sleeper", "t", receive_maximum=5)
     first.acknowledges = False
@@ -362,7 +364,7 @@ def a_paused_node_cannot_change_a_session_that_was_resumed_elsewhere(world):
     new = world.resume("device", node=2)
     world.connect(node=1).publish(*sent)
     new.expect(sent)
-    world.cluster.go_on(3)
+    world.cluster.resume(3)
     old.closed_with()
     equal([*old.responses, *old.messages], [], "packets on the fenced connection")
     new.disconnect()
@@ -375,7 +377,7 @@ def a_connection_keeps_its_session_when_the_coordinator_is_killed(world):
     lead_everything(world, 1)
     client, sent = world.session("device", "t", node=2), numbered("t", 100, 2)
     client.publish(*sent[:50])
-    world.lose(1)
+    world.cluster.kill(1)
     client.publish(*sent[50:])
     client.subscribe("added")
     client.expect(sent)
@@ -394,6 +396,6 @@ def without_its_coordinator_a_session_is_unavailable_not_absent(world):
     in_threads([lambda client=world.socket(version), code=code: equal(
         client.connect(f"device-{code}", clean=False, session_expiry=3600), code, "CONNACK")
         for version, code in ((5, 0x88), (4, 3))])
-    world.start(coordinator)
+    world.cluster.start(coordinator)
     world.cluster.await_whole()
     world.resume("device").expect([Message("t")])

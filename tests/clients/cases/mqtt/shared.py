@@ -3,14 +3,15 @@
 import select
 from dataclasses import replace
 
-from ..model import equal
-from . import wire
-from .client import LIMIT_S, same, without_repeats
+from harness.checks import equal, same
+from harness.mqtt import wire
+from harness.mqtt.client import LIMIT_S, without_repeats
+from harness.mqtt.wire import Message
+
 from .cross import keyed
 from .interruptions import EVERY, FAILOVER, KILL, ONE_COORDINATOR, across, lead_everything
 from .kafka import ANY_PARTITION
 from .sessions import NO_LOCAL, end_signal, ids
-from .wire import Message
 from .world import case
 
 claim = case("shared")
@@ -203,7 +204,7 @@ def the_other_members_take_over_from_a_member_whose_node_is_killed(world):
     holding(world, world.subscriber(GROUP, node=1, receive_maximum=5), *sent[:5])
     members = [world.subscriber(GROUP, node=node) for node in (2, 3)]
     world.connect(node=2).publish(*sent[5:30])
-    world.lose(1)
+    world.cluster.kill(1)
     world.connect().publish(*sent[30:])
     got = []
     while len(without_repeats(got)) < len(sent):

@@ -1,9 +1,10 @@
 """The `$SYS` topics: current values on subscribe, then the changed ones at an interval."""
 
-from ..model import equal, eventually
-from . import wire
-from .client import numbered
-from .wire import Message
+from harness.checks import equal, eventually
+from harness.mqtt import wire
+from harness.mqtt.client import numbered
+from harness.mqtt.wire import Message
+
 from .world import case
 
 PREFIX = "$SYS/broker/"

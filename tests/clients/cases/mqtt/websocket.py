@@ -1,19 +1,19 @@
 """MQTT over WebSocket: real clients, exact frame sequences, and invalid requests and frames."""
 
 import itertools
-import json
 import queue
 import socket
 import struct
 
 import paho.mqtt.client as mqtt
 
+from harness.checks import equal
+from harness.mqtt import wire
+from harness.mqtt.client import LIMIT_S, numbered
+from harness.mqtt.raw import Raw
+from harness.mqtt.wire import Message
+
 from ..external import HERE, NODE_ENVIRONMENT, program
-from ..model import equal
-from . import wire
-from .client import LIMIT_S, numbered
-from .raw import Raw
-from .wire import Message
 from .world import case
 
 LISTENER = ("mqtt.websocket.listeners=127.0.0.1:0",)
@@ -25,7 +25,7 @@ BINARY, CLOSE, PING, PONG = 0x82, 0x88, 0x89, 0x8A
 
 def address(world):
     """The WebSocket address of the last node."""
-    ready = json.loads(world.brokers[0].ready.read_text())
+    ready = world.brokers[0].ready
     equal(ready["mqtt_ws"], ready["mqtt_ws_brokers"][0], "mqtt_ws in the ready file")
     return ready["mqtt_ws_brokers"][-1]
 

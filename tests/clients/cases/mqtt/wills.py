@@ -3,10 +3,11 @@
 import time
 from dataclasses import replace
 
-from ..model import equal
+from harness.checks import equal
+from harness.mqtt.wire import Message
+
 from .failures import others
 from .interruptions import FAILOVER, KILL, ONE_COORDINATOR, RESTART, across, lead_everything
-from .wire import Message
 from .world import case
 
 claim = case("wills")
@@ -72,7 +73,7 @@ def a_will_delay_goes_on(world, interrupt):
     equal([name for name in published(world) if name != "barrier"], ["cleaned", "due"], "wills")
 
 
-@case("wills", settings=ONE_COORDINATOR)
+@case("wills", settings=ONE_COORDINATOR, faults=True)
 def the_wills_of_a_killed_broker_are_published_once_after_its_restart(world):
     world.connect("normal", will=will("normal")).disconnect()
     full = replace(will("stored", retain=True), qos=2, properties={"content_type": "text/plain", "user": [("k", "v")]})
@@ -127,14 +128,14 @@ def expect_no_repeat_from_node_1(world):
 def the_wills_of_a_killed_coordinator_are_published_without_it(world):
     lead_everything(world, 1)
     lose_node_1(world, lambda: world.cluster.kill(1))
-    world.start(1)
+    world.cluster.start(1)
     expect_no_repeat_from_node_1(world)
 
 
 @with_processes
 def the_wills_of_a_node_that_restarts_at_once_are_published(world):
     lead_everything(world, 2)
-    lose_node_1(world, lambda: (world.cluster.kill(1), world.start(1)))
+    lose_node_1(world, lambda: (world.cluster.kill(1), world.cluster.start(1)))
     expect_no_repeat_from_node_1(world)
 
 

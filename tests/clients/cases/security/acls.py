@@ -1,22 +1,29 @@
-"""Creates and deletes ACLs with hand-written requests, because no client library knows MQTT's resource type."""
+"""Creates and deletes ACLs with raw requests, because no client library knows MQTT's resource type."""
 
-from .. import wire
-from ..model import equal, eventually, fresh
-from . import scram
+from harness.checks import equal, eventually
+
+from ..model import fresh
 from .brokers import ADMIN
+from .session import Session
 
-SASL_HANDSHAKE, DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS, SASL_AUTHENTICATE = 17, 29, 30, 31, 36
 TYPES = {"topic": 2, "group": 3, "mqtt": 64}
 OPERATIONS = {"ALL": 2, "READ": 3, "WRITE": 4}
 LITERAL, PREFIXED, DENY, ALLOW = 3, 4, 2, 3
 
 
 def binding(permission, user, operation, resource):
-    """An ACL, or the filter that matches only it. `resource` is `TYPE:NAME` or `TYPE:PREFIX*`."""
+    """An element of CreateAcls. `resource` is `TYPE:NAME` or `TYPE:PREFIX*`."""
     kind, name = resource.split(":", 1)
     pattern = PREFIXED if name.endswith("*") and name != "*" else LITERAL
-    return (bytes([TYPES[kind]]) + wire.string(name[:-1] if pattern == PREFIXED else name) + bytes([pattern])
-            + wire.string(f"User:{user}") + wire.string("*") + bytes([OPERATIONS[operation], permission]))
+    return {"ResourceType": TYPES[kind], "ResourceName": name[:-1] if pattern == PREFIXED else name,
+            "ResourcePatternType": pattern, "Principal": f"User:{user}", "Host": "*", "Operation": OPERATIONS[operation],
+            "PermissionType": permission}
+
+
+def filter_of(acl):
+    """The filter that matches only `acl`. Its fields have other names, in the same order."""
+    return dict(zip(("ResourceTypeFilter", "ResourceNameFilter", "PatternTypeFilter", "PrincipalFilter", "HostFilter",
+                     "Operation", "PermissionType"), acl.values()))
 
 
 class Acls:
@@ -26,45 +33,36 @@ class Acls:
         self.addresses = addresses
 
     def allow(self, user, operation, *resources):
-        self.change(CREATE_ACLS, [binding(ALLOW, user, operation, resource) for resource in resources])
+        self.create([binding(ALLOW, user, operation, resource) for resource in resources])
 
     def deny(self, user, operation, *resources):
-        self.change(CREATE_ACLS, [binding(DENY, user, operation, resource) for resource in resources])
+        self.create([binding(DENY, user, operation, resource) for resource in resources])
 
     def revoke(self, user, operation, resource, permission=ALLOW):
-        self.change(DELETE_ACLS, [binding(permission, user, operation, resource)])
+        acl = binding(permission, user, operation, resource)
+        response = call(self.addresses[0], "DeleteAcls", Filters=[filter_of(acl)])
+        equal(response["FilterResults"][0]["ErrorCode"], 0, "error code of DeleteAcls")
+        self.await_acl(acl, False)
 
     def await_metadata(self):
         """Waits until every broker has applied all earlier changes of the metadata, which it does in order."""
         self.allow("absent", "READ", f"topic:{fresh('marker')}")
 
-    def change(self, api, bindings):
-        _throttle, _count, code = self.ask(self.addresses[0], api, wire.array(bindings)).take("iih")
-        equal(code, 0, "error code of the first ACL")
+    def create(self, acls):
+        equal(call(self.addresses[0], "CreateAcls", Creations=acls)["Results"][0]["ErrorCode"], 0, "error code of the first ACL")
+        self.await_acl(acls[-1], True)
+
+    def await_acl(self, acl, is_present):
+        def exists(address):
+            response = call(address, "DescribeAcls", **filter_of(acl))
+            equal((response["ErrorCode"], response["ErrorMessage"] or ""), (0, ""), "error of DescribeAcls")
+            return bool(response["Resources"])
+
         for address in self.addresses:
-            eventually(lambda: self.exists(address, bindings[-1]) == (api == CREATE_ACLS),
-                       f"{address} applies {bindings[-1]}", pause_s=0.01)
-
-    def exists(self, address, one):
-        response = self.ask(address, DESCRIBE_ACLS, one)
-        equal((response.take("ih")[1], response.string()), (0, ""), "error of DescribeAcls")
-        return bool(response.take("i"))
-
-    def ask(self, address, api, body):
-        """Uses a new connection, because sessions are short in some cases."""
-        with logged_in(address, ADMIN) as connection:
-            return wire.Fields(connection.ask(api, 1, body))
+            eventually(lambda: exists(address) == is_present, f"{address} applies {acl}", pause_s=0.01)
 
 
-def logged_in(address, user):
-    """A `wire.Connection` that has logged in with SCRAM."""
-    connection, exchange = wire.Connection(address, 40), scram.Exchange("SCRAM-SHA-256", user)
-    equal(connection.ask(SASL_HANDSHAKE, 1, wire.string(exchange.mechanism))[:2], bytes(2), "error of SaslHandshake")
-
-    def authenticate(token):
-        response = wire.Fields(connection.ask(SASL_AUTHENTICATE, 1, wire.data(token)))
-        equal((response.take("h"), response.string()), (0, ""), "error of SaslAuthenticate")
-        return response.take(f"{response.take('i')}s")
-
-    exchange.verify(authenticate(exchange.final(authenticate(exchange.first))))
-    return connection
+def call(address, api, **body):
+    """Uses a new connection, because sessions are short in some cases."""
+    with Session(address, ADMIN) as session:
+        return session.call(api, 1, **body)

@@ -11,12 +11,14 @@ import confluent_kafka as ck
 import kafka
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
-from .. import confluent, wire
+from harness.checks import equal, eventually
+from harness.kafka.connection import Closed
+
+from .. import confluent
 from ..external import HERE, JVM, NODE_ENVIRONMENT, Failed, program
-from ..model import equal, eventually
 from . import scram
-from .acls import logged_in
 from .identities import RSA
+from .session import Session
 from .world import APP, case
 
 OAUTH, CERTIFICATE = "OAUTHBEARER", "certificate"
@@ -288,12 +290,12 @@ def a_producer_authenticates_again_and_a_client_that_does_not_is_disconnected(wo
         equal(set(map(str, errors)), {"None"}, "delivery errors")
         return values(login)
 
-    expired = logged_in(world.address("INTERNAL"), APP)
+    expired = Session(world.address("INTERNAL"), APP)
     attempts = logins(world, MECHANISMS[:-1], [True])
     equal(each(attempts, produce), ["ok"] * len(attempts), "outcomes")
     try:
-        raise AssertionError(f"a response after the session's end: {expired.ask(wire.METADATA, 1, wire.array([]))}")
-    except wire.Closed:
+        raise AssertionError(f"a response after the session's end: {expired.call('Metadata', 1, Topics=[])}")
+    except Closed:
         pass
 
 
@@ -308,7 +310,7 @@ def each_listener_advertises_its_own_brokers_and_coordinators(world):
                                      ("EXTERNAL", "localhost", librdkafka_settings(login) | {"log_level": 0})):
         admin = ck.admin.AdminClient(settings)
         want = {node: (host, int(addresses[listener].split(":")[1]))
-                for node, addresses in world.brokers.addresses.items()}
+                for node, addresses in world.listeners.items()}
         equal({one.id: (one.host, one.port) for one in admin.list_topics(timeout=WAIT_S).brokers.values()}, want,
               f"Metadata on {listener}")
         equal({one.id: (one.host, one.port) for one in admin.describe_cluster().result(WAIT_S).nodes}, want,

@@ -2,11 +2,12 @@
 
 import confluent_kafka as ck
 
+from harness.checks import equal, eventually
+from harness.mqtt import wire
+from harness.mqtt.client import MARKER
+from harness.mqtt.wire import Message
+
 from .. import confluent
-from ..model import equal, eventually
-from ..mqtt import wire
-from ..mqtt.client import MARKER
-from ..mqtt.wire import Message
 from . import scram
 from .acls import DENY
 from .brokers import ADMIN

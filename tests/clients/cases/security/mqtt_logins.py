@@ -6,12 +6,13 @@ import subprocess
 
 import paho.mqtt.client as mqtt
 
+from harness.checks import equal
+from harness.mqtt import wire
+from harness.mqtt.client import LIMIT_S
+from harness.mqtt.raw import Closed, Raw
+from harness.mqtt.wire import Message
+
 from ..external import program
-from ..model import equal
-from ..mqtt import wire
-from ..mqtt.client import LIMIT_S
-from ..mqtt.raw import Closed, Raw
-from ..mqtt.wire import Message
 from . import scram
 from .world import case
 

@@ -1,22 +1,19 @@
 """The files that `highwater secure init` writes work as they are. Only the ports are replaced, by options."""
 
-import json
+import functools
 import runpy
-import tempfile
-from pathlib import Path
 
 import confluent_kafka as ck
 import kafka
 import paho.mqtt.publish
 
-from ledgers.broker import Broker
+from harness.checks import equal
 
 from ..external import JVM, program
-from ..model import Case, equal
-from .world import CASES, SLOW_CASES, TIMEOUT_S
+from ..model import Case, sized
+from .world import CASES, TIMEOUT_S
 
-COMMAND = ("{binary} start --data-dir {data} --ready-file {ready} --kafka SASL_SSL://127.0.0.1:0 --mqtt-tls 127.0.0.1:0"
-           " --https 127.0.0.1:0")
+LISTENERS = ("--kafka", "SASL_SSL://127.0.0.1:0", "--mqtt-tls", "127.0.0.1:0", "--https", "127.0.0.1:0")
 TOPIC = "mqtt.messages"
 
 
@@ -44,19 +41,13 @@ def use_every_file(binary, files, ready):
                           "--max-messages", str(len(names))], timeout_s=120).split()), names, "what Java reads")
 
 
-def run(binary, nodes):
-    with tempfile.TemporaryDirectory(prefix="highwater-security-") as directory:
-        files = Path(directory) / "secure"
-        program([binary, "secure", "init", files])
-        broker = Broker(f"{COMMAND} --config {files}/broker.toml -c group.initial.rebalance.delay.ms=0"
-                        + f" --nodes {nodes}" * (nodes > 1), binary, directory)
-        try:
-            broker.start()
-            use_every_file(binary, files, json.loads(broker.ready.read_text()))
-        finally:
-            broker.stop()
-        equal(broker.process.wait(), 0, "the broker's exit code")
+def run(count, launcher):
+    files = launcher.directory / "secure"
+    program([launcher.binary, "secure", "init", files])
+    cluster = launcher.cluster(count, {"group.initial.rebalance.delay.ms": 0}, one_process=True, listeners=(),
+                               flags=[*LISTENERS, "--config", files / "broker.toml"])
+    use_every_file(launcher.binary, files, cluster.start().brokers[1].ready)
 
 
-CASES.append(Case("secure init", "the_settings_files_work_unchanged[3 nodes]", lambda binary: run(binary, 3), TIMEOUT_S))
-SLOW_CASES.append(Case("secure init", "the_settings_files_work_unchanged[1 node]", lambda binary: run(binary, 1), TIMEOUT_S))
+CASES.extend(Case("secure init", sized("the_settings_files_work_unchanged", count), functools.partial(run, count), TIMEOUT_S,
+                  slow=count == 1, highwater_only=True) for count in (3, 1))

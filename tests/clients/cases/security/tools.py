@@ -6,9 +6,11 @@ import time
 
 import confluent_kafka as ck
 
+from harness.checks import equal, eventually
+from harness.launcher import APACHE_KAFKA
+
 from .. import confluent
-from ..external import APACHE_KAFKA, JVM
-from ..model import equal, eventually
+from ..external import JVM
 from . import scram
 from .brokers import ADMIN
 from .logins import WAIT_S, Login, confluent_round_trip, each, java_settings

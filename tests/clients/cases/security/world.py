@@ -1,23 +1,23 @@
 """The secured brokers of one case, and the case registry."""
 
-import dataclasses
 import functools
-import shutil
-import signal
-import tempfile
-from pathlib import Path
 
 import confluent_kafka.admin as cka
 
+from harness.broker import BrokerFailed
+from harness.checks import eventually
+
 from .. import confluent
-from ..model import Case, eventually, fresh
+from ..model import Case, fresh, sized
 from . import scram
 from .acls import Acls
-from .brokers import ADMIN, brokers_of
+from .brokers import ADMIN, start_brokers
 from .identities import AUDIENCE, ISSUER, Authority, Issuer
 
-CASES, SLOW_CASES = [], []
+CASES = []
 TIMEOUT_S = 300
+# Apache Kafka 4.3.1 rejects the SCRAM nonce of librdkafka before 2.6.1, which Debian's kcat uses.
+KAFKA_CLIENTS = ("java", "confluent-kafka", "kafka-python", "kafkajs", "tools")
 # The user of the Kafka clients. It may use the topics and groups that start with its name.
 APP = "app"
 USERS = (ADMIN, APP, "alice", "bob")
@@ -31,9 +31,9 @@ class World:
     With `oauth`, one broker reads the JWKS from a file and three fetch it from a URL.
     """
 
-    def __init__(self, binary, directory, count, settings, oauth):
-        self.binary, self.directory, self.count = binary, directory, count
-        self.authority = Authority(directory, "trusted")
+    def __init__(self, launcher, count, settings, oauth):
+        self.binary, self.directory, self.count = launcher.binary, launcher.directory, count
+        self.authority = Authority(self.directory, "trusted")
         self.ca = str(self.authority.certificate)
         own = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
                "super.users": f"User:{ADMIN}", "group.initial.rebalance.delay.ms": 0,
@@ -48,16 +48,13 @@ class World:
         if count > 1:
             own["security.inter.broker.protocol"] = "SSL"
         if oauth:
-            self.issuer = Issuer(directory)
+            self.issuer = Issuer(self.directory)
             own |= {"sasl.oauthbearer.expected.audience": AUDIENCE, "sasl.oauthbearer.expected.issuer": ISSUER,
                     "sasl.oauthbearer.jwks.endpoint.url": self.issuer.serve() if count > 1 else f"file:{self.issuer.file}"}
-        self.brokers = brokers_of(binary, directory, count, LISTENERS, own | settings, USERS)
+        self.listeners = start_brokers(launcher, count, LISTENERS, own | settings, USERS)
         self.turn = 0
         # Kept so that no connection is closed by the garbage collector.
         self.clients = []
-
-    def start(self):
-        self.brokers.start()
         self.admin = cka.AdminClient(self.settings_of(ADMIN))
         eventually(lambda: len(self.admin.list_topics(timeout=60).brokers) == self.count, "all brokers", 60)
         self.acls = Acls(self.addresses("INTERNAL"))
@@ -70,7 +67,7 @@ class World:
         return Authority(self.directory / "untrusted", "trusted")
 
     def addresses(self, listener):
-        return [addresses[listener] for addresses in self.brokers.addresses.values()]
+        return [addresses[listener] for addresses in self.listeners.values()]
 
     def address(self, listener):
         """The nodes take turns, so consecutive clients use different ones."""
@@ -85,7 +82,7 @@ class World:
 
     def create_topics(self, count, assignment=None):
         """Returns the names of new topics of `APP`. By default each node leads one partition and replicates all."""
-        nodes = list(self.brokers.addresses)
+        nodes = list(self.listeners)
         assignment = assignment or [nodes[first:] + nodes[:first] for first in range(self.count)]
         names = [fresh(APP) for _ in range(count)]
         created = self.admin.create_topics([cka.NewTopic(name, len(assignment), replica_assignment=assignment)
@@ -101,49 +98,27 @@ class World:
         return str(file)
 
 
-@dataclasses.dataclass
-class Run:
-    """Runs `function` in a new `World`. The brokers must stop cleanly and must have logged no password."""
-
-    function: object
-    count: int
-    settings: dict
-    oauth: bool
-
-    def __call__(self, binary):
-        signal.signal(signal.SIGALRM, time_out)
-        signal.alarm(TIMEOUT_S)
-        directory = Path(tempfile.mkdtemp(prefix="highwater-security-"))
-        world = World(binary, directory, self.count, self.settings, self.oauth)
-        try:
-            world.start()
-            self.function(world)
-        except Exception as error:
-            raise AssertionError(f"{type(error).__name__}: {error} [data and logs: {directory}]"
-                                 ).with_traceback(error.__traceback__) from None
-        finally:
-            failures = world.brokers.stop()
-        failures += [f"the log contains the password of {user}" for user in USERS
-                     if scram.password_of(user) in world.brokers.logs()]
-        assert not failures, f"{failures} [data and logs: {directory}]"
-        shutil.rmtree(directory, ignore_errors=True)
-
-
-def time_out(*_):
-    raise AssertionError(f"no result within {TIMEOUT_S} s")
+def run(function, count, settings, oauth, launcher):
+    """Runs `function` in a new `World`. The brokers must have logged no password by the time they have stopped."""
+    with launcher.checking_brokers():
+        function(World(launcher, count, settings, oauth))
+    logs = "".join(log.read_text(errors="replace") for log in launcher.logs())
+    exposed = [user for user in USERS if scram.password_of(user) in logs]
+    if exposed:
+        raise BrokerFailed(f"the log contains the passwords of {exposed}")
 
 
 def case(client, nodes=(3,), sizes=(1, 3), settings=None, oauth=False, name=None):
     """Registers the decorated function, which takes a `World`, for each cluster size in `sizes`.
 
-    Those that are not in `nodes` run only with `--slow`.
+    Those that are not in `nodes` are `slow`.
     """
 
     def register(function):
         for count in sizes:
-            claim = f"{name or function.__name__}[{count} node{'s' * (count > 1)}]"
-            run = Run(function, count, settings or {}, oauth)
-            (CASES if count in nodes else SLOW_CASES).append(Case(client, claim, run, TIMEOUT_S + 60))
+            CASES.append(Case(client, sized(name or function.__name__, count),
+                              functools.partial(run, function, count, settings or {}, oauth), TIMEOUT_S,
+                              slow=count not in nodes, highwater_only=count > 1 or client not in KAFKA_CLIENTS))
         return function
 
     return register

@@ -1,0 +1,1 @@
+"""Real Kafka and MQTT clients, tools and applications."""

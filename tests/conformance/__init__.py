@@ -1,0 +1,1 @@
+"""Compares responses with those recorded from Apache Kafka."""

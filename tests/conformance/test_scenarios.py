@@ -1,0 +1,79 @@
+"""Runs the scenarios, and compares their results with those recorded from Apache Kafka."""
+
+import contextlib
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from harness.launcher import APACHE_KAFKA
+
+from .comparison import differences
+from .context import Context
+from .scenarios import load_scenarios
+
+HERE = Path(__file__).resolve().parent
+# Some of these appear in the recorded responses.
+SETTINGS = {
+    "group.initial.rebalance.delay.ms": 300,
+    "group.share.record.lock.duration.ms": 15000,
+    "log.cleaner.backoff.ms": 300,
+    "log.retention.check.interval.ms": 500,
+    "log.segment.delete.delay.ms": 500,
+    "offsets.topic.num.partitions": 4,
+    "share.coordinator.state.topic.num.partitions": 4,
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
+    "transaction.state.log.num.partitions": 4,
+}
+CLUSTER_SETTINGS = {
+    "auto.leader.rebalance.enable": "false",
+    "broker.heartbeat.interval.ms": 1000,
+    # Also without a fault: a request with an unknown leader epoch waits this long.
+    "broker.session.timeout.ms": 9000,
+    "default.replication.factor": 3,
+    "min.insync.replicas": 2,
+    "replica.lag.time.max.ms": 6000,
+}
+# Retention starts at once, and a single node does not fence itself on a loaded machine.
+KAFKA_SETTINGS = {"log.initial.task.delay.ms": 300, "broker.session.timeout.ms": 30000}
+
+
+def accepted_differences():
+    patterns = (line.split("#")[0].strip() for line in (HERE / "accepted").read_text().splitlines())
+    return [re.compile(pattern) for pattern in patterns if pattern]
+
+
+def failures(ctx, accepted):
+    """Yields a line for each case that differs in a way that is not accepted."""
+    for label in ctx.expected | ctx.results:
+        name = f"{ctx.name}.{label}"
+        found = list(differences(ctx.expected.get(label, "<not recorded>"), ctx.results.get(label, "<not reached>")))
+        if found and not (label in ctx.results and any(pattern.fullmatch(name) for pattern in accepted)):
+            yield f"{name}: {'; '.join(found[:3])}"
+
+
+def parameter(scenario):
+    marks = [pytest.mark.alone] * (scenario.has_deadline or scenario.faults)
+    marks += [pytest.mark.unsupported] * (scenario.part == "unsupported")
+    return pytest.param(scenario, id=f"{scenario.part}:{scenario.run.__name__}", marks=marks)
+
+
+@pytest.mark.parametrize("scenario", list(map(parameter, load_scenarios())))
+def test(scenario, launcher, pytestconfig):
+    name, is_kafka, records = scenario.run.__name__, launcher.binary == APACHE_KAFKA, pytestconfig.option.record
+    count = 3 if scenario.part == "cluster" else 1
+    settings = (KAFKA_SETTINGS if is_kafka else {}) | SETTINGS | (CLUSTER_SETTINGS if count > 1 else {})
+    cluster = launcher.cluster(count, settings, faults=scenario.faults).start()
+    if not scenario.is_pristine:
+        with contextlib.closing(Context("startup", cluster, {})) as ctx:
+            ctx.await_coordinators()
+    file = HERE / "expected" / f"{name}.json"
+    with contextlib.closing(Context(name, cluster, json.loads(file.read_text()) if file.exists() and not records else {})) as ctx:
+        scenario.run(ctx)
+    if records:
+        lines = [f"  {json.dumps(label)}: {json.dumps(value, ensure_ascii=False)}" for label, value in ctx.results.items()]
+        file.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    else:
+        failed = list(failures(ctx, [] if is_kafka else accepted_differences()))
+        assert not failed, "\n".join(failed)

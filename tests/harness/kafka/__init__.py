@@ -1,0 +1,1 @@
+"""The raw Kafka codec, which shares no code with the broker or with a client library."""

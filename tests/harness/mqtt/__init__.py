@@ -1,0 +1,1 @@
+"""The raw MQTT codec, and a client that uses it."""

@@ -1,0 +1,160 @@
+"""A real Prometheus scrapes three brokers under load, with the generated scrape job and rules.
+
+Checks the metrics, the dashboard's queries and docs/monitoring.md, then kills the controller and expects the alerts.
+"""
+
+import json
+import re
+import time
+from pathlib import Path
+
+from harness.process import run
+
+from .load import ABANDONED_LAG, ODD_GROUP, Load
+from .prometheus import Prometheus, get, install, promtool, until
+
+HERE = Path(__file__).resolve().parent
+SETTINGS = {"group.initial.rebalance.delay.ms": 0, "log.cleaner.backoff.ms": 500, "default.replication.factor": 3,
+            "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3}
+NAME = re.compile(r"\bhighwater_\w+")
+# What the death of one of three brokers must fire.
+OUTAGE = {"HighwaterBrokerDown", "HighwaterBrokerFenced", "HighwaterPartitionsUnderReplicated", "HighwaterUnhealthy"}
+# These depend on the machine that runs the test.
+ENVIRONMENTAL = {"HighwaterDiskAlmostFull", "HighwaterSlowFsync"}
+
+
+def prepare(launcher):
+    """Returns three brokers that are not started, and their HTTP addresses. Each has a TLS listener too."""
+    tls, keystore = launcher.directory / "tls", launcher.directory / "keystore.pem"
+    run(launcher.binary, "secure", "init", tls)
+    keystore.write_text("".join((tls / name).read_text() for name in ("server-key.pem", "server.pem")))
+    nodes = launcher.cluster(3, SETTINGS | {"ssl.keystore.location": keystore}, faults=True,
+                             listeners=("kafka", "mqtt", "mqtt-tls", "http"))
+    return nodes, {number: broker.addresses["http"] for number, broker in nodes.brokers.items()}
+
+
+def check_load(prometheus):
+    """Waits until the metrics show each part of the load."""
+    for query in (
+        "sum(up) == 3",
+        "sum(highwater_healthy) == 3",
+        "sum(highwater_controller_active) == 1",
+        'sum(rate(highwater_received_records_total{protocol="kafka"}[3s])) > 0',
+        'sum(rate(highwater_received_records_total{protocol="mqtt"}[3s])) > 0',
+        'sum(highwater_cross_protocol_records_total{from="mqtt",to="kafka"}) > 0',
+        'sum(highwater_cross_protocol_records_total{from="kafka",to="mqtt"}) > 0',
+        "sum(highwater_mqtt_retained_messages) == 1",
+        f'sum(highwater_group_lag_records{{group={json.dumps(ODD_GROUP)},topic="backlog"}}) == {ABANDONED_LAG}',
+        'sum(highwater_group_lag_seconds{topic="backlog"}) > 0',
+        'sum(highwater_partition_high_watermark{topic="backlog"}) == ' + str(ABANDONED_LAG),
+        'sum(highwater_group_members{group="live"}) == 1',
+        'sum(highwater_transactions_total{outcome="committed"}) == 1',
+        "sum(highwater_transactions_open) == 1",
+        "sum(highwater_compaction_read_bytes_total - highwater_compaction_written_bytes_total) > 0",
+        'sum(highwater_kafka_request_errors_total{api="CreateTopics",error="TOPIC_ALREADY_EXISTS"}) == 1',
+        'rate(highwater_kafka_request_errors_total{api="ApiVersions",error="UNSUPPORTED_VERSION"}[3s]) > 0',
+        "min(highwater_tls_certificate_expiry_time_seconds) > time()",
+        "max(time() - highwater_process_start_time_seconds) < 600",
+    ):
+        until(f"the query {query} has a result", lambda: prometheus.query(query))
+
+
+def check_exposition(addresses):
+    """Returns the type of each metric that a broker exports now."""
+    types = {}
+    for address in addresses:
+        status, text = get(f"http://{address}/metrics")
+        assert status == 200, f"/metrics of {address} returned {status}"
+        promtool("check", "metrics", input=text)
+        series = [line.rsplit(" ", 1)[0] for line in text.splitlines() if not line.startswith("#")]
+        assert len(series) == len(set(series)), f"{address} exports a series twice"
+        types.update(re.findall(r"^# TYPE (\w+) (\w+)$", text, re.M))
+    return types
+
+
+def check_documentation(types):
+    page = (HERE.parent.parent / "docs" / "monitoring.md").read_text()
+    listed = dict(re.findall(r"^\| `(highwater_\w+)` \| (\w+) \|", page, re.M))
+    different = sorted(set(listed.items()) ^ set(types.items()))
+    assert not different, f"either only exported or only in docs/monitoring.md: {different}"
+
+
+def check_queries(prometheus, dashboard, rules):
+    """Every metric in a query has been scraped, and every panel has had data."""
+    queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", ())]
+    variables = [variable["query"] for variable in dashboard["templating"]["list"]]
+    names = set(NAME.findall(" ".join([*queries, *variables, rules])))
+    missing = names - set(prometheus.api("label/__name__/values"))
+    assert not missing, f"the dashboard or the rules use metrics that do not exist: {sorted(missing)}"
+    for query in queries:
+        for variable, value in (("$job", "highwater"), ("$instance", ".*"), ("$__rate_interval", "10s")):
+            query = query.replace(variable, value)
+        found = prometheus.api("query_range", query=query, start=time.time() - 300, end=time.time(), step=1)
+        assert found["result"], f"a query of the dashboard has no data: {query}"
+
+
+def check_paused_peer(nodes, addresses):
+    """A scrape succeeds although a leader whose offsets it needs for the lag does not respond."""
+    lag = re.compile(r'^highwater_group_lag_records.*topic="backlog"', re.M)
+    coordinators = []
+
+    def find_coordinator():
+        coordinators[:] = (number for number, it in addresses.items() if lag.search(get(f"http://{it}/metrics")[1]))
+        return coordinators
+
+    until("a broker reports the lag on backlog", find_coordinator)
+    leader = coordinators[0] % len(addresses) + 1
+    nodes.command("cluster", "transfer-leader", "backlog", "0", "--to", str(leader), "-b", nodes.bootstrap)
+    nodes.pause(leader)
+    try:
+        check_exposition([addresses[coordinators[0]]])
+    finally:
+        nodes.resume(leader)
+
+
+def health(address):
+    status, text = get(f"http://{address}/health")
+    return status, {reason["code"] for reason in json.loads(text)["reasons"]}
+
+
+def check_outage(nodes, addresses, prometheus):
+    """Kills the controller, the broker whose death is hardest to report. Returns the metrics' types meanwhile."""
+    def firing():
+        return {alert["labels"]["alertname"] for alert in prometheus.firing()} - ENVIRONMENTAL
+
+    until("no alert fires before the outage", lambda: not firing(), firing)
+    instance = prometheus.query("highwater_controller_active == 1")[0]["metric"]["instance"]
+    (victim,) = (number for number, address in addresses.items() if address == instance)
+    others = [address for address in addresses.values() if address != instance]
+    nodes.kill(victim)
+    until(f"{sorted(OUTAGE)} fire", lambda: OUTAGE <= firing(), firing)
+    summaries = {alert["annotations"]["summary"] for alert in prometheus.firing()}
+    for summary in (f"Broker {instance} does not respond to Prometheus.", f"The controller has fenced broker {victim}."):
+        assert summary in summaries, f"no alert says {summary!r}: {summaries}"
+    for address in others:
+        status, codes = health(address)
+        assert status == 503 and "fenced_brokers" in codes, f"/health of {address}: {status} {codes}"
+    types = check_exposition(others)
+    nodes.start(victim)
+    until("/health is ok", lambda: all(health(address) == (200, set()) for address in addresses.values()))
+    until("no alert fires after the restart", lambda: not firing(), firing)
+    return types
+
+
+def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
+    install()
+    nodes, addresses = prepare(launcher)
+    prometheus, rules = Prometheus(launcher), run(launcher.binary, "generate", "alerts")
+    promtool("check", "rules", "--lint-fatal", prometheus.write("generated.yml", rules))
+    nodes.start()
+    prometheus.start(run(launcher.binary, "generate", "scrape", *addresses.values()), rules)
+    nodes.await_whole()
+    Load(nodes).start()
+    check_load(prometheus)
+    types = check_exposition(addresses.values())
+    types |= check_outage(nodes, addresses, prometheus)
+    check_paused_peer(nodes, addresses)
+    check_documentation(types)
+    check_queries(prometheus, json.loads(run(launcher.binary, "generate", "dashboard")), rules)
+    loaded = prometheus.api("rules")["groups"][0]["rules"]
+    assert all(rule["health"] == "ok" for rule in loaded), f"a rule cannot be evaluated: {loaded}"

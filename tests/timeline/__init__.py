@@ -1,0 +1,1 @@
+"""The timeline page of the simulator in headless Chromium."""
