@@ -21,6 +21,8 @@ TESTS = Path(__file__).resolve().parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", TESTS.parent / "target")).absolute()
 # The cases of this file share their brokers, also across the workers of pytest-xdist, which inherit this variable.
 SHARING_FILE, BOOTSTRAP = TESTS / "clients/test_kafka.py", "HIGHWATER_TEST_BOOTSTRAP"
+# The compaction cases wait for several passes of the cleaner. Retention would delete the records with old timestamps.
+SHARED_SETTINGS = {"log.cleaner.backoff.ms": 500, "log.retention.check.interval.ms": 86_400_000}
 
 
 def pytest_addoption(parser):
@@ -92,8 +94,7 @@ def pytest_sessionstart(session):
         session.shared = launcher_of(config)
         config.add_cleanup(session.shared.__exit__)
         session.cleanup.enter_context(session.shared.checking_brokers())
-        # The compaction cases wait for several passes of the cleaner.
-        settings = {"log.cleaner.backoff.ms": 500} | (RACKS if config.option.processes else {})
+        settings = SHARED_SETTINGS | (RACKS if config.option.processes else {})
         cluster = session.shared.cluster(config.option.nodes, settings, one_process=not config.option.processes)
         os.environ[BOOTSTRAP] = cluster.start().brokers[1].bootstrap
 
