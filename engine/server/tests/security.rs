@@ -1,4 +1,4 @@
-//! Logins and ACLs of Kafka clients. `tests/clients/run-acls` compares error codes with Kafka's.
+//! Logins and ACLs of Kafka clients. `tests/clients/test_acls.py` compares error codes with Kafka's.
 
 mod consumer_groups;
 mod every_api;
