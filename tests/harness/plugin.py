@@ -29,7 +29,7 @@ def pytest_addoption(parser):
     add = parser.getgroup("highwater").addoption
     add("--broker", default=str(TARGET / "release/highwater"), type=lambda it: it if it == APACHE_KAFKA else os.path.abspath(it),
         help=f"the highwater binary, or `{APACHE_KAFKA}` to test the cases themselves (default: the release build)")
-    add("--simulator", default=TARGET / "sim/highwater-sim", help="the highwater-sim binary (default: that of the profile `sim`)")
+    add("--simulator", default=TARGET / "release/highwater-sim", help="the highwater-sim binary (default: the release build)")
     add("--keep", action="store_true", help="keep the data and the logs of passed cases too")
     add("--nodes", type=int, default=1, help="test_kafka.py: the number of brokers (default: 1)")
     add("--processes", action="store_true", help="test_kafka.py: each broker has its own process and rack")

@@ -93,8 +93,12 @@ impl Reconfigurer {
             }
             _ => None,
         });
-        let setting = self.draw_setting(&Vec::from_iter(settings));
-        self.alter((TOPIC, &topic), setting, "workload.topic-altered")
+        let (name, value) = self.draw_setting(&Vec::from_iter(settings));
+        if name == "segment.bytes" && value.is_none() {
+            // The broker's default may be smaller than the batches of this topic's producers.
+            return Ok(());
+        }
+        self.alter((TOPIC, &topic), (name, value), "workload.topic-altered")
             .await
     }
 
