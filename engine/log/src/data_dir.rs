@@ -23,10 +23,10 @@ mod possible_loss;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, Lock, Runtime};
 use highwater_types::{BrokerId, TopicId, TopicPartition, plant};
 
 use crate::LogCheckpoint;
@@ -133,9 +133,9 @@ pub struct DataDir {
     created: bool,
     incarnations: Arc<[u64]>,
     checkpoint_corrupt: bool,
-    checkpoints: Arc<Mutex<BTreeMap<(TopicId, u32), LogCheckpoint>>>,
-    possible_losses: Arc<Mutex<PossibleLosses>>,
-    published: Arc<Mutex<Bytes>>,
+    checkpoints: Arc<Lock<BTreeMap<(TopicId, u32), LogCheckpoint>>>,
+    possible_losses: Arc<Lock<PossibleLosses>>,
+    published: Arc<Lock<Bytes>>,
 }
 
 impl DataDir {
@@ -170,8 +170,8 @@ impl DataDir {
             created,
             incarnations: incarnations::load(&disk),
             checkpoint_corrupt: checkpoint_damaged,
-            checkpoints: Arc::new(Mutex::new(checkpoints)),
-            possible_losses: Arc::new(Mutex::new(possible_loss::load(&disk))),
+            checkpoints: Arc::new(Lock::new(checkpoints)),
+            possible_losses: Arc::new(Lock::new(possible_loss::load(&disk))),
             published: Arc::default(),
             disk,
         })
@@ -212,7 +212,7 @@ impl DataDir {
     /// without the checkpoint a missing log or log tail would go undetected.
     #[must_use]
     pub fn was_fully_synced(&self) -> bool {
-        let is_synced = self.lock_checkpoints().values().all(|point| point.clean);
+        let is_synced = self.checkpoints.lock().values().all(|point| point.clean);
         self.clean && !self.checkpoint_corrupt && is_synced
     }
 
@@ -241,13 +241,8 @@ impl DataDir {
     /// deleted.
     #[must_use]
     pub fn checkpoint_of(&self, topic_id: TopicId, partition: u32) -> Option<LogCheckpoint> {
-        let checkpoints = self.lock_checkpoints();
-        checkpoints.get(&(topic_id, partition)).copied()
-    }
-
-    fn lock_checkpoints(&self) -> MutexGuard<'_, BTreeMap<(TopicId, u32), LogCheckpoint>> {
         let checkpoints = self.checkpoints.lock();
-        checkpoints.expect("the lock is not poisoned")
+        checkpoints.get(&(topic_id, partition)).copied()
     }
 
     /// Lists the partitions that have a directory. A directory may be empty or hold another topic
@@ -272,18 +267,18 @@ impl DataDir {
         logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint)>,
     ) -> Result<(), DiskError> {
         let content = checkpoint_file::encode(logs);
-        if *self.lock_published() == content {
+        if *self.published.lock() == content {
             return Ok(());
         }
         // A corrupt checkpoint must not replace the previous one, which this startup used.
-        if !self.checkpoint_corrupt || !self.lock_published().is_empty() {
+        if !self.checkpoint_corrupt || !self.published.lock().is_empty() {
             match self.disk.rename(CHECKPOINT, CHECKPOINT_PREVIOUS) {
                 Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
         self.disk.publish(CHECKPOINT, content.clone()).await?;
-        *self.lock_published() = content;
+        *self.published.lock() = content;
         Ok(())
     }
 
@@ -313,7 +308,7 @@ impl DataDir {
         name: &TopicPartition,
         topic_id: TopicId,
     ) -> Result<(), DiskError> {
-        self.lock_checkpoints().remove(&(topic_id, name.partition));
+        self.checkpoints.lock().remove(&(topic_id, name.partition));
         let to = format!("{DELETED}{topic_id}-{}", name.partition);
         // A power loss may restore a directory that an earlier deletion renamed.
         remove_dir_if_exists(&self.disk, &to)?;
@@ -333,7 +328,7 @@ impl DataDir {
         name: &TopicPartition,
         topic_id: TopicId,
     ) -> Result<String, DiskError> {
-        self.lock_checkpoints().remove(&(topic_id, name.partition));
+        self.checkpoints.lock().remove(&(topic_id, name.partition));
         let to = format!("{STRAY}{topic_id}-{}", name.partition);
         self.disk.rename(&name.to_string(), &to)?;
         self.disk.sync_dir("").await?;
@@ -350,7 +345,7 @@ impl DataDir {
         for (name, topic_id) in partitions {
             // If the replica is assigned to this broker again, it starts empty. With the old
             // checkpoint it would appear to have lost records.
-            self.lock_checkpoints().remove(&(*topic_id, name.partition));
+            self.checkpoints.lock().remove(&(*topic_id, name.partition));
             let to = format!("{DELETED}{topic_id}-{}", name.partition);
             let moved = remove_dir_if_exists(&self.disk, &to)
                 .and_then(|()| self.disk.rename(&name.to_string(), &to));
@@ -385,10 +380,6 @@ impl DataDir {
             }
         }
         Ok(count)
-    }
-
-    fn lock_published(&self) -> std::sync::MutexGuard<'_, Bytes> {
-        self.published.lock().expect("the lock is not poisoned")
     }
 }
 

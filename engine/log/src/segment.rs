@@ -1,9 +1,9 @@
 //! One segment file: its offset range, cached file handle and index. Kafka: `LogSegment`.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, MutexGuard, OnceLock};
 
 use highwater_record::{Corrupt, CorruptReason, SegmentHeader};
-use highwater_runtime::{Disk, DiskError, FileBackend};
+use highwater_runtime::{Disk, DiskError, FileBackend, Lock};
 use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
 use crate::cleaner::SegmentId;
@@ -44,7 +44,7 @@ pub(crate) struct Segment {
     pub(crate) stays_plain: bool,
     /// Replaced together with the file, so that a packed copy of the old file is not swapped in.
     pub(crate) version: Arc<()>,
-    cache: Mutex<Cache>,
+    cache: Lock<Cache>,
 }
 
 /// What is needed to open a packed file again without reading it.
@@ -122,7 +122,7 @@ impl Segment {
             arrived_compressed: None,
             stays_plain: false,
             version: Arc::default(),
-            cache: Mutex::new(cache),
+            cache: Lock::new(cache),
         };
         segment.set_file(file);
         segment
@@ -199,13 +199,13 @@ impl Segment {
     }
 
     pub(crate) fn cache(&self) -> MutexGuard<'_, Cache> {
-        let mut cache = self.cache.lock().expect("the lock is not poisoned");
+        let mut cache = self.cache.lock();
         cache.used = true;
         cache
     }
 
     pub(crate) fn cache_mut(&mut self) -> &mut Cache {
-        self.cache.get_mut().expect("the lock is not poisoned")
+        self.cache.get_mut()
     }
 
     /// Marks the current content as unverified, so that the next read verifies it again.
@@ -226,7 +226,7 @@ impl Segment {
 
     /// The memory used by the index, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let cache = self.cache.lock().expect("the lock is not poisoned");
+        let cache = self.cache.lock();
         cache.index.as_ref().map_or(0, PositionIndex::memory_bytes)
     }
 }

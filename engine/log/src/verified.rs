@@ -1,6 +1,8 @@
 //! Tracks the byte ranges of a segment file that this process has verified or written itself.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+
+use highwater_runtime::Lock;
 
 /// The maximum number of disjoint ranges, enough for that many readers of one segment.
 const RANGES_MAX: usize = 16;
@@ -9,24 +11,25 @@ const RANGES_MAX: usize = 16;
 /// without the log's lock. Ranges apply only to the active segment, and only until the scheduler's
 /// next pass: tail readers skip verification, and no byte is trusted for long.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct VerifiedRanges(Arc<Mutex<Vec<(u64, u64)>>>);
+pub(crate) struct VerifiedRanges(Arc<Lock<Vec<(u64, u64)>>>);
 
 impl VerifiedRanges {
     /// Covers all bytes from `position` on, which this process has verified or will write.
     pub(crate) fn from(position: u64) -> Self {
-        Self(Arc::new(Mutex::new(vec![(position, u64::MAX)])))
+        Self(Arc::new(Lock::new(vec![(position, u64::MAX)])))
     }
 
     /// Whether `[at, end)` needs no verification.
     pub(crate) fn covers(&self, at: u64, end: u64) -> bool {
-        self.ranges()
+        self.0
+            .lock()
             .iter()
             .any(|(from, to)| *from <= at && end <= *to)
     }
 
     /// Marks `[at, end)` as verified. Evicts the shortest range if there are too many.
     pub(crate) fn add(&self, at: u64, end: u64) {
-        let mut ranges = self.ranges();
+        let mut ranges = self.0.lock();
         let mut whole = (at, end);
         ranges.retain(|(from, to)| {
             let touches = *from <= whole.1 && whole.0 <= *to;
@@ -41,10 +44,6 @@ impl VerifiedRanges {
             let shortest = (0..ranges.len()).min_by_key(|at| len(*at));
             ranges.swap_remove(shortest.expect("not empty"));
         }
-    }
-
-    fn ranges(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
-        self.0.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -64,7 +63,7 @@ mod tests {
         assert!(!verified.covers(4, 30) && !verified.covers(5, 31) && !verified.covers(5, 50));
         verified.add(30, 40);
         assert!(verified.covers(5, 50));
-        assert_eq!(verified.ranges().len(), 1);
+        assert_eq!(verified.0.lock().len(), 1);
     }
 
     #[test]
@@ -75,6 +74,6 @@ mod tests {
         }
         assert!(!verified.covers(0, 20), "it was the shortest");
         assert!(verified.covers(100, 121) && verified.covers(20_000, 30_000));
-        assert_eq!(verified.ranges().len(), RANGES_MAX);
+        assert_eq!(verified.0.lock().len(), RANGES_MAX);
     }
 }

@@ -6,8 +6,8 @@
 //! wait.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard};
 
+use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 
 use crate::metadata::Applied;
@@ -26,7 +26,7 @@ pub struct Commit {
 /// The commits not yet applied, with an async lock for the caller that applies them.
 #[derive(Default)]
 pub(crate) struct ChangeQueue {
-    inner: Mutex<Inner>,
+    inner: Lock<Inner>,
 }
 
 #[derive(Default)]
@@ -38,17 +38,17 @@ struct Inner {
 
 impl ChangeQueue {
     pub(crate) fn push(&self, commit: Commit) {
-        self.lock().waiting.push_back(commit);
+        self.inner.lock().waiting.push_back(commit);
     }
 
     /// Whether a commit waits to be applied.
     pub(crate) fn has_waiting(&self) -> bool {
-        !self.lock().waiting.is_empty()
+        !self.inner.lock().waiting.is_empty()
     }
 
     /// Whether all commits are applied: the queue is empty and the lock is free.
     pub(crate) fn is_done(&self) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.waiting.is_empty() && !inner.taken
     }
 
@@ -63,7 +63,7 @@ impl ChangeQueue {
 
     /// Takes the lock, or returns a receiver that completes when the lock may be free.
     fn try_take(&self) -> Option<oneshot::Receiver<()>> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if !inner.taken {
             inner.taken = true;
             return None;
@@ -71,10 +71,6 @@ impl ChangeQueue {
         let (sender, receiver) = oneshot::channel();
         inner.waiters.push_back(sender);
         Some(receiver)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("no step under this lock panics")
     }
 }
 
@@ -87,13 +83,13 @@ impl Changes<'_> {
     /// The next commit that is not applied yet.
     #[must_use]
     pub fn next_commit(&mut self) -> Option<Commit> {
-        self.queue.lock().waiting.pop_front()
+        self.queue.inner.lock().waiting.pop_front()
     }
 }
 
 impl Drop for Changes<'_> {
     fn drop(&mut self) {
-        let mut inner = self.queue.lock();
+        let mut inner = self.queue.inner.lock();
         inner.taken = false;
         // Skip waiters that were cancelled.
         while let Some(waiter) = inner.waiters.pop_front() {

@@ -2,12 +2,12 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_quorum::Quorum;
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{DiskError, DiskErrorKind, Runtime};
+use highwater_runtime::{DiskError, DiskErrorKind, Lock, Runtime};
 use highwater_types::{BrokerId, plant};
 use thiserror::Error;
 
@@ -108,7 +108,7 @@ struct Shared {
     broker: BrokerId,
     changes: Arc<ChangeQueue>,
     /// The unused part of this broker's producer id block: `[first, end)`.
-    producer_ids: Mutex<(i64, i64)>,
+    producer_ids: Lock<(i64, i64)>,
 }
 
 impl Metadata {

@@ -11,12 +11,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, read_log};
 use highwater_runtime::task::oneshot;
-use highwater_runtime::{Disk, DiskError};
+use highwater_runtime::{Disk, DiskError, Lock};
 use highwater_types::{BrokerId, plant};
 
 use crate::changes::{ChangeQueue, Commit};
@@ -53,7 +53,7 @@ pub struct MetadataStateMachine {
     changes: Arc<ChangeQueue>,
     /// See [`crate::Metadata::quotas_version`]. Changed only under the lock.
     pub(crate) quotas_version: AtomicU64,
-    inner: Mutex<Inner>,
+    inner: Lock<Inner>,
     /// Counts the changes of the committed state. Written under the lock.
     version: AtomicU64,
 }
@@ -153,13 +153,13 @@ impl MetadataStateMachine {
             changes,
             quotas_version: AtomicU64::new(0),
 
-            inner: Mutex::new(inner),
+            inner: Lock::new(inner),
             version: AtomicU64::new(0),
         }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("no step under this lock panics")
+        self.inner.lock()
     }
 
     /// A snapshot of the committed state. Cheap to get, but do not hold it across an await: a

@@ -3,9 +3,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+
+use highwater_runtime::Lock;
 
 use crate::Isolation;
 
@@ -16,7 +18,7 @@ pub struct DelayedFetch {
     bytes_needed: u64,
     bytes_gained: AtomicU64,
     woken: AtomicBool,
-    waker: Mutex<Option<Waker>>,
+    waker: Lock<Option<Waker>>,
 }
 
 impl DelayedFetch {
@@ -27,7 +29,7 @@ impl DelayedFetch {
             bytes_needed,
             bytes_gained: AtomicU64::new(0),
             woken: AtomicBool::new(false),
-            waker: Mutex::new(None),
+            waker: Lock::new(None),
         })
     }
 
@@ -43,7 +45,7 @@ impl DelayedFetch {
     /// deletion.
     pub fn wake(&self) {
         self.woken.store(true, Ordering::Release);
-        let waker = self.waker.lock().expect("the lock is not poisoned").take();
+        let waker = self.waker.lock().take();
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -69,7 +71,7 @@ impl Future for Woken {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let waiter = &self.waiter;
-        let mut slot = waiter.waker.lock().expect("the lock is not poisoned");
+        let mut slot = waiter.waker.lock();
         // Checked under the lock, so a concurrent wake either finds this waker or has already set
         // the flag.
         if waiter.woken.load(Ordering::Acquire) {

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
+use highwater_runtime::Lock;
 use highwater_types::TopicId;
 
 /// A topic id and partition index.
@@ -15,7 +16,7 @@ pub type PartitionKey = (TopicId, u32);
 /// A set of partitions that have changed, with a waker for the task that consumes them.
 #[derive(Debug, Default)]
 pub struct ReadySet {
-    inner: Mutex<Inner>,
+    inner: Lock<Inner>,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +34,7 @@ impl ReadySet {
 
     /// Marks `partition` as ready and wakes the waiting task.
     pub fn notify(&self, partition: PartitionKey) {
-        let mut inner = self.inner.lock().expect("the lock is not poisoned");
+        let mut inner = self.inner.lock();
         inner.ready.insert(partition);
         let waker = inner.waker.take();
         drop(inner);
@@ -45,7 +46,7 @@ impl ReadySet {
     /// Removes and returns all ready partitions.
     #[must_use]
     pub fn take(&self) -> BTreeSet<PartitionKey> {
-        std::mem::take(&mut self.inner.lock().expect("the lock is not poisoned").ready)
+        std::mem::take(&mut self.inner.lock().ready)
     }
 
     /// Returns a future that completes when the set is not empty.
@@ -67,11 +68,7 @@ impl Future for Notified {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut inner = self
-            .ready_set
-            .inner
-            .lock()
-            .expect("the lock is not poisoned");
+        let mut inner = self.ready_set.inner.lock();
         if !inner.ready.is_empty() {
             return Poll::Ready(());
         }

@@ -2,12 +2,11 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use highwater_runtime::DiskError;
 use highwater_runtime::task::oneshot;
+use highwater_runtime::{DiskError, Lock};
 use highwater_types::BrokerId;
 
 use crate::error::ChangeError;
@@ -83,8 +82,8 @@ impl Batch {
 /// State shared between the quorum task and other tasks. Both locks are leaf locks that are held
 /// briefly, so they may be taken under any other lock.
 pub(crate) struct Shared {
-    inbox: Mutex<Inbox>,
-    status: Mutex<Status>,
+    inbox: Lock<Inbox>,
+    status: Lock<Status>,
 }
 
 struct Inbox {
@@ -98,23 +97,19 @@ struct Inbox {
 impl Shared {
     pub fn new() -> Self {
         Self {
-            inbox: Mutex::new(Inbox {
+            inbox: Lock::new(Inbox {
                 batch: Batch::default(),
                 waker: None,
                 is_closed: false,
             }),
-            status: Mutex::default(),
+            status: Lock::default(),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inbox> {
-        self.inbox.lock().expect("the lock is not poisoned")
     }
 
     /// Queues an event and wakes the task. If the task has exited, `add` is dropped without being
     /// called.
     pub fn push(&self, add: impl FnOnce(&mut Batch)) {
-        let mut inbox = self.lock();
+        let mut inbox = self.inbox.lock();
         if inbox.is_closed {
             drop(inbox);
             return;
@@ -130,7 +125,7 @@ impl Shared {
     /// Waits for at least one event and returns all queued events.
     pub async fn next(&self) -> Batch {
         poll_fn(|cx| {
-            let mut inbox = self.lock();
+            let mut inbox = self.inbox.lock();
             if inbox.batch.is_empty() {
                 inbox.waker = Some(cx.waker().clone());
                 return Poll::Pending;
@@ -142,20 +137,16 @@ impl Shared {
 
     /// Closes the queue when the task exits, and returns the unprocessed events.
     pub fn close(&self) -> Batch {
-        let mut inbox = self.lock();
+        let mut inbox = self.inbox.lock();
         inbox.is_closed = true;
         std::mem::take(&mut inbox.batch)
     }
 
     pub fn status(&self) -> Status {
-        self.lock_status().clone()
+        self.status.lock().clone()
     }
 
     pub fn set_status(&self, status: Status) {
-        *self.lock_status() = status;
-    }
-
-    fn lock_status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().expect("the lock is not poisoned")
+        *self.status.lock() = status;
     }
 }

@@ -22,4 +22,11 @@ impl<T: ?Sized> Lock<T> {
     pub fn lock(&self) -> MutexGuard<'_, T> {
         self.0.lock().expect("no thread has panicked")
     }
+
+    /// Returns the value without locking, which the exclusive borrow makes unnecessary.
+    #[inline]
+    #[track_caller]
+    pub fn get_mut(&mut self) -> &mut T {
+        self.0.get_mut().expect("no thread has panicked")
+    }
 }

@@ -4,9 +4,11 @@
 //! whose lock is held anyway. Readers sum the cores.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use crate::Lock;
 
 /// A number that any core may read.
 #[derive(Debug, Default)]
@@ -47,25 +49,25 @@ impl Counter {
 
 /// Counts rare events by a key of which there are few values. Each event takes a lock.
 #[derive(Debug)]
-pub struct KeyedCounter<K>(Mutex<BTreeMap<K, u64>>);
+pub struct KeyedCounter<K>(Lock<BTreeMap<K, u64>>);
 
 impl<K> Default for KeyedCounter<K> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self(Lock::default())
     }
 }
 
 impl<K: Ord + Clone> KeyedCounter<K> {
     /// Counts one event.
     pub fn increment(&self, key: K) {
-        let mut counts = self.0.lock().expect("the lock is not poisoned");
+        let mut counts = self.0.lock();
         *counts.entry(key).or_default() += 1;
     }
 
     /// The count of each key that has occurred.
     #[must_use]
     pub fn get(&self) -> BTreeMap<K, u64> {
-        self.0.lock().expect("the lock is not poisoned").clone()
+        self.0.lock().clone()
     }
 }
 
@@ -132,19 +134,19 @@ impl Distribution {
 /// One `T` for each core. `T` should have `#[repr(align(128))]`, so that two cores share no cache
 /// line.
 #[derive(Debug, Default)]
-pub struct PerCore<T>(Mutex<Vec<Arc<T>>>);
+pub struct PerCore<T>(Lock<Vec<Arc<T>>>);
 
 impl<T: Default> PerCore<T> {
     /// Creates a `T` for the calling core. It is never removed, so sums do not decrease.
     pub fn add_core(&self) -> Arc<T> {
-        let mut cores = self.0.lock().expect("the lock is not poisoned");
+        let mut cores = self.0.lock();
         Arc::clone(cores.push_mut(Arc::default()))
     }
 
     /// The values of all cores.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<T>> {
-        self.0.lock().expect("the lock is not poisoned").clone()
+        self.0.lock().clone()
     }
 
     /// The sum of one counter over all cores.

@@ -4,9 +4,10 @@
 //! pages one by one, and reclaims them when the buffer is dropped.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use highwater_runtime::Lock;
 
 /// Smaller buffers are not pooled: the allocator reuses their memory anyway.
 const POOLED_BYTES_MIN: usize = 64 << 10;
@@ -20,7 +21,7 @@ const FREE_BYTES_MAX: usize = 16 << 20;
 /// A broker's pool of response buffers. Clones share the pool.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Buffers {
-    free_list: Arc<Mutex<FreeList>>,
+    free_list: Arc<Lock<FreeList>>,
 }
 
 /// The free buffers. The most recently returned is reused first, as it may still be in the CPU
@@ -46,7 +47,7 @@ impl Buffers {
     /// Returns an empty buffer with a capacity of at least `bytes`.
     pub(crate) fn take(&self, bytes: usize) -> Buffer {
         let kept = match bytes {
-            POOLED_BYTES_MIN..=POOLED_BYTES_MAX => self.lock().take(bytes),
+            POOLED_BYTES_MIN..=POOLED_BYTES_MAX => self.free_list.lock().take(bytes),
             _ => None,
         };
         // Round up, so that the next response of a similar size can reuse the buffer.
@@ -62,15 +63,11 @@ impl Buffers {
 
     /// Drops the buffers that were not needed since the last call.
     pub(crate) fn release_idle(&self) {
-        let mut kept = self.lock();
+        let mut kept = self.free_list.lock();
         let unneeded = kept.unneeded;
         let dropped: Vec<_> = kept.free.drain(..unneeded).collect();
         kept.bytes -= dropped.iter().map(BytesMut::capacity).sum::<usize>();
         kept.unneeded = kept.free.len();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, FreeList> {
-        self.free_list.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -123,7 +120,7 @@ impl Drop for Buffer {
         let mut bytes = std::mem::take(&mut self.bytes);
         if (POOLED_BYTES_MIN..=POOLED_BYTES_MAX).contains(&bytes.capacity()) {
             bytes.clear();
-            self.pool.lock().put(bytes);
+            self.pool.free_list.lock().put(bytes);
         }
     }
 }
@@ -133,7 +130,7 @@ mod tests {
     use super::*;
 
     fn kept(buffers: &Buffers) -> usize {
-        buffers.lock().free.len()
+        buffers.free_list.lock().free.len()
     }
 
     #[test]
@@ -171,13 +168,19 @@ mod tests {
         drop(all);
         drop(buffers.take(POOLED_BYTES_MAX + 1));
         drop(buffers.take(10));
-        assert_eq!((kept(&buffers), buffers.lock().bytes), (16, 16 << 20));
+        assert_eq!(
+            (kept(&buffers), buffers.free_list.lock().bytes),
+            (16, 16 << 20)
+        );
         buffers.release_idle();
         assert_eq!(kept(&buffers), 16, "none was idle the whole time");
         drop([buffers.take(1 << 20), buffers.take(1 << 20)]);
         buffers.release_idle();
-        assert_eq!((kept(&buffers), buffers.lock().bytes), (2, 2 << 20));
+        assert_eq!(
+            (kept(&buffers), buffers.free_list.lock().bytes),
+            (2, 2 << 20)
+        );
         buffers.release_idle();
-        assert_eq!((kept(&buffers), buffers.lock().bytes), (0, 0));
+        assert_eq!((kept(&buffers), buffers.free_list.lock().bytes), (0, 0));
     }
 }

@@ -1,7 +1,7 @@
 //! The state that all Kafka connections of a broker share.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use highwater_coordinator::groups::{Coordinator, Event};
 use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Call;
-use highwater_runtime::{Listener, LogLimiter, Runtime, warn};
+use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
 use highwater_types::TopicId;
 
 use crate::authorization::Access;
@@ -44,7 +44,7 @@ pub struct KafkaFrontend {
     /// Idempotent batches that were rejected with a retriable error.
     pub(crate) sequence_gaps: SequenceGaps,
     pub(crate) forwarding: Forwarding,
-    sessions: Mutex<SessionCache>,
+    sessions: Lock<SessionCache>,
     /// Limits the log events about connections that are closed because of an invalid request.
     invalid_request_log: LogLimiter,
     pub(crate) unsupported: UnsupportedLog,
@@ -71,7 +71,7 @@ impl KafkaFrontend {
             buffers: Buffers::default(),
             sequence_gaps: SequenceGaps::default(),
             forwarding: Forwarding::default(),
-            sessions: Mutex::new(SessionCache::new(slots, stale_after)),
+            sessions: Lock::new(SessionCache::new(slots, stale_after)),
             invalid_request_log: LogLimiter::default(),
             unsupported: UnsupportedLog::default(),
             counters: KafkaCounters::default(),
@@ -140,7 +140,7 @@ impl KafkaFrontend {
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, SessionCache> {
-        self.sessions.lock().expect("the lock is not poisoned")
+        self.sessions.lock()
     }
 
     /// Logs that a client's request is malformed or not supported. The caller closes the

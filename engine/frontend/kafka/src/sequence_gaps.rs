@@ -7,10 +7,10 @@
 //! caused by this broker gets the same retriable error that caused it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 
 use highwater_log::RejectedBatch;
 use highwater_record::Producer;
+use highwater_runtime::Lock;
 use highwater_types::{ProducerId, TopicId};
 
 use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
@@ -28,7 +28,7 @@ type Entries = BTreeMap<(TopicPartition, ProducerId), (RejectedBatch, ResponseEr
 /// access the table. An entry remains after its batch is appended, since no later gap can include
 /// it.
 #[derive(Default)]
-pub(crate) struct SequenceGaps(Mutex<Entries>);
+pub(crate) struct SequenceGaps(Lock<Entries>);
 
 impl SequenceGaps {
     /// Records the batch identified by `place`, if `error` makes the producer retry it.
@@ -46,7 +46,7 @@ impl SequenceGaps {
                 | OUTCOME_UNKNOWN
         );
         if is_for_now {
-            let mut entries = self.lock();
+            let mut entries = self.0.lock();
             if entries.len() >= ENTRIES_MAX {
                 entries.clear();
             }
@@ -63,16 +63,12 @@ impl SequenceGaps {
         expected: i32,
         place: &Producer,
     ) -> Option<ResponseError> {
-        let (postponed, error) = *self.lock().get(&(partition, place.id))?;
+        let (postponed, error) = *self.0.lock().get(&(partition, place.id))?;
         let next = Producer {
             base_sequence: expected,
             ..*place
         };
         (postponed.blocks(place) && !postponed.blocks(&next)).then_some(error)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().expect("the lock is not poisoned")
     }
 }
 

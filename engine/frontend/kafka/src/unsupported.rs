@@ -6,14 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use highwater_metadata::settings::{BadValue, SettingError};
 use highwater_metadata::state::AlterConfigError;
 use highwater_protocol_kafka::message::MessageError;
 use highwater_protocol_kafka::message::messages::ApiKey;
-use highwater_runtime::{LogLimiter, Runtime, warn};
+use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
 
 use crate::client::{Client, truncated};
 
@@ -111,7 +110,7 @@ pub(crate) fn is_mqtt_connect(bytes: &[u8]) -> bool {
 /// client id hides no other feature.
 #[derive(Debug, Default)]
 pub(crate) struct UnsupportedLog {
-    windows: Mutex<BTreeMap<Feature, Window>>,
+    windows: Lock<BTreeMap<Feature, Window>>,
 }
 
 /// The events of one feature in the current interval.
@@ -135,7 +134,7 @@ impl UnsupportedLog {
     ) {
         let (id, message) = (client.short_id(), message.to_string());
         let message = truncated(&message, MESSAGE_BYTES_MAX);
-        let mut windows = self.windows.lock().expect("the lock is not poisoned");
+        let mut windows = self.windows.lock();
         let window = windows.entry(feature).or_default();
         let Some(suppressed) = window.try_log(runtime.mono(), client.address, id, message) else {
             return;

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::{LogLimiter, Runtime, warn};
+use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
 
 /// Minimum interval between events of one cause: anyone who can reach the port may reconnect
 /// continuously.
@@ -23,14 +22,14 @@ enum Cause {
 /// The rate-limited log of a broker's MQTT clients. Shared by all cores.
 pub(crate) struct ClientLog {
     runtime: Runtime,
-    limiters: Mutex<BTreeMap<Cause, LogLimiter>>,
+    limiters: Lock<BTreeMap<Cause, LogLimiter>>,
 }
 
 impl ClientLog {
     pub(crate) fn new(runtime: Runtime) -> Self {
         Self {
             runtime,
-            limiters: Mutex::default(),
+            limiters: Lock::default(),
         }
     }
 
@@ -61,7 +60,7 @@ impl ClientLog {
     }
 
     fn log(&self, cause: Cause, peer: SocketAddr, client_id: &str, what: fmt::Arguments<'_>) {
-        let mut limiters = self.limiters.lock().expect("the lock is not poisoned");
+        let mut limiters = self.limiters.lock();
         let allowed = limiters
             .entry(cause)
             .or_default()

@@ -7,10 +7,11 @@
 //! user: of two users that connect at the same time, the earlier one wins.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::{ClaimOutcome, ClientIdClaim};
+use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 use highwater_types::{BrokerId, SessionUser};
 
@@ -18,7 +19,7 @@ use highwater_types::{BrokerId, SessionUser};
 #[derive(Clone)]
 pub(crate) struct ClientRegistry {
     node: BrokerId,
-    state: Arc<Mutex<State>>,
+    state: Arc<Lock<State>>,
 }
 
 #[derive(Default)]
@@ -49,7 +50,7 @@ pub(crate) enum ClaimError {
 }
 
 /// Dropped with the [`Registration`], which completes the receivers.
-type EndWaiters = Mutex<Vec<oneshot::Sender<()>>>;
+type EndWaiters = Lock<Vec<oneshot::Sender<()>>>;
 
 /// Completes when a connection's publishes, last snapshot and will are committed or have failed.
 pub(crate) type Ended = oneshot::Receiver<()>;
@@ -90,10 +91,7 @@ impl Entry {
         self.close(ReasonCode::SESSION_TAKEN_OVER);
         let (sender, ended) = oneshot::channel();
         if let Some(waiters) = self.end_waiters.upgrade() {
-            waiters
-                .lock()
-                .expect("the lock is not poisoned")
-                .push(sender);
+            waiters.lock().push(sender);
         }
         ended
     }
@@ -125,17 +123,13 @@ impl ClientRegistry {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
-        self.lock().clients.is_empty()
+        self.state.lock().clients.is_empty()
     }
 
     /// Whether no other user has a local connection with `client_id`. Changes nothing.
     pub(crate) fn check_user(&self, client_id: &str, user: &SessionUser) -> ClaimOutcome {
-        let state = self.lock();
+        let state = self.state.lock();
         let entry = state.clients.get(client_id);
         entry.map_or(ClaimOutcome::Granted, |it| it.check_user(user))
     }
@@ -151,7 +145,7 @@ impl ClientRegistry {
         now_ms: i64,
     ) -> Result<(Registration, Option<Ended>), ClaimError> {
         let ((sender, stop), end_waiters) = (oneshot::channel(), Arc::default());
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(entry) = state.clients.get(&client_id) {
             ClaimError::check(entry.check_user(&user))?;
         }
@@ -175,7 +169,7 @@ impl ClientRegistry {
 
     /// Decides another broker's `claim`. Send the outcome after the returned connection has ended.
     pub(crate) fn handle_claim(&self, claim: &ClientIdClaim) -> (ClaimOutcome, Option<Ended>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.clock = state.clock.max(claim.timestamp);
         let Some(entry) = state.clients.get_mut(claim.client_id.as_str()) else {
             return (ClaimOutcome::Granted, None);
@@ -200,7 +194,7 @@ impl ClientRegistry {
 
     /// The claims of the open connections from `timestamp` on.
     pub(crate) fn claims_since(&self, timestamp: u64) -> Vec<ClientIdClaim> {
-        let state = self.lock();
+        let state = self.state.lock();
         let clients = state.clients.iter();
         let open = clients.filter(|(_, it)| it.timestamp >= timestamp && !it.is_closing());
         open.map(|(client_id, entry)| self.claim(client_id, entry))
@@ -209,7 +203,7 @@ impl ClientRegistry {
 
     /// Closes the connection of `claim`, one of this broker's, which lost to another.
     pub(crate) fn close_superseded(&self, claim: &ClientIdClaim) {
-        if let Some(entry) = self.lock().clients.get_mut(claim.client_id.as_str())
+        if let Some(entry) = self.state.lock().clients.get_mut(claim.client_id.as_str())
             && entry.timestamp == claim.timestamp
         {
             entry.close(ReasonCode::SESSION_TAKEN_OVER);
@@ -217,7 +211,8 @@ impl ClientRegistry {
     }
 
     pub(crate) fn close_all(&self, reason: ReasonCode) {
-        self.lock()
+        self.state
+            .lock()
             .clients
             .values_mut()
             .for_each(|entry| entry.close(reason));
@@ -241,7 +236,7 @@ impl Registration {
     /// The claim to send to the other brokers, renewed first if it must beat the timestamp `later`.
     /// Returns `None` if the connection has lost its client id.
     pub(crate) fn claim(&self, later: Option<u64>) -> Option<ClientIdClaim> {
-        let mut state = self.registry.lock();
+        let mut state = self.registry.state.lock();
         let renewed = later.map(|later| state.tick(later.saturating_add(1)));
         let entry = state.clients.get_mut(&self.client_id);
         let entry = entry.filter(|entry| self.owns(entry) && !entry.is_closing())?;
@@ -251,14 +246,14 @@ impl Registration {
 
     /// Whether the connection still has its client id.
     pub(crate) fn is_held(&self) -> bool {
-        let state = self.registry.lock();
+        let state = self.registry.state.lock();
         let entry = state.clients.get(&self.client_id);
         entry.is_some_and(|entry| self.owns(entry) && !entry.is_closing())
     }
 
     /// Records that the CONNACK will be sent.
     pub(crate) fn set_admitted(&self) {
-        let mut state = self.registry.lock();
+        let mut state = self.registry.state.lock();
         let entry = state.clients.get_mut(&self.client_id);
         if let Some(entry) = entry.filter(|entry| self.owns(entry)) {
             entry.is_admitted = true;
@@ -268,7 +263,7 @@ impl Registration {
     /// Records that all brokers have granted the claim. Returns `false` if the connection has lost
     /// its client id.
     pub(crate) fn set_connected(&self) -> bool {
-        let mut state = self.registry.lock();
+        let mut state = self.registry.state.lock();
         let entry = state.clients.get_mut(&self.client_id);
         let entry = entry.filter(|entry| self.owns(entry) && !entry.is_closing());
         entry.map(|entry| entry.is_connected = true).is_some()
@@ -277,7 +272,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut state = self.registry.lock();
+        let mut state = self.registry.state.lock();
         if state
             .clients
             .get(&self.client_id)

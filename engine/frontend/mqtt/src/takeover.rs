@@ -8,13 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_protocol_peer::{Call, ClaimOutcome, ClientIdClaim, MqttCall, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::timeout;
+use highwater_runtime::{Lock, Runtime};
 use highwater_types::{BrokerId, SessionUser};
 
 use crate::registry::{ClaimError, ClientRegistry, Registration};
@@ -34,24 +33,21 @@ const CLAIMS_PER_CALL: usize = 1_000;
 
 /// For each broker that missed claims of this one, the timestamp of the oldest.
 #[derive(Default)]
-pub(crate) struct MissedClaims(Mutex<BTreeMap<BrokerId, u64>>);
+pub(crate) struct MissedClaims(Lock<BTreeMap<BrokerId, u64>>);
 
 impl MissedClaims {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, u64>> {
-        self.0.lock().expect("the lock is not poisoned")
-    }
-
     fn record(&self, broker: BrokerId, timestamp: u64) {
-        let mut missed = self.lock();
+        let mut missed = self.0.lock();
         let oldest = missed.entry(broker).or_insert(timestamp);
         *oldest = timestamp.min(*oldest);
     }
 
     /// Sends the missed claims of the open connections to the brokers that are unfenced again.
     pub(crate) async fn resend(&self, router: &Router, registry: &ClientRegistry) {
-        let brokers: Vec<BrokerId> = self.lock().keys().copied().collect();
+        let brokers: Vec<BrokerId> = self.0.lock().keys().copied().collect();
         for broker in brokers.into_iter().filter(|it| is_live(router, *it)) {
             let oldest = self
+                .0
                 .lock()
                 .remove(&broker)
                 .expect("only this task removes entries");

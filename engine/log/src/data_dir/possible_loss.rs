@@ -9,7 +9,6 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::sync::MutexGuard;
 
 use bytes::{BufMut, Bytes};
 use highwater_runtime::{Disk, DiskError};
@@ -29,7 +28,7 @@ impl DataDir {
     /// this before the replica counts as a member of the ISR or ELR.
     pub async fn record_possible_loss(&self, topic: TopicId, partition: u32) {
         let content = {
-            let mut unconfirmed_errors = self.lock_possible_losses();
+            let mut unconfirmed_errors = self.possible_losses.lock();
             unconfirmed_errors.insert((topic, partition));
             encode(&unconfirmed_errors)
         };
@@ -40,7 +39,7 @@ impl DataDir {
     /// The partitions that may have lost acknowledged records, found at this or an earlier startup.
     #[must_use]
     pub fn possible_losses(&self) -> BTreeSet<(TopicId, u32)> {
-        self.lock_possible_losses().clone()
+        self.possible_losses.lock().clone()
     }
 
     /// Durably clears all recorded losses. Call it once they are reported to the controller, or
@@ -50,17 +49,11 @@ impl DataDir {
     /// An I/O error. Retry before a replica catches up: otherwise a later startup may report the
     /// loss again when this replica is the only one in the ISR or ELR.
     pub async fn clear_possible_losses(&self) -> Result<(), DiskError> {
-        if !self.lock_possible_losses().is_empty() {
+        if !self.possible_losses.lock().is_empty() {
             remove_durably(&self.disk, FILE).await?;
-            self.lock_possible_losses().clear();
+            self.possible_losses.lock().clear();
         }
         Ok(())
-    }
-
-    fn lock_possible_losses(&self) -> MutexGuard<'_, PossibleLosses> {
-        self.possible_losses
-            .lock()
-            .expect("the lock is not poisoned")
     }
 }
 

@@ -1,9 +1,10 @@
 //! The unpacked blocks that the logs of one broker share, in least-recently-used order.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_runtime::Lock;
 
 /// The capacity of a broker's cache. It holds the blocks of several full fetch responses.
 const BROKER_BYTES: usize = 64 << 20;
@@ -14,7 +15,7 @@ pub(super) type BlockKey = (u64, usize);
 /// A bounded cache of unpacked blocks. Clones share it, and only they are equal.
 #[derive(Clone, Debug)]
 pub struct BlockCache {
-    state: Arc<Mutex<State>>,
+    state: Arc<Lock<State>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ impl BlockCache {
             ..State::default()
         };
         Self {
-            state: Arc::new(Mutex::new(state)),
+            state: Arc::new(Lock::new(state)),
         }
     }
 
@@ -51,7 +52,7 @@ impl BlockCache {
 
     /// Drops the blocks that were not used since the last call.
     pub fn release_idle(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let clock = state.clock;
         let before = std::mem::replace(&mut state.released_at, clock);
         state.evict_while(|_, used| used <= before);
@@ -59,11 +60,11 @@ impl BlockCache {
 
     /// Returns an id that no other file has in this cache.
     pub(super) fn new_file_id(&self) -> u64 {
-        self.lock().tick()
+        self.state.lock().tick()
     }
 
     pub(super) fn get(&self, key: BlockKey) -> Option<Bytes> {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         let now = state.tick();
         let (used, block) = state.blocks.get_mut(&key)?;
         state.by_use.remove(&std::mem::replace(used, now));
@@ -72,7 +73,7 @@ impl BlockCache {
     }
 
     pub(super) fn insert(&self, key: BlockKey, block: Bytes) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.blocks.contains_key(&key) {
             return;
         }
@@ -81,10 +82,6 @@ impl BlockCache {
         state.blocks.insert(key, (now, block));
         state.by_use.insert(now, key);
         state.evict_while(|state, used| state.bytes > state.bytes_max && used < now);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -126,7 +123,7 @@ mod tests {
     use super::*;
 
     fn cached(cache: &BlockCache) -> Vec<usize> {
-        cache.lock().blocks.keys().map(|key| key.1).collect()
+        cache.state.lock().blocks.keys().map(|key| key.1).collect()
     }
 
     #[test]
@@ -139,7 +136,7 @@ mod tests {
         assert_eq!(cached(&cache), [1, 3]);
         cache.insert((0, 4), vec![0; 99].into());
         assert_eq!(cached(&cache), [4]);
-        assert_eq!(cache.lock().bytes, 99);
+        assert_eq!(cache.state.lock().bytes, 99);
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! Opens the metadata in a data directory: recovers it, or bootstraps a new cluster.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_quorum::{Quorum, StartMode, Transport, Truncation};
-use highwater_runtime::{DiskError, Runtime};
+use highwater_runtime::{DiskError, Lock, Runtime};
 use highwater_types::BrokerId;
 use thiserror::Error;
 
@@ -123,7 +123,7 @@ impl Metadata {
             limits: options.limits,
             broker,
             changes,
-            producer_ids: Mutex::new((0, 0)),
+            producer_ids: Lock::new((0, 0)),
         };
         let recovery = Recovery {
             fresh: !found,

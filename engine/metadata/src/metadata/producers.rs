@@ -1,7 +1,6 @@
 //! Allocates producer ids for idempotent producers, in blocks. An id is never reused.
 
 use std::convert::Infallible;
-use std::sync::MutexGuard;
 
 use highwater_types::ProducerId;
 
@@ -18,7 +17,7 @@ impl Metadata {
     /// [`Metadata::set_producer_id_block`] here.
     #[must_use]
     pub fn take_producer_id(&self) -> Option<ProducerId> {
-        let mut block = self.lock_block();
+        let mut block = self.shared.producer_ids.lock();
         let (next, end) = *block;
         (next < end).then(|| {
             block.0 += 1;
@@ -29,7 +28,7 @@ impl Metadata {
     /// Sets this broker's block to `[first, end)`. If two callers allocated blocks concurrently,
     /// the rest of the older block is wasted.
     pub fn set_producer_id_block(&self, first: i64, end: i64) {
-        *self.lock_block() = (first, end);
+        *self.shared.producer_ids.lock() = (first, end);
     }
 
     /// Allocates a new block of producer ids, `[first, end)`.
@@ -80,12 +79,5 @@ impl Metadata {
         };
         self.run(command, false).await?;
         Ok(())
-    }
-
-    fn lock_block(&self) -> MutexGuard<'_, (i64, i64)> {
-        self.shared
-            .producer_ids
-            .lock()
-            .expect("no step under this lock panics")
     }
 }

@@ -1,12 +1,13 @@
 //! A first-in, first-out semaphore.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use super::oneshot;
+use crate::Lock;
 
 /// Limits how many tasks do something at once.
-pub struct Semaphore(Arc<Mutex<State>>);
+pub struct Semaphore(Arc<Lock<State>>);
 
 struct State {
     available: usize,
@@ -14,20 +15,20 @@ struct State {
 }
 
 /// Passes to the next waiter when it is dropped.
-pub struct Permit(Option<Arc<Mutex<State>>>);
+pub struct Permit(Option<Arc<Lock<State>>>);
 
 impl Semaphore {
     /// A semaphore with `available` permits.
     #[must_use]
     pub fn new(available: usize) -> Self {
         let waiters = VecDeque::new();
-        Self(Arc::new(Mutex::new(State { available, waiters })))
+        Self(Arc::new(Lock::new(State { available, waiters })))
     }
 
     /// Waits for a permit. Cancel safe.
     pub async fn acquire(&self) -> Permit {
         let granted = {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             if state.available > 0 {
                 state.available -= 1;
                 return Permit(Some(Arc::clone(&self.0)));
@@ -52,7 +53,7 @@ impl Drop for Permit {
             return;
         };
         loop {
-            let mut state = lock(&shared);
+            let mut state = shared.lock();
             let Some(waiter) = state.waiters.pop_front() else {
                 state.available += 1;
                 return;
@@ -64,10 +65,6 @@ impl Drop for Permit {
             }
         }
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().expect("the lock is not poisoned")
 }
 
 #[cfg(test)]
@@ -91,6 +88,6 @@ mod tests {
         assert!(last.as_mut().poll(&mut context).is_pending());
         drop(cancelled_after);
         assert!(last.as_mut().poll(&mut context).is_ready());
-        assert_eq!(lock(&semaphore.0).available, 1);
+        assert_eq!(semaphore.0.lock().available, 1);
     }
 }

@@ -3,7 +3,7 @@
 //! Calls from other brokers run on the thread that also sends heartbeats and replicates. So a call
 //! yields after each read and after every few partitions, and a page of groups has a bounded size.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{read_local, unavailable};
@@ -15,6 +15,7 @@ use highwater_protocol_peer::view::{
     ReplicaQuery, ReplicaReport, StatusReport, TrafficReport, ViewCall, ViewReply,
 };
 use highwater_protocol_peer::{Call, Reply};
+use highwater_runtime::Lock;
 use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
 use highwater_types::{Offset, TopicId};
 
@@ -38,7 +39,7 @@ pub(crate) struct Reporter {
     kafka: Arc<KafkaFrontend>,
     mqtt: Arc<MqttFrontend>,
     started_ms: i64,
-    timestamps: Mutex<TimestampCache>,
+    timestamps: Lock<TimestampCache>,
 }
 
 impl Reporter {
@@ -52,7 +53,7 @@ impl Reporter {
             kafka: Arc::clone(kafka),
             mqtt: Arc::clone(mqtt),
             started_ms: broker.runtime().wall_ms(),
-            timestamps: Mutex::default(),
+            timestamps: Lock::default(),
         })
     }
 
@@ -155,7 +156,7 @@ impl Reporter {
             return Some(None);
         }
         let (runtime, key) = (self.broker.runtime(), (replica.key(), from));
-        let mut search = self.timestamps().get(key, version);
+        let mut search = self.timestamps.lock().get(key, version);
         let mut sizes = READ_BYTES.into_iter();
         loop {
             let next = match search {
@@ -173,12 +174,8 @@ impl Reporter {
                 Some(record) => Search::Found(record.timestamp),
                 None => Search::NoneBefore(records.end()),
             };
-            self.timestamps().put(key, version, search);
+            self.timestamps.lock().put(key, version, search);
         }
-    }
-
-    fn timestamps(&self) -> MutexGuard<'_, TimestampCache> {
-        self.timestamps.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -206,7 +203,7 @@ impl Frontend for Reporter {
     fn lease_changed(&self, _: bool) {}
 
     fn release_idle(&self) {
-        self.timestamps().expire(self.broker.runtime().mono());
+        self.timestamps.lock().expire(self.broker.runtime().mono());
     }
 
     fn close(&self) {}

@@ -3,14 +3,14 @@
 mod sessions;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use highwater_broker::{Accepted, LoginFailed};
 use highwater_broker::{Login, Security, Step};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_metadata::settings::Protocol;
-use highwater_runtime::Runtime;
+use highwater_runtime::{Lock, Runtime};
 use highwater_sasl::{Mechanism, bearer_message};
 
 use crate::Server;
@@ -33,7 +33,7 @@ impl Server {
         Arc::new(Logins {
             runtime: self.broker().runtime().clone(),
             security: Arc::clone(self.security()),
-            sessions: Mutex::default(),
+            sessions: Lock::default(),
         })
     }
 }
@@ -43,14 +43,10 @@ impl Server {
 pub struct Logins {
     runtime: Runtime,
     security: Arc<Security>,
-    sessions: Mutex<Sessions>,
+    sessions: Lock<Sessions>,
 }
 
-impl Logins {
-    fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.sessions.lock().expect("the lock is not poisoned")
-    }
-}
+impl Logins {}
 
 impl Logins {
     /// The identity of a user who has authenticated by certificate, or of
@@ -99,7 +95,7 @@ impl Logins {
         let lifetime = lifetime.min(SESSION_LIFETIME);
         let words = [(); 4].map(|()| format!("{:016x}", self.runtime.draw("session-token")));
         let (token, expires) = (words.concat(), self.runtime.mono() + lifetime);
-        self.sessions().insert(&token, user, &users, expires);
+        self.sessions.lock().insert(&token, user, &users, expires);
         let expires_ms = self.runtime.wall_ms() + lifetime.as_millis() as i64;
         Ok(NewSession { token, expires_ms })
     }
@@ -108,7 +104,7 @@ impl Logins {
     /// the user's credentials have changed since the login.
     pub fn check_session(&self, peer: SocketAddr, token: &str) -> Option<Identity> {
         let (users, now) = (self.security.users(), self.runtime.mono());
-        let user = self.sessions().user_of(token, &users, now);
+        let user = self.sessions.lock().user_of(token, &users, now);
         if user.is_none() {
             let why = format_args!("the session token is unknown or no longer valid");
             self.security.log_failure(Protocol::Http, peer, why);
@@ -118,7 +114,7 @@ impl Logins {
 
     /// Ends the session of `token`, if there is one.
     pub fn log_out(&self, token: &str) {
-        self.sessions().remove(token);
+        self.sessions.lock().remove(token);
     }
 
     /// Whether `who` has DESCRIBE on the cluster. Logs a denial.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use highwater_metadata::settings::{MetricsDetail, MetricsSettings};
 use highwater_partition::{AppendCounts, LeaderSample, ReplicaSample};
+use highwater_runtime::Lock;
 use highwater_types::TopicId;
 
 use super::scrape::SeriesLimit;
@@ -24,12 +25,12 @@ pub(super) struct TopicSample {
 
 /// The sums of all samples' [`AppendCounts`], for the topics that exist.
 #[derive(Default)]
-pub(crate) struct TopicAppends(Mutex<BTreeMap<TopicId, AppendCounts>>);
+pub(crate) struct TopicAppends(Lock<BTreeMap<TopicId, AppendCounts>>);
 
 impl TopicAppends {
     /// Adds the appends of `topics`, forgets all other topics, and returns the sums.
     fn update(&self, topics: &[TopicSample]) -> BTreeMap<TopicId, AppendCounts> {
-        let mut sums = self.0.lock().expect("the lock is not poisoned");
+        let mut sums = self.0.lock();
         let before = std::mem::take(&mut *sums);
         for topic in topics.iter().filter(|it| !it.is_internal) {
             let known = before.get(&topic.id);

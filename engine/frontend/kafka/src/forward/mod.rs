@@ -11,8 +11,10 @@ mod produce;
 mod queue;
 mod single;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
+
+use highwater_runtime::Lock;
 
 use order::ForwardOrder;
 pub(crate) use produce::decode_produce_response;
@@ -25,7 +27,7 @@ pub(crate) struct Forwarding {
     /// Bytes of in-flight forwarded Produce requests.
     forwarded: Arc<AtomicUsize>,
     /// Keeps forwarded batches in order.
-    lines: Arc<Mutex<ForwardOrder>>,
+    lines: Arc<Lock<ForwardOrder>>,
     /// Produce requests forwarded by other nodes that are being appended here.
     queue: Queue,
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -24,6 +24,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES};
 use highwater_protocol_peer::Reply as PeerReply;
 use highwater_record::Producer;
+use highwater_runtime::Lock;
 use highwater_types::{BrokerId, TopicId};
 use kafka_protocol::protocol::Decodable;
 
@@ -76,7 +77,7 @@ impl Drop for Reservation {
 /// In-flight batches. The producer may disconnect before the response arrives, so their outcome is
 /// recorded on drop.
 struct InFlight {
-    order: Arc<Mutex<ForwardOrder>>,
+    order: Arc<Lock<ForwardOrder>>,
     /// Each batch, and whether it was written.
     batches: Vec<((StreamKey, Producer), bool)>,
     /// The memory reservation, if the batches are forwarded.
@@ -101,7 +102,7 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let mut lines = self.order.lock().expect("the lock is not poisoned");
+        let mut lines = self.order.lock();
         for (place, is_written) in &self.batches {
             lines.complete(place, *is_written);
         }
@@ -210,7 +211,7 @@ impl KafkaFrontend {
     async fn write_part(self: &Arc<Self>, context: &Context<'_>, part: ProduceRequest) -> Part {
         let (places, lines) = (sequences_of(&part), Arc::clone(&self.forwarding.lines));
         {
-            let mut order = lines.lock().expect("the lock is not poisoned");
+            let mut order = lines.lock();
             if !order.try_send(&places, (self.broker.metadata().broker(), LOCAL_CONNECTION)) {
                 self.broker.runtime().mark("produce.not-forwarded");
                 order.reject(&places);
@@ -291,7 +292,7 @@ impl KafkaFrontend {
         let rejection = not_sent(part);
         self.broker.runtime().mark("produce.forwarded");
         let way = (leader, peers.connection_id(leader));
-        let mut order = lines.lock().expect("the lock is not poisoned");
+        let mut order = lines.lock();
         let held = Reservation::take(&self.forwarding.forwarded, frame.len());
         let Some(held) = held.filter(|_| order.try_send(&places, way)) else {
             // The producer gets an error and has to send the batch to the leader itself.

@@ -4,15 +4,14 @@
 //! and never enter the queue. One that is not takes a ticket, and later requests wait for it;
 //! otherwise a producer's next batch would overtake it.
 
-use std::sync::Mutex;
-
+use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 
 /// FIFO queue of the requests that are being appended. All tasks that use it run on one core.
 #[derive(Default)]
 pub(super) struct Queue {
     /// Resolves when the last request in the queue releases its ticket.
-    last: Mutex<Option<oneshot::Receiver<()>>>,
+    last: Lock<Option<oneshot::Receiver<()>>>,
 }
 
 /// A position in the [`Queue`], released on drop.
@@ -23,7 +22,7 @@ pub(super) struct Ticket {
 impl Queue {
     /// Whether a request is still being appended.
     pub fn is_busy(&self) -> bool {
-        let mut last = self.last.lock().expect("the lock is not poisoned");
+        let mut last = self.last.lock();
         let is_open = |last: &mut oneshot::Receiver<()>| matches!(last.try_recv(), Ok(None));
         last.as_mut().is_some_and(is_open)
     }
@@ -32,7 +31,7 @@ impl Queue {
     /// resolves with `Canceled` when the preceding ticket is released.
     pub fn join(&self) -> (Ticket, Option<oneshot::Receiver<()>>) {
         let (end, ended) = oneshot::channel();
-        let mut last = self.last.lock().expect("the lock is not poisoned");
+        let mut last = self.last.lock();
         (Ticket { _end: end }, last.replace(ended))
     }
 }

@@ -10,7 +10,7 @@ mod markers;
 mod verification;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_broker::Broker;
@@ -23,6 +23,7 @@ use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, Reply, TransactionCall};
+use highwater_runtime::Lock;
 use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence, plant};
 
 pub(crate) use markers::append_marker;
@@ -42,13 +43,13 @@ const CALLS_MAX: usize = 2_048;
 #[derive(Default)]
 pub(crate) struct Transactions {
     calls: AtomicUsize,
-    outcomes: Mutex<Outcomes>,
+    outcomes: Lock<Outcomes>,
 }
 
 impl Transactions {
     /// The transactions that this broker has decided since its start.
     pub(crate) fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
-        self.outcomes.lock().expect("the lock is not poisoned")
+        self.outcomes.lock()
     }
 }
 

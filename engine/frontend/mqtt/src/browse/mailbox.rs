@@ -4,11 +4,12 @@ use std::future::poll_fn;
 use std::ops::Bound;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_protocol_peer::Reply;
+use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, oneshot, select_biased, yield_now};
 
 use super::sessions::ClientPage;
@@ -21,7 +22,7 @@ type Job = (Query, Duration, oneshot::Sender<Reply>);
 
 /// The queries for one hub. It is open while the hub has sessions.
 #[derive(Default)]
-pub(crate) struct Mailbox(Mutex<Option<Open>>);
+pub(crate) struct Mailbox(Lock<Option<Open>>);
 
 #[derive(Default)]
 struct Open {
@@ -31,25 +32,21 @@ struct Open {
 
 /// The mailboxes of all hubs of a broker.
 #[derive(Default)]
-pub(crate) struct Mailboxes(Mutex<Vec<Arc<Mailbox>>>);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the lock is not poisoned")
-}
+pub(crate) struct Mailboxes(Lock<Vec<Arc<Mailbox>>>);
 
 impl Mailbox {
     pub(crate) fn open(&self) {
-        *lock(&self.0) = Some(Open::default());
+        *self.0.lock() = Some(Open::default());
     }
 
     /// Cancels the waiting queries.
     pub(crate) fn close(&self) {
-        *lock(&self.0) = None;
+        *self.0.lock() = None;
     }
 
     async fn next_job(&self) -> Job {
         poll_fn(|context| {
-            let mut open = lock(&self.0);
+            let mut open = self.0.lock();
             let open = open.as_mut().expect("the hub has opened its mailbox");
             open.waker = Some(context.waker().clone());
             open.jobs.pop().map_or(Poll::Pending, Poll::Ready)
@@ -61,7 +58,7 @@ impl Mailbox {
 impl Mailboxes {
     pub(crate) fn add(&self) -> Arc<Mailbox> {
         let mailbox = Arc::default();
-        lock(&self.0).push(Arc::clone(&mailbox));
+        self.0.lock().push(Arc::clone(&mailbox));
         mailbox
     }
 
@@ -69,14 +66,14 @@ impl Mailboxes {
     /// sessions any more.
     pub(super) fn send(&self, query: &Query, deadline: Duration) -> Vec<oneshot::Receiver<Reply>> {
         let send = |mailbox: &Arc<Mailbox>| {
-            let mut open = lock(&mailbox.0);
+            let mut open = mailbox.0.lock();
             let (open, (sender, receiver)) = (open.as_mut()?, oneshot::channel());
             open.jobs.retain(|(.., sender)| !sender.is_canceled());
             open.jobs.push((query.clone(), deadline, sender));
             open.waker.take().into_iter().for_each(Waker::wake);
             Some(receiver)
         };
-        lock(&self.0).iter().filter_map(send).collect()
+        self.0.lock().iter().filter_map(send).collect()
     }
 }
 

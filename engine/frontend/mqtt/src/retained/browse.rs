@@ -9,8 +9,8 @@ use highwater_protocol_peer::TreeQuery;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, TopicId};
 
+use super::RetainedStore;
 use super::index::{Entry, RetainedIndex};
-use super::{RetainedStore, lock};
 use crate::browse::{LevelBuilder, Place, TURN_ENTRIES};
 use crate::mapping::remaining_seconds;
 
@@ -73,7 +73,7 @@ impl RetainedStore {
         level: &mut LevelBuilder<'_>,
         deadline: Duration,
     ) -> Option<()> {
-        let copier = lock(&self.copier).clone().filter(|it| it.is_current())?;
+        let copier = self.copier.lock().clone().filter(|it| it.is_current())?;
         let runtime = copier.runtime();
         let mut walk = Walk {
             level,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -15,12 +15,11 @@ use highwater_partition::{Ack, CleaningPause, Partition, PartitionKey};
 use highwater_protocol_peer::{Reply, RetainedQuery};
 use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId, plant};
 
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
-use super::lock;
 use super::skip::{SkipRequests, report_blocked};
 use crate::source::{self, RecordMapper};
 use crate::topics::{self, RETRY_BACKOFF};
@@ -54,7 +53,7 @@ pub(super) struct RetainedCopier {
     broker: Arc<Broker>,
     replica: Arc<Partition>,
     epoch: LeaderEpoch,
-    state: Mutex<State>,
+    state: Lock<State>,
     pub(super) skips: SkipRequests,
 }
 
@@ -86,7 +85,7 @@ impl RetainedCopier {
             broker: Arc::clone(broker),
             epoch: replica.epoch(),
             replica,
-            state: Mutex::default(),
+            state: Lock::default(),
             skips: SkipRequests::default(),
         };
         copier.is_current().then(|| Arc::new(copier))
@@ -109,7 +108,7 @@ impl RetainedCopier {
         router: &Rc<Router>,
     ) {
         for (source, _) in super::sources(&self.broker) {
-            lock(&self.state).copied.entry(source).or_insert_with(|| {
+            self.state.lock().copied.entry(source).or_insert_with(|| {
                 let task = Arc::clone(self).copy(Arc::clone(frontend), Rc::clone(router), source);
                 self.broker.runtime().spawn("mqtt retained copier", task);
                 Offset::ZERO
@@ -119,7 +118,7 @@ impl RetainedCopier {
 
     /// The number of retained messages, once they are loaded.
     pub(super) fn message_count(&self) -> Option<u64> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.is_loaded.then(|| state.index.len() as u64)
     }
 
@@ -129,7 +128,7 @@ impl RetainedCopier {
 
     /// Calls `read` under the lock. Returns `None` if the index is not loaded.
     pub(super) fn read_index(&self, read: &mut dyn FnMut(&RetainedIndex)) -> Option<()> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.is_loaded.then(|| read(&state.index))
     }
 
@@ -140,7 +139,7 @@ impl RetainedCopier {
 
     /// How far the partitions of `topics` are copied.
     pub(super) fn copied_offsets(&self, topics: &[TopicId]) -> Vec<(PartitionKey, Offset)> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let copied = state.copied.iter().map(|(key, offset)| (*key, *offset));
         copied.filter(|(key, _)| topics.contains(&key.0)).collect()
     }
@@ -159,7 +158,7 @@ impl RetainedCopier {
             }
             runtime.sleep(RETRY_BACKOFF).await;
         }
-        let mut from = lock(&self.state).index.checkpoint(source);
+        let mut from = self.state.lock().index.checkpoint(source);
         if from > Offset::ZERO {
             runtime.mark("mqtt.retained-resumed");
         }
@@ -247,19 +246,19 @@ impl RetainedCopier {
     }
 
     fn set_copied(&self, source: PartitionKey, offset: Offset) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.copied.insert(source, offset);
         state.waiters.clear();
     }
 
     /// Replays the log of the earlier leaders. Returns `None` if that is not possible yet.
     async fn load(&self) -> Option<()> {
-        if !lock(&self.state).is_loaded {
+        if !self.state.lock().is_loaded {
             let (offsets, _) = self.replica.watermarks(Some(self.epoch)).ok()?;
             let pause = self.replica.pause_cleaning();
-            lock(&self.state).pause = Some(pause);
+            self.state.lock().pause = Some(pause);
             self.replay(offsets.start, offsets.end).await?;
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             (state.is_loaded, state.pause) = (true, None);
         }
         Some(())
@@ -287,7 +286,7 @@ impl RetainedCopier {
     /// Returns `None` if these records are not committed or cannot be read.
     async fn replay(&self, start: Offset, end: Offset) -> Option<()> {
         loop {
-            let from = lock(&self.state).replayed.max(start);
+            let from = self.state.lock().replayed.max(start);
             if from >= end {
                 return Some(());
             }
@@ -301,7 +300,7 @@ impl RetainedCopier {
     }
 
     fn apply(&self, records: &Records) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         for frame in records.frames().filter(|it| it.offset >= state.replayed) {
             if let Some(record) = RetainedRecord::decode(&frame) {
                 let expiry_ms = frame.mqtt().and_then(|it| it.expiry_ms);
@@ -319,7 +318,7 @@ impl RetainedCopier {
         self.load().await?;
         let runtime = self.broker.runtime();
         timeout(runtime, COPY_TIMEOUT, self.await_copied(query)).await?;
-        let found = lock(&self.state).index.find(query);
+        let found = self.state.lock().index.find(query);
         let (mut frames, mut next) = (BytesMut::new(), found.next);
         let mut batch: Option<Records> = None;
         for offset in found.offsets {
@@ -347,7 +346,7 @@ impl RetainedCopier {
         plant!(RetainedReadEarly => return);
         loop {
             let advanced = {
-                let mut state = lock(&self.state);
+                let mut state = self.state.lock();
                 let copied = |key| state.copied.get(key).copied().unwrap_or(Offset::ZERO);
                 let mut starts = query.starts.iter();
                 if starts

@@ -13,7 +13,7 @@ mod skip;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::Broker;
@@ -22,6 +22,7 @@ use highwater_metadata::mapping::TopicHistory;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, Reply, RetainedQuery};
 use highwater_record::FrameView;
+use highwater_runtime::Lock;
 use highwater_types::{Offset, Position, TopicId};
 
 use crate::mapping::Message;
@@ -41,16 +42,16 @@ const CREATE_BACKOFF: Duration = Duration::from_secs(2);
 /// A broker's part in keeping retained messages.
 pub(crate) struct RetainedStore {
     /// Present while this broker leads `__mqtt_retained`.
-    copier: Mutex<Option<Arc<RetainedCopier>>>,
+    copier: Lock<Option<Arc<RetainedCopier>>>,
     /// The offsets below which the mapped topics are known to be copied.
-    retention_limits: Mutex<StartOffsets>,
+    retention_limits: Lock<StartOffsets>,
 }
 
 impl Default for RetainedStore {
     fn default() -> Self {
         Self {
-            copier: Mutex::new(None),
-            retention_limits: Mutex::default(),
+            copier: Lock::new(None),
+            retention_limits: Lock::default(),
         }
     }
 }
@@ -59,7 +60,7 @@ impl RetainedStore {
     /// Starts a copier if this broker has become the leader of `__mqtt_retained`, and lets it
     /// follow new partitions. The tasks of a copier end by themselves with its leader epoch.
     pub(crate) fn apply_leadership(&self, frontend: &Arc<MqttFrontend>, router: &Rc<Router>) {
-        let mut copier = lock(&self.copier);
+        let mut copier = self.copier.lock();
         if !copier.as_ref().is_some_and(|it| it.is_current()) {
             *copier = RetainedCopier::new(&frontend.broker);
         }
@@ -70,7 +71,7 @@ impl RetainedStore {
 
     /// The offset of `partition`, of a mapped topic, below which no retained record needs copying.
     pub(crate) fn retention_limit(&self, partition: PartitionKey) -> Offset {
-        lock(&self.retention_limits).of(partition)
+        self.retention_limits.lock().of(partition)
     }
 
     /// Asks how far the copy is, if that limits the retention of a partition that this broker
@@ -99,7 +100,7 @@ impl RetainedStore {
         let call = Call::Mqtt(MqttCall::CopiedOffsets(behind.into_iter().collect()));
         if let Reply::Copied(offsets) = router.call_leader(partition, call, RESPONSE_TIMEOUT).await
         {
-            let (catalog, mut limits) = (broker.catalog(), lock(&self.retention_limits));
+            let (catalog, mut limits) = (broker.catalog(), self.retention_limits.lock());
             let existing = limits
                 .iter()
                 .filter(|(key, _)| catalog.with_id(key.0).is_some());
@@ -112,12 +113,12 @@ impl RetainedStore {
 
     /// The number of retained messages, if this broker has their index.
     pub(crate) fn message_count(&self) -> Option<u64> {
-        lock(&self.copier).as_ref()?.message_count()
+        self.copier.lock().as_ref()?.message_count()
     }
 
     /// Handles `MqttCall::CopiedOffsets`.
     pub(crate) fn handle_copied_offsets(&self, topics: &[TopicId]) -> Reply {
-        match &*lock(&self.copier) {
+        match &*self.copier.lock() {
             Some(copier) => Reply::Copied(copier.copied_offsets(topics)),
             None => unavailable(),
         }
@@ -125,7 +126,7 @@ impl RetainedStore {
 
     /// Handles `MqttCall::SkipRetained`.
     pub(crate) async fn handle_skip(&self, source: PartitionKey, before: Offset) -> Reply {
-        let Some(copier) = lock(&self.copier).clone() else {
+        let Some(copier) = self.copier.lock().clone() else {
             return unavailable();
         };
         copier.skips.request(copier.runtime(), source, before).await
@@ -133,7 +134,7 @@ impl RetainedStore {
 
     /// Handles `MqttCall::Retained`.
     pub(crate) async fn handle_query(&self, query: &RetainedQuery) -> Reply {
-        let Some(copier) = lock(&self.copier).clone() else {
+        let Some(copier) = self.copier.lock().clone() else {
             return unavailable();
         };
         copier.query(query).await.unwrap_or_else(unavailable)
@@ -218,8 +219,4 @@ pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
 
 fn unavailable() -> Reply {
     access::unavailable("the retained messages are not available on this broker")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the lock is not poisoned")
 }

@@ -3,17 +3,16 @@
 //! The copier never skips by itself, because a repair or free disk space may still save the records.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use highwater_broker::access::{Router, unavailable};
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::Offset;
 
-use super::{RESPONSE_TIMEOUT, lock, sources};
+use super::{RESPONSE_TIMEOUT, sources};
 use crate::topics;
 
 /// How long a request waits for the copier. It has no effect afterwards.
@@ -21,7 +20,7 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The requests that wait for the copier, at most one for each source partition.
 #[derive(Default)]
-pub(super) struct SkipRequests(Mutex<BTreeMap<PartitionKey, SkipRequest>>);
+pub(super) struct SkipRequests(Lock<BTreeMap<PartitionKey, SkipRequest>>);
 
 pub(super) struct SkipRequest {
     pub(super) before: Offset,
@@ -37,7 +36,9 @@ impl SkipRequests {
         before: Offset,
     ) -> Reply {
         let (response, reply) = oneshot::channel();
-        lock(&self.0).insert(source, SkipRequest { before, response });
+        self.0
+            .lock()
+            .insert(source, SkipRequest { before, response });
         match timeout(runtime, SKIP_TIMEOUT, reply).await {
             Some(Ok(reply)) => reply,
             _ => unavailable("the copy is still in progress, or __mqtt_retained is unavailable"),
@@ -52,7 +53,7 @@ impl SkipRequests {
         from: Offset,
         has_failed: bool,
     ) -> Option<SkipRequest> {
-        let mut requests = lock(&self.0);
+        let mut requests = self.0.lock();
         let is_reached = requests.get(&source)?.before <= from;
         if !is_reached && !has_failed {
             return None;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router};
@@ -14,12 +14,12 @@ use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{MemberReport, ShareAction, ShareCall, ShareReply};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
-use highwater_runtime::{Runtime, error};
+use highwater_runtime::{Lock, Runtime, error};
 use highwater_types::{ConnectionEnd, Offset, SessionUser, plant};
 
 use super::access::MemberAccess;
 use super::group::{ShareGroup, StoredMember};
-use super::{is_coordinator, key_of, lock, topic_filter};
+use super::{is_coordinator, key_of, topic_filter};
 use crate::MqttFrontend;
 use crate::source::{self, RecordMapper};
 use crate::store::format::{Progress, Source, decode_subscriptions};
@@ -42,7 +42,7 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// The dispatcher of one group. Calls arrive on any core; its tasks run on one.
 pub(super) struct Dispatcher {
     pub(super) filter: String,
-    state: Mutex<State>,
+    state: Lock<State>,
 }
 
 #[derive(Default)]
@@ -62,13 +62,13 @@ impl Dispatcher {
     pub(super) fn new(filter: &str) -> Self {
         Self {
             filter: filter.to_owned(),
-            state: Mutex::default(),
+            state: Lock::default(),
         }
     }
 
     /// Applies `change` to the group, and wakes the tasks. Returns `None` if there is no group.
     fn update<T>(&self, change: impl FnOnce(&mut ShareGroup) -> T) -> Option<T> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let result = change(state.group.as_mut()?);
         state.waiters.clear();
         Some(result)
@@ -82,7 +82,7 @@ impl Dispatcher {
     ) -> Option<T> {
         loop {
             let changed = {
-                let state = &mut *lock(&self.state);
+                let state = &mut *self.state.lock();
                 if state.is_stopped {
                     return None;
                 }
@@ -159,7 +159,7 @@ impl Dispatcher {
         };
         let (sender, assigned) = oneshot::channel();
         {
-            let state = &mut *lock(&self.state);
+            let state = &mut *self.state.lock();
             let assignments = hand_out(state)?;
             if !assignments.is_empty() {
                 return Some(ShareReply::Assigned(assignments));
@@ -167,7 +167,7 @@ impl Dispatcher {
             state.polls.insert(report.member, sender);
         }
         timeout(runtime, wait, assigned).await;
-        hand_out(&mut lock(&self.state)).map(ShareReply::Assigned)
+        hand_out(&mut self.state.lock()).map(ShareReply::Assigned)
     }
 
     /// Removes offline members until one still has its session. A new member must not get the
@@ -231,7 +231,7 @@ impl Dispatcher {
                 );
                 ShareGroup::default()
             });
-            lock(&self.state).group = Some(group);
+            self.state.lock().group = Some(group);
             self.update(|_| ());
             runtime.spawn(
                 "mqtt share members",
@@ -243,7 +243,7 @@ impl Dispatcher {
             is_stopped: true,
             ..State::default()
         };
-        let group = std::mem::replace(&mut *lock(&self.state), stopped).group;
+        let group = std::mem::replace(&mut *self.state.lock(), stopped).group;
         if let Some(handle) = handle {
             let snapshot = group.map(|mut group| snapshot(&mut group, &handle));
             timeout(
@@ -307,7 +307,7 @@ impl Dispatcher {
                     waiters,
                     polls,
                     ..
-                } = &mut *lock(&self.state);
+                } = &mut *self.state.lock();
                 *saved_version = version;
                 let group = group.as_ref()?;
                 polls.retain(|id, poll| {

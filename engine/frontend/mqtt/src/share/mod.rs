@@ -14,13 +14,14 @@ mod membership;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{Router, unavailable};
 use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{Reply, ShareCall, ShareReply};
+use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
 
@@ -37,17 +38,17 @@ const SWEEP_GROUPS_MAX: usize = 256;
 /// The dispatchers that run on this broker.
 pub(crate) struct ShareDispatchers {
     /// By filter.
-    running: Mutex<BTreeMap<String, Arc<Dispatcher>>>,
+    running: Lock<BTreeMap<String, Arc<Dispatcher>>>,
     /// The dispatchers whose tasks the background core must start.
-    starting: Mutex<Vec<Arc<Dispatcher>>>,
+    starting: Lock<Vec<Arc<Dispatcher>>>,
     changed: Arc<ReadySet>,
 }
 
 impl Default for ShareDispatchers {
     fn default() -> Self {
         Self {
-            running: Mutex::default(),
-            starting: Mutex::default(),
+            running: Lock::default(),
+            starting: Lock::default(),
             changed: ReadySet::new(),
         }
     }
@@ -64,11 +65,11 @@ impl ShareDispatchers {
                 Self::start_dormant(&frontend);
             }
             drop(shares.changed.take());
-            for dispatcher in std::mem::take(&mut *lock(&shares.starting)) {
+            for dispatcher in std::mem::take(&mut *shares.starting.lock()) {
                 let (frontend, router) = (Arc::clone(&frontend), Rc::clone(&router));
                 runtime.spawn("mqtt share dispatcher", async move {
                     dispatcher.run(&frontend, &router).await;
-                    lock(&frontend.shares.running).remove(&dispatcher.filter);
+                    frontend.shares.running.lock().remove(&dispatcher.filter);
                 });
             }
             timeout(runtime, SWEEP_INTERVAL, shares.changed.notified()).await;
@@ -116,11 +117,11 @@ impl ShareDispatchers {
     }
 
     fn get_or_start(&self, filter: &str, count_max: usize) -> Option<Arc<Dispatcher>> {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         if !running.contains_key(filter) && running.len() < count_max {
             let dispatcher = Arc::new(Dispatcher::new(filter));
             running.insert(filter.to_owned(), Arc::clone(&dispatcher));
-            lock(&self.starting).push(dispatcher);
+            self.starting.lock().push(dispatcher);
             self.changed.notify((TopicId::NONE, 0));
         }
         running.get(filter).cloned()
@@ -147,8 +148,4 @@ fn is_coordinator(frontend: &MqttFrontend, filter: &str) -> bool {
         frontend.store.coordinators.shard(&key_of(filter)),
         Ok(Some(_))
     )
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the lock is not poisoned")
 }

@@ -1,7 +1,7 @@
 //! Publishes the wills that the session coordinator finds due, each exactly once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_broker::access::{self, Router};
@@ -10,7 +10,7 @@ use highwater_coordinator::sessions::PreparedWills;
 use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, StagedBatch};
-use highwater_runtime::{LogLimiter, debug, error, warn};
+use highwater_runtime::{Lock, LogLimiter, debug, error, warn};
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 
 use super::format::{StoredWill, decode_will};
@@ -26,7 +26,7 @@ const NO_PARTITION: PartitionKey = (TopicId::NONE, 0);
 /// Numbers and appends the rounds of wills of this broker's coordinators.
 #[derive(Default)]
 pub(super) struct WillPublisher {
-    producers: Mutex<Producers>,
+    producers: Lock<Producers>,
     missing_log: LogLimiter,
 }
 
@@ -40,10 +40,6 @@ struct Producers {
 }
 
 impl WillPublisher {
-    fn lock(&self) -> MutexGuard<'_, Producers> {
-        self.producers.lock().expect("the lock is not poisoned")
-    }
-
     /// Handles `Call::PrepareWills`. After `None`, retry.
     pub(super) async fn prepare(
         &self,
@@ -146,12 +142,18 @@ impl WillPublisher {
         broker: &Arc<Broker>,
         partition: PartitionKey,
     ) -> Option<Producer> {
-        let idle = self.lock().idle.get_mut(&partition).and_then(Vec::pop);
+        let idle = self
+            .producers
+            .lock()
+            .idle
+            .get_mut(&partition)
+            .and_then(Vec::pop);
         let producer = match idle {
             Some(producer) => producer,
             None => new_producer(broker).await?,
         };
-        self.lock()
+        self.producers
+            .lock()
             .in_use
             .insert((producer.id, producer.base_sequence));
         Some(producer)
@@ -174,7 +176,7 @@ impl WillPublisher {
 
         let router = Router::shared(Arc::clone(broker));
         let is_in_sequence = append(&router, partition, &mut batch, producer).await?;
-        let producers = &mut *self.lock();
+        let producers = &mut *self.producers.lock();
         let base_sequence = producer.base_sequence + batch.facts().record_count.cast_signed();
         let is_own = producers
             .in_use
