@@ -8,19 +8,25 @@
 //!  Failed: appends are rejected, synced records stay readable; reopening recovers from disk
 //! ```
 //!
-//! Each operation is implemented in its own file under `log/`.
+//! Each operation is implemented in its own file under `log/`. What is durable and what is not is
+//! tracked by `SyncProgress`, `MetaFile`, `DirtyFiles` and `PendingRemovals`.
 
+mod active;
 mod append;
 mod clean;
 mod close;
 mod compaction;
 mod create;
 mod describe;
+mod dirty_files;
 mod follow;
+mod index_store;
 mod leftovers;
+mod meta_file;
 mod offsets;
 mod open;
 mod pack;
+mod pending_removals;
 mod prefetch;
 mod producer_transfer;
 mod read;
@@ -34,21 +40,20 @@ mod roll;
 mod scrub;
 mod seek;
 mod snapshots;
-mod state;
 mod swap;
 mod sync;
+mod sync_progress;
 #[cfg(test)]
 mod tests;
 mod transactions;
 mod truncate;
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{Disk, DiskError, Kv, KvOp};
+use highwater_runtime::{Disk, DiskError};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
 
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
-use crate::index::KvIndex;
 use crate::packed::SegmentFile;
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
@@ -69,12 +74,14 @@ pub use retain::RetentionOutcome;
 pub use scrub::SegmentScrub;
 pub use sync::{SyncDone, SyncJob};
 
+use active::Active;
 use compaction::Compaction;
+use dirty_files::DirtyFiles;
+use index_store::IndexStore;
+use meta_file::MetaFile;
+use pending_removals::PendingRemovals;
 use snapshots::Snapshots;
-use state::{Active, Leftover, LeftoverKind, PendingDelete, SyncPoint};
-
-/// The file type of a runtime's disk.
-/// The file of a segment on that disk.
+use sync_progress::{SyncPoint, SyncProgress};
 
 /// The log of one partition. Kafka: `UnifiedLog`.
 ///
@@ -82,8 +89,6 @@ use state::{Active, Leftover, LeftoverKind, PendingDelete, SyncPoint};
 /// lock; no method waits for the device.
 pub struct Log {
     disk: Disk,
-    kv: Option<Kv>,
-    kv_index: KvIndex,
     name: TopicPartition,
     dir: String,
     topic_id: TopicId,
@@ -99,63 +104,11 @@ pub struct Log {
     producers: ProducerState,
     snapshots: Snapshots,
     compaction: Compaction,
-    /// The point up to which the log is durable.
-    synced: SyncPoint,
-    /// The checkpoint that recovery started from, or the last one before a truncation whose batch
-    /// boundary was hidden by corruption. [`Log::checkpoint`] returns it until a sync job succeeds:
-    /// until then nothing newer is durable, and the next startup must recover from the same point.
-    pinned_checkpoint: Option<crate::LogCheckpoint>,
-    /// The durable log start offset.
-    start_published: Offset,
-    /// Segments with lower numbers were durable before the current `partition.meta` was published.
-    synced_below: SegmentNo,
-    /// The log start offset before the head of the log was lost. `partition.meta` keeps this old
-    /// offset until [`Log::accept_head_loss`], so that the loss is detected again after a restart.
-    start_before_loss: Option<Offset>,
-    /// Counts truncations and resets. A sync job that began before one does not advance `synced`.
-    truncations: u64,
-    /// The sync point from before the log was reset to another offset. Until `partition.meta` has
-    /// the new log start offset, recovery begins here and no new record is durable.
-    synced_before_reset: Option<SyncPoint>,
-    /// Appends are blocked until a sync job succeeds, because after a crash truncated records could
-    /// reappear before newly appended ones.
-    awaits_sync: bool,
-    sync_in_flight: bool,
-    /// The number of successful sync jobs.
-    syncs_done: u64,
-    /// The disk was full during recovery, so records after `synced` could not be rewritten, or no
-    /// new segment could be created after a torn tail. An fsync would not prove them durable, so
-    /// syncs and appends are blocked until the log is reopened with more space.
-    tail_unverified: bool,
-    /// Segments whose files were truncated since their last fsync.
-    truncated_files: Vec<SegmentNo>,
-    /// The partition directory's entries changed since its last fsync.
-    dir_dirty: bool,
-    /// The partition directory's entry in the data directory may not be durable.
-    root_dirty: bool,
-    /// `partition.meta` exists, or may exist.
-    meta_exists: bool,
-    /// The log start offset or the epochs differ from `partition.meta`.
-    meta_dirty: bool,
-    /// `partition.meta` lacks the newest epoch. The next sync job writes the file, but none starts
-    /// for this alone: see [`Log::become_sole_leader`].
-    epoch_deferred: bool,
-    /// The last sync job had no space for `partition.meta`. No job starts for that file alone until
-    /// this flag is cleared, for example by retention.
-    meta_stalled: bool,
-    /// The last write of `partition.meta` failed on a full disk, so its epochs may be older than
-    /// the synced records.
-    epochs_lag: bool,
-    /// Files of deleted segments. Each is removed after its delay, once recovery from a power loss
-    /// can no longer need it.
-    pending_deletes: Vec<PendingDelete>,
-    /// Bytes and files that recovery and truncation left after the log end. They are removed once
-    /// the segment that replaces them is durable.
-    leftovers: Vec<Leftover>,
-    /// The removal of the latest leftovers is durable once `syncs_done` reaches this value.
-    leftovers_gone: u64,
-    /// Operations for the index store, which the next sync job writes.
-    kv_pending: Vec<KvOp>,
+    sync: SyncProgress,
+    meta: MetaFile,
+    dirty: DirtyFiles,
+    removals: PendingRemovals,
+    index_store: IndexStore,
     failed: Option<DiskError>,
 }
 
@@ -193,7 +146,7 @@ impl Log {
     fn check(&self) {
         let (start, end) = (self.start, self.end());
         assert!(start <= end, "log start {start} is past log end {end}");
-        let synced = self.synced.offset;
+        let synced = self.sync.point().offset;
         assert!(synced <= end, "synced {synced} is past log end {end}");
         let first = self.segments[0].start;
         assert!(

@@ -44,7 +44,7 @@ impl Log {
         if let Some(error) = &self.failed {
             return Err(AppendError::Failed(error.clone()));
         }
-        if self.tail_unverified || self.awaits_sync {
+        if self.sync.is_tail_unverified() || self.sync.blocks_appends() {
             return Err(AppendError::Full(self.no_space("append")));
         }
         if let Some(current) = self.epochs.newest()
@@ -134,8 +134,8 @@ impl Log {
     /// As [`Log::become_leader`].
     pub fn become_sole_leader(&mut self, epoch: LeaderEpoch) -> Result<(), AppendError> {
         self.prepare_epoch(epoch)?;
-        if self.epochs.assign(epoch, self.end()) {
-            self.epoch_deferred |= !self.meta_is_default();
+        if self.epochs.assign(epoch, self.end()) && !self.meta_is_default() {
+            self.meta.defer_epoch();
         }
         Ok(())
     }
@@ -167,7 +167,7 @@ impl Log {
 
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.epochs.assign(epoch, start) {
-            self.meta_dirty |= !self.meta_is_default();
+            self.meta.mark_dirty_if(!self.meta_is_default());
         }
     }
 
@@ -196,9 +196,7 @@ impl Log {
         let no = self.last().no;
         if position >= self.active.kv_due {
             self.active.kv_due = position + KV_BYTES;
-            if self.kv.is_some() {
-                self.kv_pending.push(self.kv_index.put(no, entry));
-            }
+            self.index_store.put(no, entry);
         }
         let active = &mut self.active;
         if active.first_append_ms.is_none() {

@@ -143,7 +143,8 @@ impl Log {
         state.extend_basis(pass.basis);
         // A sync job fsyncs the directory, and with it the swaps, before it writes this.
         let clean = state.clean.max(pass.dirty().end.min(state.end()));
-        self.meta_dirty |= self.compaction.first_tombstone != tally.first_tombstone;
+        self.meta
+            .mark_dirty_if(self.compaction.first_tombstone != tally.first_tombstone);
         self.compaction.first_tombstone = tally.first_tombstone;
         Ok(self.set_compaction(CompactionState { clean, ..state }))
     }

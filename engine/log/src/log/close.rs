@@ -14,7 +14,7 @@ impl Log {
                 self.take_snapshot();
             }
             // There may be space for `partition.meta` by now.
-            self.meta_stalled = false;
+            self.meta.retry();
         }
     }
 
@@ -22,15 +22,15 @@ impl Log {
     /// where recovery begins.
     #[must_use]
     pub fn checkpoint(&self) -> LogCheckpoint {
-        if let Some(opened) = self.pinned_checkpoint {
+        if let Some(opened) = self.sync.pinned_checkpoint() {
             return LogCheckpoint {
                 clean: false,
-                log_start: opened.log_start.max(self.start_published),
+                log_start: opened.log_start.max(self.meta.durable_start()),
                 next_segment: self.next_segment,
                 ..opened
             };
         }
-        let point = self.synced_before_reset.unwrap_or(self.synced);
+        let point = self.sync.recovery_point();
         let last = self.last();
         let is_whole = point.segment == last.no
             && point.position == last.len
@@ -41,18 +41,21 @@ impl Log {
             || self.producers.missing_from.is_some()
             || self.snapshots.durable.contains(&last.end);
         LogCheckpoint {
-            clean: is_whole && is_replayed && self.failed.is_none() && !self.tail_unverified,
+            clean: is_whole
+                && is_replayed
+                && self.failed.is_none()
+                && !self.sync.is_tail_unverified(),
             segment: point.segment,
             position: point.position,
             synced: point.offset,
             // Use the durable log start offset, not a newer one that a crash could undo: the next
             // startup deletes the segments below this value.
-            log_start: self.start_published,
+            log_start: self.meta.durable_start(),
             next_segment: self.next_segment,
             max_timestamp: point.max_timestamp,
             first_timestamp: point.first_timestamp,
             producers_empty: point.producers_empty,
-            epoch_newest: match self.epochs_lag {
+            epoch_newest: match self.meta.has_stale_epochs() {
                 // Newer than any real epoch, so the next startup rebuilds the epoch cache from the
                 // log.
                 true => Some(LeaderEpoch(u32::MAX)),

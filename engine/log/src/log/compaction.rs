@@ -112,7 +112,7 @@ impl Log {
         }
         if state != self.compaction.state {
             self.compaction.state = state;
-            self.meta_dirty = true;
+            self.meta.mark_dirty();
         }
         // A sync job in progress may be writing another state.
         self.compaction.published == Some(state)
@@ -133,8 +133,8 @@ impl Log {
             basis: (end > Offset::ZERO).then(|| self.epoch_end_at(end)),
             ..state
         });
-        self.awaits_sync = true;
-        self.truncations += 1;
+        self.sync.block_appends();
+        self.sync.invalidate_job();
     }
 
     /// `end` with the leader epoch of the record before it.
@@ -170,7 +170,8 @@ impl Log {
         if self.compaction.state.basis.is_some() && (!is_clean || meta.is_none()) {
             // The renames of `partition.meta` and of a swapped segment may not be durable.
             self.compaction.published = None;
-            (self.meta_dirty, self.dir_dirty) = (true, true);
+            self.meta.mark_dirty();
+            self.dirty.mark_dir();
         }
     }
 

@@ -4,7 +4,10 @@ use highwater_record::{CrcSeed, SegmentHeader};
 use highwater_runtime::{DiskError, DiskErrorKind, Kv, Runtime};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition, plant};
 
-use super::{Active, Compaction, Log, Snapshots, SyncPoint, dir_of};
+use super::{
+    Active, Compaction, DirtyFiles, IndexStore, Log, MetaFile, PendingRemovals, Snapshots,
+    SyncPoint, SyncProgress, dir_of,
+};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
@@ -43,8 +46,8 @@ impl Log {
         }
         let mut log = Self::without_segments(rt, kv, name, topic_id, config);
         log.add_segment(SegmentNo(0), Offset::ZERO, now_ms)?;
-        log.synced = log.start_of_segment(0);
-        log.root_dirty = true;
+        log.sync.start_at(log.start_of_segment(0));
+        log.dirty.mark_new_dir();
         log.check();
         Ok(log)
     }
@@ -70,15 +73,14 @@ impl Log {
         config: LogConfig,
     ) -> Self {
         let partition = name.partition;
+        let keys = KvIndex {
+            topic_id,
+            partition,
+        };
         plant!(CrcIgnoresPartition => let partition = 0);
         Self {
             crc_seed: CrcSeed::new(topic_id, partition),
             disk: rt.disk().clone(),
-            kv: kv.cloned(),
-            kv_index: KvIndex {
-                topic_id,
-                partition: name.partition,
-            },
             name: name.clone(),
             dir: dir_of(name),
             topic_id,
@@ -91,29 +93,11 @@ impl Log {
             producers: ProducerState::default(),
             snapshots: Snapshots::default(),
             compaction: Compaction::default(),
-            synced: SyncPoint::initial(),
-            start_published: Offset::ZERO,
-            synced_below: SegmentNo(0),
-            start_before_loss: None,
-            truncations: 0,
-            synced_before_reset: None,
-            pinned_checkpoint: None,
-            awaits_sync: false,
-            sync_in_flight: false,
-            syncs_done: 0,
-            truncated_files: Vec::new(),
-            tail_unverified: false,
-            dir_dirty: false,
-            root_dirty: false,
-            meta_exists: false,
-            meta_dirty: false,
-            epoch_deferred: false,
-            meta_stalled: false,
-            epochs_lag: false,
-            pending_deletes: Vec::new(),
-            leftovers: Vec::new(),
-            leftovers_gone: 0,
-            kv_pending: Vec::new(),
+            sync: SyncProgress::default(),
+            meta: MetaFile::default(),
+            dirty: DirtyFiles::default(),
+            removals: PendingRemovals::default(),
+            index_store: IndexStore::new(kv, keys),
             failed: None,
         }
     }
@@ -139,7 +123,7 @@ impl Log {
             last_fingerprint: self.active.last_fingerprint,
             ..Active::empty(start)
         };
-        self.dir_dirty = true;
+        self.dirty.mark_dir();
         Ok(())
     }
 
@@ -191,21 +175,6 @@ impl Log {
             max_timestamp: -1,
             first_timestamp: -1,
             producers_empty: false,
-            epoch_newest: None,
-        }
-    }
-}
-
-impl SyncPoint {
-    /// The sync point before the first byte of a log.
-    pub(super) fn initial() -> Self {
-        Self {
-            segment: SegmentNo(0),
-            position: 0,
-            offset: Offset::ZERO,
-            max_timestamp: -1,
-            first_timestamp: -1,
-            producers_empty: true,
             epoch_newest: None,
         }
     }

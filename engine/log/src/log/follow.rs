@@ -5,7 +5,7 @@ use std::sync::Arc;
 use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::{Offset, SegmentNo};
 
-use super::{Leftover, LeftoverKind, Log};
+use super::Log;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::producer_state::ProducerState;
@@ -26,7 +26,7 @@ impl Log {
         if !is_there {
             let done = self.reset_segments(self.next_segment, start, now_ms);
             self.offline_unless_full(done.map_err(LogError::Disk))?;
-            self.awaits_sync = true;
+            self.sync.block_appends();
         }
         self.clear_derived_state();
         self.clamp_compaction(Offset::ZERO);
@@ -75,22 +75,13 @@ impl Log {
             self.discard_segment(&old);
         }
         self.segments.push(next);
-        // The log start that these files wait for may never be reached now, so remove them with the
-        // leftovers.
-        let doomed = std::mem::take(&mut self.pending_deletes).into_iter();
-        self.leftovers.extend(doomed.map(|doomed| Leftover {
-            kind: LeftoverKind::Segment { path: doomed.path },
-            has_records: true,
-        }));
-        self.truncations += 1;
+        self.removals.on_reset();
         self.compaction.version = Arc::default();
-        if self.start_published != start {
-            self.synced_before_reset.get_or_insert(self.synced);
-        }
-        (self.start, self.start_before_loss) = (start, None);
-        self.synced = self.start_of_segment(0);
+        let needs_meta = self.meta.durable_start() != start;
+        self.sync.on_reset(self.start_of_segment(0), needs_meta);
+        self.start = start;
         self.epochs.truncate_end(start);
-        self.meta_dirty = true;
+        self.meta.on_reset();
         Ok(())
     }
 
@@ -104,7 +95,7 @@ impl Log {
         };
         self.drop_snapshots(|_| true);
         self.active.last_fingerprint = Some(0);
-        self.meta_dirty |= !self.meta_is_default();
+        self.meta.mark_dirty_if(!self.meta_is_default());
     }
 
     /// Returns an error if the log is offline, or if an fsync cannot make its tail durable.
@@ -112,7 +103,7 @@ impl Log {
         if let Some(error) = &self.failed {
             return Err(LogError::Failed(error.clone()));
         }
-        if self.tail_unverified {
+        if self.sync.is_tail_unverified() {
             return Err(LogError::Disk(self.no_space(op)));
         }
         Ok(())

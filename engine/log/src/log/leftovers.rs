@@ -4,8 +4,9 @@
 use highwater_runtime::{DiskErrorKind, FileBackend};
 use highwater_types::{Offset, SegmentNo};
 
+use super::Log;
+use super::pending_removals::Leftover;
 use super::recover::Recovery;
-use super::{Leftover, LeftoverKind, Log};
 use crate::error::LogError;
 use crate::segment::Segment;
 
@@ -14,7 +15,7 @@ impl Log {
     /// records: if a power loss then dropped only the active segment, the next segment would appear
     /// to follow those records.
     pub(super) fn may_roll(&self) -> bool {
-        self.last().is_empty() || !self.leftovers.iter().any(|left| left.has_records)
+        self.last().is_empty() || self.removals.restorable_leftovers().next().is_none()
     }
 
     /// Whether the active segment is empty and the previous segment follows a truncation that is
@@ -24,9 +25,8 @@ impl Log {
             return false;
         };
         let is_cut =
-            |left: &LeftoverKind| matches!(left, LeftoverKind::Tail { no, .. } if *no == before.no);
-        let mut cut = self.leftovers.iter().filter(|left| left.has_records);
-        self.last().is_empty() && cut.any(|left| !is_cut(&left.kind))
+            |left: &Leftover| matches!(left, Leftover::Tail { no, .. } if *no == before.no);
+        self.last().is_empty() && !self.removals.restorable_leftovers().all(is_cut)
     }
 
     /// Creates a new active segment if the last file has a torn tail, or later segments were
@@ -61,20 +61,11 @@ impl Log {
         if is_broken {
             // Keep the corrupt file unchanged for inspection.
         } else if old.is_empty() && lost.is_none() {
-            self.leftovers.push(Leftover {
-                kind: LeftoverKind::Segment {
-                    path: old.path(&self.dir),
-                },
-                has_records: false,
-            });
+            self.removals.add_file(old.path(&self.dir), false);
             self.segments.remove(last);
         } else {
             old.cache_mut().max_timestamp = Some(active.max_timestamp);
-            let no = old.no;
-            self.leftovers.push(Leftover {
-                kind: LeftoverKind::Tail { no, len },
-                has_records: false,
-            });
+            self.removals.add_tail(old.no, len, false);
         }
         self.join_segments();
         Ok(())
@@ -83,34 +74,23 @@ impl Log {
     /// Schedules the file of `segment`, which is no longer in the log, for removal once its
     /// replacement is durable. A power loss before that restores the old log.
     pub(super) fn discard_segment(&mut self, segment: &Segment) {
-        self.leftovers.push(Leftover {
-            kind: LeftoverKind::Segment {
-                path: segment.path(&self.dir),
-            },
-            has_records: !segment.is_empty(),
-        });
-        self.truncations += 1;
-        if self.kv.is_some() {
-            self.kv_pending
-                .push(self.kv_index.delete_from(segment.no, 0));
-        }
+        self.removals
+            .add_file(segment.path(&self.dir), !segment.is_empty());
+        self.sync.invalidate_job();
+        self.index_store.delete_from(segment.no, 0);
     }
 
     /// Removes all leftovers. The segment that replaces them must be durable.
     pub(super) fn remove_leftovers(&mut self) {
-        if self.leftovers.is_empty() {
-            return;
-        }
-        self.dir_dirty = true;
-        self.leftovers_gone = self.syncs_done + 1;
-        // A failed removal is harmless: the next startup ignores data at or after the start offset
-        // of the following segment.
-        for leftover in std::mem::take(&mut self.leftovers) {
-            match leftover.kind {
-                LeftoverKind::Segment { path } => {
+        for leftover in self.removals.take_leftovers(self.sync.done_count()) {
+            self.dirty.mark_dir();
+            // A failed removal is harmless: the next startup ignores data at or after the start
+            // offset of the following segment.
+            match leftover {
+                Leftover::Segment { path } => {
                     super::retain::try_remove(&self.disk, &path);
                 }
-                LeftoverKind::Tail { no, len } => self.truncate_tail(no, len),
+                Leftover::Tail { no, len } => self.truncate_tail(no, len),
             }
         }
     }
@@ -124,7 +104,7 @@ impl Log {
             && file.len() > len
             && file.truncate(len).is_ok()
         {
-            self.truncated_files.push(no);
+            self.dirty.mark_truncated(no);
         }
     }
 }

@@ -28,7 +28,7 @@ impl Log {
     /// The offset below which all records are durable, including their directory entries.
     #[must_use]
     pub fn synced(&self) -> Offset {
-        self.synced.offset
+        self.sync.point().offset
     }
 
     /// The newest leader epoch in the log.
@@ -77,7 +77,7 @@ impl Log {
             (
                 ReadError::Corrupt { segment, .. } | ReadError::Missing { segment, .. },
                 Some(failure),
-            ) if *segment >= self.synced.segment => ReadError::Disk(failure.clone()),
+            ) if *segment >= self.sync.point().segment => ReadError::Disk(failure.clone()),
             _ => error,
         }
     }

@@ -7,7 +7,7 @@ use highwater_runtime::{DirEntry, DiskError, DiskErrorKind, FileBackend, Kv, Run
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentNo, TopicPartition};
 
 use super::recover::Recovery;
-use super::{Leftover, LeftoverKind, Log, SyncPoint, snapshots};
+use super::{Log, MetaFile, SyncPoint, snapshots};
 use crate::checkpoint::LogCheckpoint;
 use crate::config::OpenOptions;
 use crate::epochs::LeaderEpochCache;
@@ -88,21 +88,20 @@ impl Log {
             super::retain::try_remove(&log.disk, &format!("{}/{name}", log.dir));
         }
         let meta = log.read_meta(&files, &mut report)?;
-        log.meta_exists = files.meta;
+        if files.meta {
+            log.meta = MetaFile::found(meta.as_ref());
+        }
         log.next_segment = files
             .next_segment()
             .max(meta.as_ref().map_or(SegmentNo(0), |meta| meta.next_segment))
             .max(checkpoint.map_or(SegmentNo(0), |checkpoint| checkpoint.next_segment));
-        log.start_published = meta.as_ref().map_or(Offset::ZERO, |meta| meta.log_start);
-        log.synced_below = meta.as_ref().map_or(SegmentNo(0), |meta| meta.next_segment);
         // After a reset to a lower offset, an older checkpoint's log start offset is too high.
         log.start = match (&meta, checkpoint) {
             (None, Some(checkpoint)) => checkpoint.log_start,
-            _ => log.start_published,
+            _ => log.meta.durable_start(),
         };
         log.load_segments(&files, checkpoint.as_ref(), meta.as_ref(), &mut report)?;
 
-        log.pinned_checkpoint = checkpoint;
         let mut recovery = Recovery::new(checkpoint, page_cache_trusted, now_ms, report);
 
         if log.is_clean(clean, checkpoint.as_ref()) {
@@ -111,6 +110,9 @@ impl Log {
             let checkpoint = checkpoint.expect("a clean log has a checkpoint");
             log.restore_from_checkpoint(&checkpoint, now_ms);
         } else {
+            if let Some(checkpoint) = checkpoint {
+                log.sync.pin_checkpoint(checkpoint);
+            }
             log.recover(&files, &mut recovery)?;
         }
         if log.end() < log.start {
@@ -134,7 +136,9 @@ impl Log {
         {
             segment.cache_mut().file = None;
         }
-        log.tail_unverified = recovery.report.no_space;
+        if recovery.report.no_space {
+            log.sync.mark_tail_unverified();
+        }
         log.check();
         let report = recovery.report;
         let marks = [
@@ -151,21 +155,23 @@ impl Log {
     /// Accepts the loss of the head of the log, because this replica is now the leader or the
     /// leader's log starts no earlier. `partition.meta` then gets the current log start offset.
     pub fn accept_head_loss(&mut self) {
-        self.meta_dirty |= self.start_before_loss.take().is_some();
+        self.meta.accept_head_loss();
     }
 
     /// Carries over in-memory state from `failed`, the instance of this log before it was reopened.
     /// Truncated records can still reappear until a sync job succeeds, and producers' in-flight
     /// batches can still arrive.
     pub fn inherit_from(&mut self, failed: &Self) {
-        self.awaits_sync |= failed.awaits_sync;
+        if failed.sync.blocks_appends() {
+            self.sync.block_appends();
+        }
         self.producers.inherit_from(&failed.producers);
     }
 
     /// Reads `partition.meta`. A corrupt or unreadable file is treated as missing and rebuilt, so
     /// that it cannot keep the partition offline permanently.
     fn read_meta(
-        &mut self,
+        &self,
         files: &Files,
         report: &mut RecoveryReport,
     ) -> Result<Option<PartitionMeta>, LogError> {
@@ -205,7 +211,6 @@ impl Log {
             }),
             MetaRead::Corrupt => {
                 report.meta_rebuilt = true;
-                self.meta_dirty = true;
                 Ok(None)
             }
         }
@@ -236,11 +241,8 @@ impl Log {
             if self.segments.last().is_some_and(|last| *no <= last.last_no) {
                 // The cleaner merged this segment into the previous one: see `swap`.
                 let path = crate::segment::path(&self.dir, *no);
-                self.leftovers.push(Leftover {
-                    kind: LeftoverKind::Segment { path },
-                    has_records: false,
-                });
-                self.dir_dirty = true;
+                self.removals.add_file(path, false);
+                self.dirty.mark_dir();
                 continue;
             }
             let is_last = files.segments.last().is_some_and(|(last, _)| last == no);
@@ -273,7 +275,7 @@ impl Log {
                     } else {
                         // The log continues in a new segment. Keep this file for inspection.
                         self.disk.rename(&path, &format!("{path}.damaged"))?;
-                        self.dir_dirty = true;
+                        self.dirty.mark_dir();
                         report.broken_segments.push(path);
                         report.truncated_segments += 1;
                         report.truncated_bytes += len;
@@ -313,12 +315,8 @@ impl Log {
             {
                 let old = self.segments.pop().expect("checked by the loop condition");
                 let file = old.file(&self.disk, &self.dir)?;
-                self.leftovers.push(Leftover {
-                    kind: LeftoverKind::Segment {
-                        path: old.path(&self.dir),
-                    },
-                    has_records: has_batch_at(&file, FIRST_BATCH_AT, old.len, self.crc_seed),
-                });
+                let has_records = has_batch_at(&file, FIRST_BATCH_AT, old.len, self.crc_seed);
+                self.removals.add_file(old.path(&self.dir), has_records);
             }
             self.segments.push(segment);
         }
@@ -453,7 +451,7 @@ impl Log {
     }
 
     pub(super) fn remove_segment_file(&mut self, no: SegmentNo) -> Result<(), LogError> {
-        self.dir_dirty = true;
+        self.dirty.mark_dir();
         match self.disk.remove(&crate::segment::path(&self.dir, no)) {
             Err(error) if error.kind != DiskErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
@@ -471,9 +469,8 @@ impl Log {
 
     /// Restores the log's state from the checkpoint of a clean shutdown.
     fn restore_from_checkpoint(&mut self, checkpoint: &LogCheckpoint, now_ms: i64) {
-        self.pinned_checkpoint = None;
         self.last_mut().end = checkpoint.synced;
-        self.synced = SyncPoint {
+        self.sync.start_at(SyncPoint {
             segment: checkpoint.segment,
             position: checkpoint.position,
             offset: checkpoint.synced,
@@ -481,7 +478,7 @@ impl Log {
             first_timestamp: checkpoint.first_timestamp,
             producers_empty: checkpoint.producers_empty,
             epoch_newest: checkpoint.epoch_newest,
-        };
+        });
         self.active = super::Active::empty(checkpoint.synced);
         self.active.max_timestamp = checkpoint.max_timestamp;
         self.active.first_timestamp = checkpoint.first_timestamp;
@@ -538,9 +535,8 @@ impl Log {
         let first = self.segments[0].start;
         if self.start < first {
             recovery.report.missing_end = recovery.report.missing.replace((self.start, first));
-            self.start_before_loss = Some(self.start);
+            self.meta.on_head_loss(self.start, first);
             self.start = first;
-            self.meta_dirty |= first > self.start_published;
         }
         self.epochs.truncate_start(self.start);
         if !recovery.report.clean {
@@ -549,9 +545,10 @@ impl Log {
             let proven = recovery
                 .checkpoint
                 .map_or(Offset::ZERO, |point| point.log_start);
-            self.start_published = self.start_published.min(proven);
+            self.meta.limit_durable_start(proven);
         }
-        self.meta_dirty |= self.start != self.start_published;
+        self.meta
+            .mark_dirty_if(self.start != self.meta.durable_start());
     }
 
     /// The length of segment `at`'s file, including leftover bytes; 0 if the file is not open.

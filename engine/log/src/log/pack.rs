@@ -105,7 +105,7 @@ impl Log {
         let cache = segment.cache_mut();
         cache.drop_index();
         (cache.file, cache.is_partial) = (None, false);
-        self.dir_dirty = true;
+        self.dirty.mark_dir();
         Ok(())
     }
 
@@ -185,11 +185,9 @@ impl Log {
 
     /// Whether `segment` and the header of the next one are durable, and no truncation is pending.
     fn is_settled(&self, segment: &Segment) -> bool {
-        segment.last_no < self.synced.segment
-            && self.synced.position > 0
+        self.sync.is_past(segment.last_no)
             && segment.broken.is_none()
-            && self.leftovers.is_empty()
-            && self.pinned_checkpoint.is_none()
+            && !self.removals.has_leftovers()
             && self.failed.is_none()
     }
 

@@ -73,7 +73,7 @@ impl Log {
         &self,
         rt: &Runtime,
     ) -> Option<impl Future<Output = MaxTimestamps> + use<>> {
-        let (kv, kv_index) = (self.kv.clone()?, self.kv_index);
+        let (kv, kv_index) = self.index_store.reader()?;
         let unknown = self.segments.iter();
         let unknown = unknown.filter(|it| self.known_max_timestamp(it).is_none());
         let unknown: Vec<_> = unknown.map(|it| (it.no, it.summary_tag())).collect();
@@ -154,10 +154,11 @@ impl Log {
         };
         rt.mark("log.index-prefetched");
         segment.reset_verified();
-        let (kv, kv_index, file) = (self.kv.clone(), self.kv_index, file.clone());
+        let (reader, file) = (self.index_store.reader(), file.clone());
         let (no, len) = (segment.no, segment.len);
         let done = rt.compute(move || {
-            let index = kv.map(|kv| kv_index.load(&kv, no, len)).unwrap_or_default();
+            let index = reader.map(|(kv, keys)| keys.load(&kv, no, len));
+            let index = index.unwrap_or_default();
             let last = index.last().map_or(0, |it| u64::from(it.position));
             fill_page_cache(&file, last..len.min(last + UNINDEXED_BYTES_MAX));
             if let Some(read) = read {

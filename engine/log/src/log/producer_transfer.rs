@@ -90,7 +90,7 @@ impl Log {
     pub(super) fn replace_snapshots(&mut self, is_stale: impl Fn(&Offset) -> bool) {
         self.drop_snapshots(is_stale);
         // A sync job in progress may hold an earlier file with the same name.
-        self.truncations += 1;
+        self.sync.invalidate_job();
         self.take_snapshot();
         let end = self.end();
         if end > Offset::ZERO && self.snapshots.pending.iter().all(|it| it.0 != end) {

@@ -105,7 +105,7 @@ impl Log {
         }
         // An offline log serves only durable records.
         let end = if self.failed.is_some() {
-            self.synced.offset
+            self.sync.point().offset
         } else {
             end
         };

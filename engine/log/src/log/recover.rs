@@ -5,7 +5,7 @@ use highwater_types::{LeaderEpoch, Offset, Position};
 
 use super::open::Files;
 use super::rewrite::{Rewriter, rewrite_header};
-use super::{Active, Leftover, LeftoverKind, Log, SyncPoint};
+use super::{Active, Log, SyncPoint};
 use crate::checkpoint::LogCheckpoint;
 use crate::error::{LogError, ReadError};
 use crate::report::RecoveryReport;
@@ -87,14 +87,14 @@ impl Log {
         // Normally a segment file is removed only after `partition.meta` has a log start past it.
         // So if the first segment starts after the log start, and nothing was synced in or before
         // it, a power loss dropped the earlier segments: drop the rest too. On a full disk old
-        // files are removed first (see `remove_oldest_pending_delete`), but then the first segment
+        // files are removed first (see `free_space_for_meta`), but then the first segment
         // was synced.
         let never_synced = match recovery.checkpoint {
             Some(point) => self.is_lost(&point, 0) || (point.position == 0 && !files.meta),
             None => !files.meta,
         };
         let is_behind_loss =
-            |first: &Segment| first.start > self.start && first.no >= self.synced_below;
+            |first: &Segment| first.start > self.start && !self.meta.covers(first.no);
         if never_synced && self.segments.first().is_some_and(is_behind_loss) {
             self.drop_segments_from(0, recovery)?;
         }
@@ -110,8 +110,8 @@ impl Log {
             self.start = start;
             let no = self.next_segment;
             self.add_segment(no, start, recovery.now_ms)?;
-            self.synced = self.start_of_segment(0);
-            self.root_dirty = true;
+            self.sync.start_at(self.start_of_segment(0));
+            self.dirty.mark_new_dir();
             return Ok(());
         }
         recovery.truncated_at = recovery
@@ -134,7 +134,7 @@ impl Log {
             point = self.recovery_point(recovery);
         }
         let point = self.scan(point, recovery)?;
-        self.synced = SyncPoint {
+        self.sync.start_at(SyncPoint {
             segment: self.segments[point.at].no,
             position: if point.durable { point.position } else { 0 },
             offset: point.offset,
@@ -144,11 +144,14 @@ impl Log {
             epoch_newest: recovery
                 .checkpoint
                 .and_then(|checkpoint| checkpoint.epoch_newest),
-        };
+        });
         // Directory entries are durable only up to the last segment with synced data.
         let synced_in = recovery.checkpoint.filter(|point| point.position > 0);
-        self.root_dirty = synced_in.is_none();
-        self.dir_dirty |= synced_in.is_none_or(|synced| synced.segment < self.last().no);
+        match synced_in {
+            None => self.dirty.mark_new_dir(),
+            Some(synced) if synced.segment < self.last().no => self.dirty.mark_dir(),
+            Some(_) => {}
+        }
         recovery.epochs_from = Some(point.offset);
         let end = self.end();
         let lost = synced_in
@@ -157,9 +160,11 @@ impl Log {
         recovery.report.missing = lost.map(|synced| (end, synced));
         // An earlier process may have truncated this file. Its length is durable only after an
         // fsync; until then a power loss could restore truncated records after new ones.
-        self.truncated_files.push(self.last().no);
+        self.dirty.mark_truncated(self.last().no);
         self.roll_after_recovery(lost, recovery)?;
-        self.awaits_sync = self.is_second_after_truncation();
+        if self.is_second_after_truncation() {
+            self.sync.block_appends();
+        }
         Ok(())
     }
 
@@ -222,10 +227,7 @@ impl Log {
         };
         if end <= cut && len < file_len {
             self.segments[before].len = len;
-            self.leftovers.push(Leftover {
-                kind: LeftoverKind::Tail { no, len },
-                has_records: true,
-            });
+            self.removals.add_tail(no, len, true);
         }
         end <= cut
     }
@@ -358,13 +360,8 @@ impl Log {
             if file_len > good {
                 let segment = &self.segments[at];
                 let file = segment.file(&self.disk, &self.dir)?;
-                self.leftovers.push(Leftover {
-                    kind: LeftoverKind::Tail {
-                        no: segment.no,
-                        len: good,
-                    },
-                    has_records: has_batch_at(&file, good, file_len, self.crc_seed),
-                });
+                let has_records = has_batch_at(&file, good, file_len, self.crc_seed);
+                self.removals.add_tail(segment.no, good, has_records);
             }
             self.segments[at].cache_mut().max_timestamp = Some(active.max_timestamp);
             offset = self.segments[at + 1].start;

@@ -237,7 +237,7 @@ impl Log {
         if !self.may_replace_file(&wanted) {
             return Err(ReplaceError::Changed(wanted.no));
         }
-        self.dir_dirty = true;
+        self.dirty.mark_dir();
         // If `partition.meta` was also lost, the epoch cache was rebuilt without the corrupt
         // records.
         self.merge_epochs(&new.epochs, wanted.no, wanted.start, wanted.end);
@@ -303,7 +303,7 @@ impl Log {
         end: Offset,
     ) {
         let mut changed = self.epochs.merge_segment(found, start, end);
-        self.meta_dirty |= changed;
+        self.meta.mark_dirty_if(changed);
         let at = self.segments.iter().position(|one| one.no == no);
         let mut before = at.unwrap_or(0);
         // The epochs of a previously repaired earlier segment may fit only now.
@@ -347,9 +347,7 @@ impl Log {
         cache.drop_index();
         (cache.file, cache.max_timestamp) = (None, None);
         cache.verified = VerifiedRanges::default();
-        if self.kv.is_some() {
-            self.kv_pending.push(self.kv_index.delete_from(no, 0));
-        }
+        self.index_store.delete_from(no, 0);
         self.check();
     }
 
@@ -359,11 +357,11 @@ impl Log {
         let same = self
             .sealed(wanted.no)
             .is_some_and(|segment| wanted.is(segment.no, segment.start, segment.end));
-        let is_settled = self.leftovers.is_empty() && !self.truncated_files.contains(&wanted.no);
+        let is_settled = !self.removals.has_leftovers() && !self.dirty.has_truncated(wanted.no);
         let is_original = self.compaction.state.basis.is_none();
         same && is_settled
             && is_original
             && self.failed.is_none()
-            && wanted.no < self.synced.segment
+            && wanted.no < self.sync.point().segment
     }
 }

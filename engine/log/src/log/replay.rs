@@ -57,7 +57,7 @@ impl Log {
             }
             if !is_good || !self.adopt_snapshot(*offset, is_synced) {
                 let _ = self.disk.remove(&self.snapshot_path(*offset));
-                self.dir_dirty = true;
+                self.dirty.mark_dir();
                 recovery.report.snapshots_dropped += 1;
             }
         }
@@ -194,7 +194,8 @@ impl Log {
         recovery.report.batches_replayed += replayed;
         (self.epochs, self.producers) = (epochs, producers);
         self.active.last_fingerprint = None;
-        self.meta_dirty |= self.epochs != before && !self.meta_is_default();
+        self.meta
+            .mark_dirty_if(self.epochs != before && !self.meta_is_default());
         Ok(())
     }
 

@@ -114,10 +114,10 @@ impl Log {
         if let Some(error) = &self.failed {
             return Err(ReplicaError::Failed(error.clone()));
         }
-        if self.tail_unverified {
+        if self.sync.is_tail_unverified() {
             return Err(ReplicaError::Full(self.no_space("append")));
         }
-        if self.awaits_sync {
+        if self.sync.blocks_appends() {
             return Err(ReplicaError::Unsynced);
         }
         let cut = self.cut_leading_gap(bytes);
@@ -273,9 +273,8 @@ impl Log {
             return Err(error);
         }
         self.last_mut().created_ms = created_ms;
-        self.truncated_files.push(no);
-        self.truncations += 1;
-        self.synced = self.start_of_segment(0);
+        self.dirty.mark_truncated(no);
+        self.sync.on_reset(self.start_of_segment(0), false);
         Ok(())
     }
 

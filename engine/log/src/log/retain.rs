@@ -7,7 +7,8 @@
 use highwater_runtime::{Disk, DiskErrorKind};
 use highwater_types::Offset;
 
-use super::{Log, PendingDelete};
+use super::Log;
+use super::pending_removals::PendingDelete;
 use crate::error::ReadError;
 
 /// The result of a retention pass.
@@ -56,7 +57,7 @@ impl Log {
     /// the time that [`Log::due`] returns. Kafka: `deleteOldSegments`.
     pub fn apply_retention(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
         let mut retained = RetentionOutcome::default();
-        self.meta_stalled = false;
+        self.meta.retry();
         if self.failed.is_none() {
             while let Some(cause) = self.first_deletion_cause(limit, now_ms) {
                 if self.segments.len() == 1 {
@@ -85,7 +86,7 @@ impl Log {
     /// [`Log::due_below_start`] returns.
     pub fn delete_segments_below_start(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
         let mut retained = RetentionOutcome::default();
-        self.meta_stalled = false;
+        self.meta.retry();
         if self.failed.is_none() {
             while self.first_is_below_start() && self.try_delete_first(limit, now_ms, &mut retained)
             {
@@ -154,24 +155,21 @@ impl Log {
     fn delete_first(&mut self, now_ms: i64) {
         let first = self.segments.remove(0);
         let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
-        self.pending_deletes.push(PendingDelete {
+        let awaits_snapshot = !self.snapshots.pending.is_empty();
+        self.removals.add_delete(PendingDelete {
             path: first.path(&self.dir),
             start: first.start,
             end: first.end,
             next: self.segments[0].no,
-            syncs: 0,
+            sync_count: if awaits_snapshot {
+                self.sync.done_count_after_next_job()
+            } else {
+                0
+            },
             due_ms: now_ms.saturating_add(delay_ms),
         });
-        if self.kv.is_some() {
-            self.kv_pending.push(self.kv_index.delete_from(first.no, 0));
-        }
-        let first = self.segments[0].start;
-        self.advance_start(first);
-        if !self.snapshots.pending.is_empty() {
-            let under_way = u64::from(self.sync_in_flight);
-            let doomed = self.pending_deletes.last_mut().expect("pushed above");
-            doomed.syncs = self.syncs_done + under_way + 1;
-        }
+        self.index_store.delete_from(first.no, 0);
+        self.advance_start(self.segments[0].start);
         self.drop_old_snapshots();
     }
 
@@ -179,7 +177,7 @@ impl Log {
         if start > self.start {
             self.start = start;
             self.epochs.truncate_start(start);
-            self.meta_dirty = true;
+            self.meta.mark_dirty();
         }
     }
 
@@ -206,63 +204,45 @@ impl Log {
     /// The durable log start offset. A power loss does not move the log start below it.
     #[must_use]
     pub fn durable_start(&self) -> Offset {
-        self.start_published
+        self.meta.durable_start()
     }
 
     /// Whether the last sync job had no space to persist the log start offset. No further job
     /// starts for that alone until [`Log::publish_start`] is called or retention runs.
     #[must_use]
     pub fn lacks_space_for_start(&self) -> bool {
-        self.meta_stalled
+        self.meta.is_stalled()
     }
 
     /// Makes the next sync job persist the log start offset, even if the last job had no space for
     /// it.
     pub fn publish_start(&mut self) {
-        self.meta_stalled = false;
+        self.meta.retry();
     }
 
     /// Removes the files of deleted segments that are due. Returns their number.
     fn remove_pending_deletes(&mut self, now_ms: i64) -> usize {
-        let mut removed = 0;
-        for doomed in std::mem::take(&mut self.pending_deletes) {
-            let is_due = self.may_remove_file(&doomed) && doomed.due_ms <= now_ms;
-            if is_due && try_remove(&self.disk, &doomed.path) {
-                removed += 1;
-            } else {
-                self.pending_deletes.push(doomed);
-            }
+        let durable = (self.meta.durable_start(), self.sync.done_count());
+        let remove = |path: &str| try_remove(&self.disk, path);
+        let removed = self.removals.remove_due(durable, now_ms, remove);
+        if removed > 0 {
+            self.dirty.mark_dir();
         }
-        self.dir_dirty |= removed > 0;
         removed
     }
 
-    /// Whether recovery from a power loss can no longer need the file. Leftovers of a truncation
-    /// must be removed first, because after a power loss they would take this segment's place.
-    fn may_remove_file(&self, doomed: &PendingDelete) -> bool {
-        doomed.end <= self.start_published
-            && doomed.syncs <= self.syncs_done
-            && self.leftovers.is_empty()
-            && self.leftovers_gone <= self.syncs_done
-    }
-
     /// Removes the file of the oldest deleted segment, to free space for `partition.meta` with the
-    /// new log start offset. Only one file is removed at a time, so a power loss leaves no gap.
-    ///
-    /// The file is kept if there is no `partition.meta`, because after a crash the log would appear
-    /// to have lost all its records. It is also kept if a power loss could drop the next segment.
-    pub(super) fn remove_oldest_pending_delete(&mut self) {
+    /// new log start offset. The file is kept if there is no `partition.meta`, because after a
+    /// crash the log would appear to have lost all its records.
+    pub(super) fn free_space_for_meta(&mut self) {
         let meta = format!("{}/{}", self.dir, crate::meta::FILE);
-        if self.disk.open(&meta).is_err() {
-            return;
-        }
-        if let Some(oldest) = self.pending_deletes.first()
-            && oldest.next < self.synced_below
-            && oldest.syncs <= self.syncs_done
-            && try_remove(&self.disk, &oldest.path)
+        let is_durable = |no| self.meta.covers(no);
+        let remove = |path: &str| try_remove(&self.disk, path);
+        let sync_count = self.sync.done_count();
+        if self.disk.open(&meta).is_ok()
+            && self.removals.remove_oldest(sync_count, is_durable, remove)
         {
-            self.pending_deletes.remove(0);
-            self.dir_dirty = true;
+            self.dirty.mark_dir();
         }
     }
 
@@ -294,12 +274,10 @@ impl Log {
         if self.failed.is_some() {
             return None;
         }
-        let doomed = self
-            .pending_deletes
-            .iter()
-            .filter(|doomed| self.may_remove_file(doomed));
         let now = self.first_is_below_start().then_some(now_ms);
-        let file = doomed.map(|doomed| doomed.due_ms).min();
+        let file = self
+            .removals
+            .due_ms(self.meta.durable_start(), self.sync.done_count());
         now.into_iter().chain(file).min()
     }
 

@@ -124,12 +124,7 @@ impl Log {
         let old = self.segments.len() - 1;
         let (max_timestamp, balance) = (self.active.max_timestamp, self.active.compression_balance);
         self.add_segment(no, self.end(), created_ms)?;
-        // A log with a second segment needs `partition.meta`. Without it, recovery could not
-        // distinguish a first segment deleted by retention from one that was never durable.
-        self.meta_dirty |= !self.meta_exists;
-        // On a full disk a segment file is removed only if `partition.meta` covers the next
-        // segment: see `remove_oldest_pending_delete`.
-        self.meta_dirty |= self.segments[1].no >= self.synced_below;
+        self.meta.on_roll(self.segments[1].no);
         if self.segments[old].is_empty() {
             let empty = self.segments.remove(old);
             self.discard_segment(&empty);
@@ -149,10 +144,7 @@ impl Log {
             .clone()
             .expect("the active segment keeps its file open");
         file.seal()?;
-        if self.kv.is_some() {
-            self.kv_pending
-                .push(self.kv_index.put_summary(no, len, max_timestamp));
-        }
+        self.index_store.put_summary(no, len, max_timestamp);
         self.take_snapshot();
         self.producers.transactions.roll(self.end());
         self.check();

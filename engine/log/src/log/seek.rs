@@ -68,9 +68,7 @@ impl Log {
             && segment.packed.is_none()
             && !self.entry_is_valid(segment, &file, entry)?
         {
-            if let Some(kv) = &self.kv {
-                let _ = kv.write(&[self.kv_index.delete_from(segment.no, 0)]);
-            }
+            self.index_store.delete_now(segment.no);
             self.build_index(segment, &file, PositionIndex::default())?;
             picked = segment.cache().index.as_ref().and_then(&pick);
         }
@@ -140,8 +138,8 @@ impl Log {
         }
         let mut index = known.unwrap_or_default();
         let prefetched = std::mem::take(&mut segment.cache().stored_index);
-        if let Some(kv) = self.kv.as_ref().filter(|_| !is_partial) {
-            let load = || self.kv_index.load(kv, segment.no, segment.len);
+        if let Some((kv, keys)) = self.index_store.reader().filter(|_| !is_partial) {
+            let load = || keys.load(&kv, segment.no, segment.len);
             index = prefetched.get().cloned().unwrap_or_else(load);
             if let Some(last) = index.last()
                 && !matches!(self.entry_is_valid(segment, file, last), Ok(true))
@@ -231,10 +229,7 @@ impl Log {
         if let Some(max) = segment.cache().max_timestamp {
             return Ok(max);
         }
-        let stored = self.kv.as_ref();
-        if let Some(max) =
-            stored.and_then(|kv| self.kv_index.summary(kv, segment.no, segment.summary_tag()))
-        {
+        if let Some(max) = self.index_store.summary(segment.no, segment.summary_tag()) {
             segment.cache().max_timestamp = Some(max);
             return Ok(max);
         }

@@ -73,7 +73,7 @@ impl Log {
             }
             created => created,
         };
-        self.dir_dirty = true;
+        self.dirty.mark_dir();
         match created.and_then(|file| file.append(&[&content]).map(|_| file)) {
             Ok(file) => self.snapshots.pending.push((offset, file)),
             Err(_) => {
@@ -101,7 +101,7 @@ impl Log {
         let is_whole = producer_state::decode(&content).is_some();
         if let (Ok(file), true) = (written, is_whole) {
             self.snapshots.pending.push((offset, file));
-            self.dir_dirty = true;
+            self.dirty.mark_dir();
         }
         is_whole
     }
@@ -149,12 +149,8 @@ impl Log {
         let durable = std::mem::take(&mut self.snapshots.durable);
         let newest_from = durable.len().saturating_sub(KEPT);
         // A power loss may undo a new log start offset and restore deleted segments.
-        let published = self.start_published;
-        let doomed = self
-            .pending_deletes
-            .iter()
-            .filter(|doomed| doomed.end > published);
-        let doomed: Vec<Offset> = doomed.map(|doomed| doomed.start).collect();
+        let published = self.meta.durable_start();
+        let doomed = self.removals.restorable_starts(published);
         let holder = |offset| self.segments[self.segment_at(offset)].start;
         let firsts = [
             doomed.first().copied(),
@@ -169,7 +165,7 @@ impl Log {
         });
         for offset in old {
             let _ = self.disk.remove(&self.snapshot_path(offset));
-            self.dir_dirty = true;
+            self.dirty.mark_dir();
         }
         self.snapshots.durable = kept;
     }
@@ -182,7 +178,7 @@ impl Log {
         let all = durable.iter().chain(pending_offsets);
         for offset in all.filter(|offset| is_past(offset)) {
             let _ = self.disk.remove(&self.snapshot_path(*offset));
-            self.dir_dirty = true;
+            self.dirty.mark_dir();
         }
         self.snapshots.durable = durable.into_iter().filter(|o| !is_past(o)).collect();
         self.snapshots.pending = pending.into_iter().filter(|(o, _)| !is_past(o)).collect();

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use highwater_record::SegmentHeader;
 use highwater_types::SegmentNo;
 
-use super::{Leftover, LeftoverKind, Log, TempFile};
+use super::{Log, TempFile};
 use crate::cleaner::{CleanError, RewrittenSegment, SegmentId, SegmentWriter};
 use crate::packed::SegmentFile;
 use crate::segment::Segment;
@@ -34,8 +34,7 @@ impl Log {
     /// segment are durable, and no earlier swap or truncation is pending. If not, run a sync job.
     #[must_use]
     pub fn may_swap(&self, new: &RewrittenSegment) -> bool {
-        let is_synced = new.header.last_no < self.synced.segment && self.synced.position > 0;
-        is_synced && self.leftovers.is_empty() && self.pinned_checkpoint.is_none()
+        self.sync.is_past(new.header.last_no) && !self.removals.has_leftovers()
     }
 
     /// Serves `new` in place of its inputs. Readers that have an old file open keep it. Durable
@@ -66,28 +65,24 @@ impl Log {
         (segment.end, segment.generation) = (offsets.end, header.generation);
         segment.last_no = header.last_no;
         let max_timestamp = new.max_timestamp.max(-1);
-        if self.kv.is_some() {
-            let index = self.kv_index;
-            let stale = new.inputs.iter().map(|it| index.delete_from(it.no, 0));
-            self.kv_pending.extend(stale);
-            let entries = new.index.entries().iter().map(|it| index.put(no, *it));
-            self.kv_pending.extend(entries);
-            let summary = index.put_summary(no, segment.summary_tag(), max_timestamp);
-            self.kv_pending.push(summary);
+        for input in &new.inputs {
+            self.index_store.delete_from(input.no, 0);
         }
+        for entry in new.index.entries() {
+            self.index_store.put(no, *entry);
+        }
+        self.index_store
+            .put_summary(no, segment.summary_tag(), max_timestamp);
         let cache = segment.cache_mut();
         (cache.index, cache.max_timestamp) = (Some(new.index), Some(max_timestamp));
         let replaced = self.segments.splice(at..at + new.inputs.len(), [segment]);
-        self.leftovers.extend(replaced.skip(1).map(|old| Leftover {
-            kind: LeftoverKind::Segment {
-                path: old.path(&self.dir),
-            },
-            has_records: false,
-        }));
-        self.dir_dirty = true;
-        if !self.leftovers.is_empty() {
+        for old in replaced.skip(1) {
+            self.removals.add_file(old.path(&self.dir), false);
+        }
+        self.dirty.mark_dir();
+        if self.removals.has_leftovers() {
             // A sync job in progress does not cover the rename, so it must not remove the inputs.
-            self.truncations += 1;
+            self.sync.invalidate_job();
         }
         if is_repair {
             self.compaction.version = Arc::default();

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend, Kv, KvOp};
 use highwater_types::{Offset, SegmentNo};
 
-use super::{Log, SyncPoint};
+use super::meta_file::MetaWrite;
+use super::{DirtyFiles, Log, SyncPoint};
 use crate::SegmentFile;
 use crate::meta::PartitionMeta;
 
@@ -18,31 +19,24 @@ use crate::meta::PartitionMeta;
 #[must_use = "appended records are durable only after the job has run"]
 pub struct SyncJob {
     disk: Disk,
-    kv: Option<Kv>,
     dir: String,
-    sync_dir: bool,
-    sync_root: bool,
+    dirty: DirtyFiles,
     files: Vec<SegmentFile>,
     snapshots: Vec<(Offset, File)>,
     meta: Option<(Bytes, Offset, SegmentNo)>,
     /// The log was reset, so nothing is durable without `partition.meta`. A full disk is then an
     /// error.
     needs_meta: bool,
-    kv_ops: Vec<KvOp>,
+    index_writes: Option<(Kv, Vec<KvOp>)>,
     point: SyncPoint,
-    truncations: u64,
 }
 
 /// The proof that a [`SyncJob`] succeeded, for [`Log::finish_sync`].
 #[derive(Debug)]
 pub struct SyncDone {
     point: SyncPoint,
-    truncations: u64,
     snapshots: Vec<Offset>,
-    /// The log start offset and next segment number in the `partition.meta` that was written.
-    meta: Option<(Offset, SegmentNo)>,
-    /// There was no space for `partition.meta`.
-    meta_full: bool,
+    meta: MetaWrite,
 }
 
 impl SyncDone {
@@ -68,7 +62,7 @@ impl SyncJob {
     pub async fn run(self) -> Result<SyncDone, DiskError> {
         // Sync the directory first: a snapshot's removal must be durable before new records at its
         // offsets are.
-        if self.sync_dir {
+        if self.dirty.has_dir() {
             self.disk.sync_dir(&self.dir).await?;
         }
         for file in &self.files {
@@ -77,37 +71,33 @@ impl SyncJob {
         for (_, file) in &self.snapshots {
             file.sync().await?;
         }
-        if self.sync_root {
+        if self.dirty.has_root() {
             self.disk.sync_dir("").await?;
         }
-        let (mut meta, mut meta_full) = (None, false);
+        let mut meta = MetaWrite::Skipped;
         if let Some((content, start, next_segment)) = self.meta {
             let path = format!("{}/{}", self.dir, crate::meta::FILE);
             match self.disk.publish(&path, content).await {
-                Ok(()) => meta = Some((start, next_segment)),
+                Ok(()) => meta = MetaWrite::Published(start, next_segment),
                 Err(error) if error.kind == DiskErrorKind::Full && !self.needs_meta => {
-                    meta_full = true;
+                    meta = MetaWrite::NoSpace;
                 }
                 Err(error) => return Err(error),
             }
         }
-        if let Some(kv) = &self.kv
-            && !self.kv_ops.is_empty()
-        {
+        if let Some((kv, ops)) = &self.index_writes {
             // Ignore errors: without these index entries, a later lookup only has to scan the
             // segment.
-            let _ = kv.write(&self.kv_ops);
+            let _ = kv.write(ops);
         }
         Ok(SyncDone {
             point: self.point,
-            truncations: self.truncations,
             snapshots: self
                 .snapshots
                 .into_iter()
                 .map(|(offset, _)| offset)
                 .collect(),
             meta,
-            meta_full,
         })
     }
 }
@@ -116,32 +106,25 @@ impl Log {
     /// Whether the log has changes that a sync job would make durable.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
-        self.has_unsynced_bytes() || self.has_unsynced_structure()
+        let (last, synced) = (self.last(), self.sync.point());
+        last.no > synced.segment || last.len > synced.position || self.has_unsynced_structure()
     }
 
     /// Whether a sync job would make more durable than appended records: a truncation, directory
     /// entries, a snapshot or `partition.meta`. [`Log::finish_sync`] may cause such changes.
     #[must_use]
     pub fn has_unsynced_structure(&self) -> bool {
-        !self.truncated_files.is_empty()
-            || !self.leftovers.is_empty()
-            || self.dir_dirty
-            || self.root_dirty
-            || (self.meta_dirty && !self.meta_stalled)
+        !self.dirty.is_empty()
+            || self.removals.has_leftovers()
+            || self.meta.needs_sync()
             || !self.snapshots.pending.is_empty()
-    }
-
-    fn has_unsynced_bytes(&self) -> bool {
-        let (last, synced) = (self.last(), &self.synced);
-        last.no > synced.segment || last.len > synced.position
     }
 
     /// Returns a job that makes everything appended so far durable. Returns `None` if there is
     /// nothing to sync, the log is offline, or another job is in progress; in the last case call it
     /// again after [`Log::finish_sync`].
     pub fn begin_sync(&mut self) -> Option<SyncJob> {
-        let is_blocked = self.failed.is_some() || self.tail_unverified;
-        if self.sync_in_flight || is_blocked || !self.needs_sync() {
+        if self.failed.is_some() || !self.sync.may_begin_job() || !self.needs_sync() {
             return None;
         }
         if self.snapshot_is_due() {
@@ -149,10 +132,7 @@ impl Log {
         }
         let mut files = Vec::new();
         for segment in &self.segments {
-            let is_dirty = segment.no > self.synced.segment
-                || self.truncated_files.contains(&segment.no)
-                || (segment.no == self.synced.segment && segment.len > self.synced.position);
-            if !is_dirty {
+            if !self.sync.is_behind(segment) && !self.dirty.has_truncated(segment.no) {
                 continue;
             }
             match segment.file(&self.disk, &self.dir) {
@@ -163,9 +143,7 @@ impl Log {
                 }
             }
         }
-        self.meta_dirty |= std::mem::take(&mut self.epoch_deferred);
-        let meta = self.meta_dirty.then(|| {
-            let log_start = self.start_before_loss.unwrap_or(self.start);
+        let meta = self.meta.begin_write(self.start).map(|log_start| {
             let meta = PartitionMeta {
                 topic_id: self.topic_id,
                 partition: self.name.partition,
@@ -178,49 +156,32 @@ impl Log {
             self.compaction.in_flight = Some(meta.compaction);
             (meta.encode(), log_start, self.next_segment)
         });
-        self.sync_in_flight = true;
-        self.truncated_files.clear();
-        self.meta_exists |= self.meta_dirty;
-        self.meta_dirty = false;
+        self.sync.begin_job();
         Some(SyncJob {
             disk: self.disk.clone(),
-            kv: self.kv.clone(),
             dir: self.dir.clone(),
-            sync_dir: std::mem::take(&mut self.dir_dirty),
-            sync_root: std::mem::take(&mut self.root_dirty),
+            dirty: self.dirty.take(),
             files,
             snapshots: self.snapshots.pending.clone(),
             meta,
-            needs_meta: self.synced_before_reset.is_some()
-                || (self.awaits_sync && self.compaction.is_overstated()),
-            kv_ops: std::mem::take(&mut self.kv_pending),
+            needs_meta: self.sync.has_pending_reset()
+                || (self.sync.blocks_appends() && self.compaction.is_overstated()),
+            index_writes: self.index_store.take_pending(),
             point: self.point_at_end(),
-            truncations: self.truncations,
         })
     }
 
     /// Completes a sync job, and advances `synced` to the log end at the job's creation.
     pub fn finish_sync(&mut self, done: SyncDone) {
-        assert!(self.sync_in_flight, "no sync job is in progress");
-        self.sync_in_flight = false;
-        self.syncs_done += 1;
+        let has_advanced = self.sync.finish_job(done.point);
+        self.meta.finish_write(done.meta);
         let compaction = self.compaction.in_flight.take();
-        if let Some((start, next_segment)) = done.meta {
-            self.compaction.published = compaction;
-            (self.start_published, self.synced_below) = (start, next_segment);
+        match done.meta {
+            MetaWrite::Skipped => {}
+            MetaWrite::Published(..) => self.compaction.published = compaction,
+            MetaWrite::NoSpace => self.free_space_for_meta(),
         }
-        self.epochs_lag = done.meta_full || (self.epochs_lag && done.meta.is_none());
-        self.meta_dirty |= done.meta_full;
-        self.meta_stalled = done.meta_full;
-        if done.meta_full {
-            // Remove the oldest deleted file to free space for `partition.meta`: see `retain`.
-            self.remove_oldest_pending_delete();
-        }
-        if done.truncations == self.truncations {
-            self.synced = done.point;
-            self.synced_before_reset = None;
-            self.pinned_checkpoint = None;
-            self.awaits_sync = false;
+        if has_advanced {
             self.remove_leftovers();
             self.snapshots_synced(&done.snapshots);
         }
@@ -246,10 +207,9 @@ impl Log {
     pub(super) fn meta_is_default(&self) -> bool {
         let first = self.segments[0].start;
         let entries = self.epochs.entries();
-        !self.meta_exists
+        !self.meta.exists()
             && self.start == first
             && first == Offset::ZERO
-            && self.start_published == Offset::ZERO
             && entries
                 .iter()
                 .all(|(epoch, start)| epoch.0 == 0 && *start == Offset::ZERO)

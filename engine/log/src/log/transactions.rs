@@ -46,7 +46,7 @@ impl Log {
     /// durable yet.
     #[must_use]
     pub fn has_unsynced_marker(&self) -> bool {
-        self.producers.newest_marker >= Some(self.synced.offset)
+        self.producers.newest_marker >= Some(self.sync.point().offset)
     }
 
     /// Returns the aborted transactions that overlap `[from, end)`, ordered by marker offset. `end`

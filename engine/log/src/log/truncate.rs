@@ -15,7 +15,7 @@ use std::sync::Arc;
 use highwater_runtime::{DiskErrorKind, FileBackend};
 use highwater_types::Offset;
 
-use super::{Active, Leftover, LeftoverKind, Log, SyncPoint};
+use super::{Active, Log, SyncPoint};
 use crate::error::LogError;
 use crate::producer_state::ProducerState;
 use crate::scan::BatchScanner;
@@ -86,7 +86,7 @@ impl Log {
             return Ok(self.end());
         }
         if end >= self.end() {
-            self.meta_dirty |= self.epochs.truncate_end(end);
+            self.meta.mark_dirty_if(self.epochs.truncate_end(end));
             return Ok(self.end());
         }
         self.compaction.version = Arc::default();
@@ -123,7 +123,7 @@ impl Log {
         if end < self.start || border.offset < self.start {
             // No records remain, not even the batch that contains the log start offset.
             self.reset_segments(self.next_segment, end, now_ms)?;
-            self.awaits_sync = true;
+            self.sync.block_appends();
         } else {
             // An earlier truncation is not durable yet: see `may_roll`.
             let is_second = !self.may_roll()
@@ -141,7 +141,9 @@ impl Log {
                 }
                 done => done?,
             }
-            self.awaits_sync |= is_second;
+            if is_second {
+                self.sync.block_appends();
+            }
         }
         let before = std::mem::replace(&mut self.producers, producers);
         // Batches below the log start may no longer be in any file, but the old state has them.
@@ -190,8 +192,7 @@ impl Log {
         if !border.is_batch {
             // The truncated records stay in their file. Until the next segment is durable, recovery
             // must start from the same checkpoint as before the truncation.
-            let known = self.checkpoint();
-            self.pinned_checkpoint.get_or_insert(known);
+            self.sync.pin_checkpoint(self.checkpoint());
         }
         // A segment with no remaining batch is removed entirely.
         let (kept, position) = match (position > FIRST_BATCH_AT, at.checked_sub(1)) {
@@ -216,8 +217,8 @@ impl Log {
         for segment in &gone {
             self.discard_segment(segment);
         }
-        self.truncations += 1;
-        self.meta_dirty |= self.epochs.truncate_end(cut);
+        self.sync.invalidate_job();
+        self.meta.mark_dirty_if(self.epochs.truncate_end(cut));
         let mut point = None;
         if let Some(kept) = kept {
             if kept == at {
@@ -236,9 +237,7 @@ impl Log {
         self.segments.push(next);
         self.join_segments();
         let point = point.unwrap_or_else(|| self.start_of_segment(0));
-        if self.synced.offset > cut || self.synced.segment > point.segment {
-            self.synced = point;
-        }
+        self.sync.on_truncation(point);
         Ok(())
     }
 
@@ -259,18 +258,11 @@ impl Log {
         if let Some(index) = &mut cache.index {
             index.shrink();
         }
-        if self.kv.is_some() {
-            let index = self.kv_index;
-            self.kv_pending.push(index.delete_from(no, position));
-            self.kv_pending
-                .push(index.put_summary(no, position, stamps.max));
-        }
+        self.index_store.delete_from(no, position);
+        self.index_store.put_summary(no, position, stamps.max);
         let file = self.segments[at].file(&self.disk, &self.dir)?;
         let len = if may_shorten { position } else { file.len() };
-        self.leftovers.push(Leftover {
-            kind: LeftoverKind::Tail { no, len },
-            has_records: true,
-        });
+        self.removals.add_tail(no, len, true);
         Ok(file.seal()?)
     }
 
@@ -278,7 +270,7 @@ impl Log {
     fn is_unsynced_after(&self, border: TruncationPoint) -> bool {
         border.is_batch
             && border.at + 1 == self.segments.len()
-            && border.offset >= self.synced.offset
+            && border.offset >= self.sync.point().offset
     }
 
     /// Truncates the active segment's file in place. Appends are blocked until the next sync.
@@ -296,10 +288,7 @@ impl Log {
         (segment.len, segment.end) = (position, cut);
         let no = segment.no;
         segment.cache_mut().truncate_index(position);
-        if self.kv.is_some() {
-            self.kv_pending
-                .push(self.kv_index.delete_from(no, position));
-        }
+        self.index_store.delete_from(no, position);
         self.active = Active {
             max_timestamp: stamps.max,
             first_timestamp: stamps.first,
@@ -312,10 +301,10 @@ impl Log {
             last_fingerprint: Some(0),
             ..self.active
         };
-        self.truncations += 1;
-        self.truncated_files.push(no);
-        self.awaits_sync = true;
-        self.meta_dirty |= self.epochs.truncate_end(cut);
+        self.sync.invalidate_job();
+        self.dirty.mark_truncated(no);
+        self.sync.block_appends();
+        self.meta.mark_dirty_if(self.epochs.truncate_end(cut));
         Ok(())
     }
 

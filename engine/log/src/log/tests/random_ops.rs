@@ -130,7 +130,7 @@ impl Run {
     }
 
     pub fn append(&mut self) {
-        if self.log.awaits_sync {
+        if self.log.sync.blocks_appends() {
             return;
         }
         let (mut staged, batch) = self.next_batch(self.log.end().0);
@@ -360,7 +360,7 @@ impl Run {
 
     /// An append fails halfway: its batch is not there, or whole if the disk took all of it.
     fn fail_append(&mut self) {
-        if self.log.awaits_sync {
+        if self.log.sync.blocks_appends() {
             return;
         }
         let (mut staged, batch) = self.next_batch(self.log.end().0);

@@ -1,12 +1,11 @@
 //! Random follower operations: replicated appends, truncations, resets, and operations during a
 //! sync.
 
-use highwater_types::SegmentNo;
+use highwater_types::{SegmentBoundary, SegmentNo};
 
 use super::random_ops::Run;
 use super::*;
 use crate::ReplicaError;
-use highwater_types::SegmentBoundary;
 
 impl Run {
     /// Appends some batches from a leader, in the active segment or in the leader's next one.
@@ -43,7 +42,7 @@ impl Run {
             self.forget_sequences();
             return;
         }
-        assert!(!self.log.awaits_sync, "{}", self.what());
+        assert!(!self.log.sync.blocks_appends(), "{}", self.what());
         let appended = appended.unwrap_or_else(|error| panic!("{}: {error}", self.what()));
         let rolled = if appended.rolled { ", rolled" } else { "" };
         self.trace
