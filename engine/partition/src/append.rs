@@ -227,8 +227,7 @@ impl Partition {
     fn after_append(self: &Arc<Self>, state: &mut State, bytes: u64) {
         let end = state.log.end();
         state.offsets.appended(end);
-        state.appended_bytes += bytes;
-        state.append_sizes.push(end, state.appended_bytes);
+        state.append_sizes.push(end, bytes);
         let needs_sync = state.config.fsync;
         plant!(AckWaitsForPeriodicFlush => let needs_sync = false);
         if needs_sync {
@@ -246,8 +245,7 @@ impl Partition {
             return;
         }
         self.update_last_stable(state);
-        if state.unsynced_recovery_end.is_some_and(|end| to >= end) {
-            state.unsynced_recovery_end = None;
+        if state.sync.on_commit(to) {
             state.delayed_fetches.wake();
         }
         state.delayed_produces.acks.complete_through(to, &Ok(()));
@@ -255,9 +253,7 @@ impl Partition {
             before.last_stable == before.high_watermark && state.offsets.last_stable == to;
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
         let is_recovered = state.append_sizes.is_empty();
-        if let Some(bytes) = state.append_sizes.pop_through(to) {
-            let gained = bytes.saturating_sub(state.committed_bytes);
-            state.committed_bytes = bytes;
+        if let Some(gained) = state.append_sizes.commit_to(to) {
             plant!(CommitWakesNoFetch => let gained = 0);
             let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
             let fetches = &state.delayed_fetches;
@@ -280,14 +276,15 @@ impl Partition {
 impl State {
     /// Checks that the partition can accept a produce with `acks`.
     pub(crate) fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
-        match &self.status {
+        match self.lifecycle.status() {
             Status::Online => {}
             Status::Offline(why) => return Err(ProduceError::Offline(why.clone())),
             Status::Deleted => return Err(ProduceError::Offline("it was deleted".to_owned())),
         }
-        if !matches!(self.role, Role::Leading(_)) || self.is_closed {
+        if !matches!(self.role, Role::Leading(_)) || !self.lifecycle.is_writable() {
             return Err(ProduceError::NotLeader);
         }
+        let (committed, end) = (self.offsets.high_watermark, self.log.end());
         match self.isr_shortfall() {
             // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS; kafka rule
             // 49).
@@ -295,13 +292,11 @@ impl State {
                 Err(ProduceError::NotEnoughReplicas { in_sync, min })
             }
             // The produce would probably time out: another broker may already be the leader.
-            _ if acks == Acks::All && self.has_abandoned_produces() => Err(ProduceError::NotLeader),
+            _ if acks == Acks::All && self.delayed_produces.has_abandoned(committed, end) => {
+                Err(ProduceError::NotLeader)
+            }
             _ => Ok(()),
         }
-    }
-
-    fn has_abandoned_produces(&self) -> bool {
-        self.offsets.high_watermark < self.abandoned_below.min(self.log.end())
     }
 
     /// Returns the ISR size and the required size if the partition is under min ISR.

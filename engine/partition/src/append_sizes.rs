@@ -8,34 +8,68 @@ use highwater_types::Offset;
 /// Beyond this many entries the newest ones are merged, so a delayed fetch may wake slightly late.
 const ENTRIES_MAX: usize = 1_024;
 
-/// The end offset of each uncommitted append, with the total bytes appended up to it.
+/// The sizes of the uncommitted appends. Byte counts start when the partition is created.
 #[derive(Debug, Default)]
-pub(crate) struct AppendSizes(VecDeque<(Offset, u64)>);
+pub(crate) struct AppendSizes {
+    /// The end offset of each uncommitted append, with the total bytes appended up to it.
+    entries: VecDeque<(Offset, u64)>,
+    appended_bytes: u64,
+    committed_bytes: u64,
+}
 
 impl AppendSizes {
-    pub(crate) fn push(&mut self, end: Offset, bytes: u64) {
-        if self.0.len() >= ENTRIES_MAX {
-            self.0.pop_back();
+    /// Records an append of `len` bytes that ends at offset `end`.
+    pub(crate) fn push(&mut self, end: Offset, len: u64) {
+        if self.entries.len() >= ENTRIES_MAX {
+            self.entries.pop_back();
         }
-        self.0.push_back((end, bytes));
+        self.appended_bytes += len;
+        self.entries.push_back((end, self.appended_bytes));
     }
 
-    /// Removes every entry up to offset `to` and returns the byte count of the last one removed.
-    pub(crate) fn pop_through(&mut self, to: Offset) -> Option<u64> {
-        let mut bytes = None;
-        while let Some((_, passed)) = self.0.pop_front_if(|(end, _)| *end <= to) {
-            bytes = Some(passed);
+    /// Commits the appends that end at or below `to`. Returns their size, or `None` if there is
+    /// none.
+    pub(crate) fn commit_to(&mut self, to: Offset) -> Option<u64> {
+        let (before, mut gained) = (self.committed_bytes, None);
+        while let Some((_, bytes)) = self.entries.pop_front_if(|(end, _)| *end <= to) {
+            self.committed_bytes = bytes;
+            gained = Some(bytes.saturating_sub(before));
         }
-        bytes
+        self.check();
+        gained
     }
 
     /// Whether every append since the log was opened has been committed.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
     }
 
     /// Drops the entries above `end` after the log was truncated.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        while self.0.pop_back_if(|(mark, _)| *mark > end).is_some() {}
+        while self.entries.pop_back_if(|(mark, _)| *mark > end).is_some() {}
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let (committed, appended) = (self.committed_bytes, self.appended_bytes);
+        assert!(
+            committed <= appended,
+            "{committed} of {appended} bytes are committed"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_returns_the_bytes_of_the_appends_that_it_completes() {
+        let mut sizes = AppendSizes::default();
+        for (end, len) in [(2, 10), (4, 20), (6, 40)] {
+            sizes.push(Offset(end), len);
+        }
+        let gained = [1, 5, 5, 6].map(|to| sizes.commit_to(Offset(to)));
+        assert_eq!(gained, [None, Some(30), None, Some(40)]);
     }
 }

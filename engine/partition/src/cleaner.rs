@@ -11,9 +11,9 @@ use highwater_log::{
 use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::{Offset, plant};
 
+use crate::Partition;
 use crate::partition::State;
 use crate::role::Role;
-use crate::{Partition, Status};
 
 /// The result of a cleaning pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -233,8 +233,8 @@ impl Partition {
 impl State {
     /// Checks that the partition is neither offline, deleted nor closed.
     pub(crate) fn check_online(&self) -> Result<(), CleanError> {
-        let is_online = self.status == Status::Online && !self.is_closed;
-        is_online.then_some(()).ok_or(CleanError::Changed)
+        let is_writable = self.lifecycle.is_writable();
+        is_writable.then_some(()).ok_or(CleanError::Changed)
     }
 
     /// Checks that a pass may go on. The last free space of the disk is reserved for metadata.

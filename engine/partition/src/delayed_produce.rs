@@ -21,6 +21,10 @@ pub(crate) struct DelayedProduces {
     pub(crate) own_acks: AckQueue,
     /// Transaction markers: completed once the ISR has fsynced them.
     pub(crate) markers: AckQueue,
+    /// The log end offset at the last call of [`DelayedProduces::fail_isolated`].
+    end_at_last_fail: Offset,
+    /// That method has failed the acks=all batches below this offset.
+    abandoned_below: Offset,
 }
 
 impl DelayedProduces {
@@ -33,6 +37,27 @@ impl DelayedProduces {
         for queue in [&mut self.acks, &mut self.own_acks, &mut self.markers] {
             queue.complete_through(Offset::MAX, &Err(error.clone()));
         }
+    }
+
+    /// Fails the acks=all batches and the markers that were already in the log at the previous
+    /// call. Returns whether there was such a batch.
+    pub(crate) fn fail_isolated(&mut self, log_end: Offset) -> bool {
+        let previous_end = std::mem::replace(&mut self.end_at_last_fail, log_end);
+        let outcome = Err(AckError::Isolated);
+        self.markers.complete_through(previous_end, &outcome);
+        let failed = self.acks.complete_through(previous_end, &outcome);
+        self.abandoned_below = self.abandoned_below.max(failed.unwrap_or_default());
+        failed.is_some()
+    }
+
+    /// Whether a batch that [`DelayedProduces::fail_isolated`] has failed is still uncommitted.
+    pub(crate) fn has_abandoned(&self, high_watermark: Offset, log_end: Offset) -> bool {
+        high_watermark < self.abandoned_below.min(log_end)
+    }
+
+    /// Forgets the failed batches, in a new leader epoch.
+    pub(crate) fn forget_abandoned(&mut self) {
+        self.abandoned_below = Offset::ZERO;
     }
 }
 
@@ -74,6 +99,16 @@ impl AckQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_isolated_leader_fails_a_batch_at_the_second_call_and_remembers_it_until_committed() {
+        let mut produces = DelayedProduces::default();
+        let _ack = produces.acks.wait_for(Offset(4));
+        assert!(!produces.fail_isolated(Offset(4)));
+        assert!(produces.fail_isolated(Offset(4)));
+        assert!(produces.has_abandoned(Offset(3), Offset(4)));
+        assert!(!produces.has_abandoned(Offset(4), Offset(4)));
+    }
 
     #[test]
     fn a_duplicate_completes_at_its_own_offset_before_later_batches() {

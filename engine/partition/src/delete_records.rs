@@ -33,7 +33,7 @@ impl Partition {
     ) -> Result<Offset, OffsetError> {
         let to = {
             let mut state = self.lock();
-            match &state.status {
+            match state.lifecycle.status() {
                 Status::Online => {}
                 Status::Offline(why) => return Err(OffsetError::Offline(why.clone())),
                 Status::Deleted => return Err(OffsetError::Deleted),
@@ -43,7 +43,7 @@ impl Partition {
             }
             let offsets = state.offsets;
             let to = to.unwrap_or(offsets.high_watermark);
-            let is_unproven = state.unsynced_recovery_end.is_some() || state.may_lack_commits();
+            let is_unproven = state.sync.blocks_reads() || state.may_lack_commits();
             if to > offsets.high_watermark && to <= offsets.end && is_unproven {
                 // The records may have been acknowledged before a restart, or by an earlier leader.
                 return Err(OffsetError::HighWatermarkUnknown(offsets));
@@ -59,7 +59,7 @@ impl Partition {
             if to > offsets.start {
                 let start = state.log.delete_before(to)?;
                 state.offsets.advance_start(start);
-                state.start_advanced_at = self.runtime.mono();
+                state.followers.on_start_advanced(self.runtime.mono());
                 state.tail.trim(start);
                 self.runtime.mark("records.deleted");
                 state.subscribers.notify(self.key());
@@ -72,7 +72,7 @@ impl Partition {
         if self.with_log(|log| log.durable_start()) < to {
             self.sync_now().await;
         }
-        match &self.lock().status {
+        match self.lock().lifecycle.status() {
             Status::Online => {}
             Status::Offline(why) => return Err(OffsetError::Offline(why.clone())),
             Status::Deleted => return Err(OffsetError::Deleted),
@@ -93,13 +93,7 @@ impl Partition {
         };
         let in_sync = leader_state.isr_state().in_sync.iter();
         let others = in_sync.filter(|broker| **broker != self.me.0);
-        let starts = others.map(|broker| {
-            state
-                .follower_starts
-                .get(broker)
-                .copied()
-                .unwrap_or(Offset::ZERO)
-        });
+        let starts = others.map(|broker| state.followers.lowest_start(*broker));
         let start = starts.min()?;
         (start > from && start > state.offsets.start).then_some(start)
     }
@@ -169,12 +163,6 @@ impl State {
         let others = leader_state
             .maximal_isr()
             .filter(move |broker| *broker != me);
-        // A replica that has not reported its log start may still have all records.
-        Some(others.map(|broker| {
-            self.follower_starts
-                .get(&broker)
-                .copied()
-                .unwrap_or(Offset::ZERO)
-        }))
+        Some(others.map(|broker| self.followers.lowest_start(broker)))
     }
 }

@@ -13,7 +13,7 @@ use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, Segment
 use crate::partition::State;
 use crate::ready_set::{PartitionKey, ReadySet};
 use crate::role::Role;
-use crate::{Offsets, Partition, Status};
+use crate::{Offsets, Partition};
 
 /// The backoff before a follower refetches records that it could not append.
 pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
@@ -38,7 +38,7 @@ impl Partition {
     /// leader, and until a sync has made the producer state from the leader durable.
     pub fn position(&self) -> Option<ReplicaPosition> {
         let state = self.lock();
-        if !matches!(state.role, Role::Following(Some(_))) || state.status != Status::Online {
+        if !matches!(state.role, Role::Following(Some(_))) || !state.lifecycle.is_online() {
             return None;
         }
         if state.log.has_unsynced_producers() {
@@ -51,7 +51,7 @@ impl Partition {
         });
         // If the disk lost the head of this log, the position requests the leader's log start
         // offset; see [`ReplicaPosition::requests_log_start`].
-        let asks_start = state.lost_from.is_some_and(|hole| hole < reached.start);
+        let asks_start = state.lost.head(reached.start).is_some();
         Some(ReplicaPosition {
             topic: self.topic_id(),
             partition: self.name().partition,
@@ -84,7 +84,7 @@ impl Partition {
         let is_current = state.epoch == epoch;
         plant!(StaleFetchAccepted => let is_current = true);
         let follows = matches!(state.role, Role::Following(Some(_))) && is_current;
-        if !follows || state.status != Status::Online || state.is_closed {
+        if !follows || !state.lifecycle.is_writable() {
             if state.epoch > epoch {
                 self.runtime.mark("replica.stale-response");
             }
@@ -110,10 +110,8 @@ impl Partition {
                     return;
                 }
                 self.append_as_follower(&mut state, segment, &bytes);
-                if bytes.is_empty() || state.end_before_loss <= Some(state.log.end()) {
-                    // The log has caught up with its leader, or with its own end before the loss.
-                    state.end_before_loss = None;
-                }
+                let end = state.log.end();
+                state.lost.on_fetch(end, bytes.is_empty());
                 let follows = self.adopt_leader_offsets(&mut state, high_watermark, log_start);
                 if state.log.end() > from || follows && bytes.is_empty() {
                     // The leader drops a follower's position when it responds, and may have more
@@ -170,10 +168,8 @@ impl Partition {
         let epoch = state.epoch;
         match state.log.append_replicated(bytes, segment, epoch, now_ms) {
             Ok(appended) => {
-                state.appended_bytes += bytes.len() as u64;
-                let appended_bytes = state.appended_bytes;
                 state.offsets.appended(appended.end);
-                state.append_sizes.push(appended.end, appended_bytes);
+                state.append_sizes.push(appended.end, bytes.len() as u64);
                 if appended.rolled {
                     self.runtime.mark("replica.rolled");
                 }
@@ -304,8 +300,7 @@ impl Partition {
                 state.offsets.truncate(state.log.start(), new_end);
                 self.update_last_stable(state);
                 state.append_sizes.truncate(new_end);
-                state.lost_from = state.lost_from.filter(|hole| *hole < new_end);
-                state.lost_end_from = state.lost_end_from.filter(|hole| *hole < new_end);
+                state.lost.on_truncation(new_end);
                 self.start_sync(state);
                 state.subscribers.notify(self.key());
             }

@@ -7,9 +7,9 @@ use highwater_replication::ReplicaOffsets;
 use highwater_runtime::error;
 use highwater_types::{BrokerId, FetchResult, Offset, ReplicaPosition, plant};
 
+use crate::Partition;
 use crate::partition::State;
 use crate::role::Role;
-use crate::{Partition, Status};
 
 impl Partition {
     /// Records the fetch position of follower `broker`. Returns whether the follower may now be
@@ -53,7 +53,7 @@ impl Partition {
         if state.log.is_compacted() {
             self.update_follower_clean(&mut state, broker, position.compaction.clean);
         }
-        if state.follower_starts.insert(broker, position.log_start) != Some(position.log_start) {
+        if state.followers.update_start(broker, position.log_start) {
             // `Partition::delete_records` may be waiting for this follower's log start offset to
             // advance.
             state.subscribers.notify(self.key());
@@ -72,14 +72,14 @@ impl Partition {
         bytes_max: usize,
     ) -> Option<FetchResult> {
         let mut state = self.lock();
-        if state.status == Status::Deleted || position.leader_epoch < state.epoch {
+        if state.lifecycle.is_deleted() || position.leader_epoch < state.epoch {
             return Some(FetchResult::NotLeader);
         }
         // A leader that does not yet know `asker` as a replica may consider itself the only one. It
         // could then lose unsynced records and write different ones at the same offsets and epoch.
         let supplies =
             matches!(&state.role, Role::Leading(led) if led.isr_state().replicas.contains(&asker));
-        if !supplies || position.leader_epoch != state.epoch || state.status != Status::Online {
+        if !supplies || position.leader_epoch != state.epoch || !state.lifecycle.is_online() {
             // This broker does not know the follower or its epoch yet, or is recovering from a disk
             // failure. Subscribers are notified when that changes.
             return None;
@@ -116,7 +116,7 @@ impl Partition {
             match state.log.replica_read(position.end, bytes_max) {
                 Ok(slice) => (slice.segment, slice.bytes),
                 Err(error) => {
-                    if state.unreadable_at.replace(position.end) != Some(position.end) {
+                    if state.suspects.on_failed_replica_read(position.end) {
                         let name = self.name();
                         error!(
                             self.runtime,
@@ -180,28 +180,21 @@ impl Partition {
         from: Offset,
         bytes_max: usize,
     ) -> bool {
-        if let Some((fetched, asked_at)) = state.prefetches.get(&asker).copied()
-            && fetched == from
-        {
-            let is_there = asked_at.is_none();
-            if is_there {
-                // Valid for one read only: the pages may be evicted again.
-                state.prefetches.remove(&asker);
-            }
-            return is_there;
+        if let Some(is_finished) = state.followers.poll_prefetch(asker, from) {
+            return is_finished;
         }
         let Some(fetching) = state.log.prefetch(&self.runtime, from, bytes_max) else {
             return true;
         };
         self.runtime.mark("replica.cold-read");
         let now = self.runtime.mono();
-        state.prefetches.insert(asker, (from, Some(now)));
+        state.followers.begin_prefetch(asker, from, now);
         let partition = Arc::clone(self);
         self.runtime.spawn("replica-fetch", async move {
             // The read that follows reports any error.
             let _ = fetching.await;
             let mut state = partition.lock();
-            state.prefetches.insert(asker, (from, None));
+            state.followers.finish_prefetch(asker, from);
             state.subscribers.notify(partition.key());
         });
         false

@@ -3,7 +3,7 @@
 //! Each kind of event has its own module: leadership changes (`role`), appends (`append`), syncs
 //! (`sync`), reads (`read`, `read_replica`, `timestamps`), replication (`leader`, `follower`),
 //! transactions (`transactions`), time-based rolling and retention (`retention`), DeleteRecords
-//! (`delete_records`), corruption (`scrub`) and records lost by the disk (`lost_range`).
+//! (`delete_records`), corruption (`scrub`) and records lost by the disk (`data_loss`).
 //!
 //! The partition lock is held only for operations on the page cache, never across an await.
 
@@ -11,13 +11,16 @@ mod append;
 mod append_sizes;
 mod cleaner;
 mod compaction;
+mod data_loss;
 mod delayed_fetch;
 mod delayed_produce;
 mod delete_records;
 mod error;
 mod follower;
+mod followers;
 mod leader;
-mod lost_range;
+mod lifecycle;
+mod lost_ranges;
 mod metrics;
 mod offsets;
 mod packing;
@@ -30,7 +33,9 @@ mod restart;
 mod retention;
 mod role;
 mod scrub;
+mod suspect_segments;
 mod sync;
+mod sync_state;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -43,9 +48,10 @@ pub use cleaner::PassReport;
 pub use compaction::CleaningPause;
 pub use delayed_fetch::{DelayedFetch, Woken};
 pub use error::{AckError, OffsetError, ProduceError};
+pub use lifecycle::Status;
 pub use metrics::{AppendCounts, LeaderSample, PartitionCounters, ReplicaSample};
 pub use offsets::Offsets;
-pub use partition::{Partition, PartitionConfig, Status};
+pub use partition::{Partition, PartitionConfig};
 pub use read::{EpochFence, Fetching, Isolation, Lookup, Parked, ReadBudget, Readable};
 pub use ready_set::{Notified, PartitionKey, ReadySet};
 pub use role::AlterIsrOutcome;

@@ -7,7 +7,7 @@ use highwater_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::partition::State;
 use crate::role::Role;
-use crate::{Offsets, Partition, Status};
+use crate::{Offsets, Partition};
 
 /// Counters that all partitions of a broker share. None is written per append.
 #[derive(Debug, Default)]
@@ -171,7 +171,7 @@ impl Partition {
             Role::Idle | Role::Following(_) | Role::Resigned { .. } => None,
         };
         ReplicaSample {
-            is_offline: matches!(state.status, Status::Offline(_)),
+            is_offline: state.lifecycle.is_offline(),
             offsets,
             bytes: log.size(),
             dirty_and_sealed_bytes,

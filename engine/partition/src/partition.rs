@@ -1,23 +1,25 @@
 //! The state of one partition, and how it is created, reconfigured, deleted and closed.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_log::{Log, LogCheckpoint, LogConfig, PageCacheTrust};
-use highwater_runtime::task::oneshot;
-use highwater_runtime::{Kv, LogLimiter, Runtime};
-use highwater_types::{BrokerId, LeaderEpoch, Offset, SegmentNo, TopicId, TopicPartition};
+use highwater_runtime::{Kv, Lock, Runtime};
+use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 
 use crate::append_sizes::AppendSizes;
 use crate::compaction::Cleaning;
 use crate::delayed_fetch::DelayedFetches;
 use crate::delayed_produce::DelayedProduces;
-use crate::read_replica::Redirect;
+use crate::followers::Followers;
+use crate::lifecycle::{Lifecycle, Status};
+use crate::lost_ranges::LostRanges;
 use crate::ready_set::{ReadySet, Subscribers};
 use crate::role::Role;
+use crate::suspect_segments::SuspectSegments;
+use crate::sync_state::SyncState;
 use crate::tail::{TailBudget, TailCache};
 use crate::verification::Verifications;
 use crate::{AckError, AppendCounts, Offsets, PartitionCounters};
@@ -48,17 +50,6 @@ pub struct PartitionConfig {
     pub counters: Arc<PartitionCounters>,
 }
 
-/// Whether a partition is online, offline or deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Status {
-    /// Serves reads and appends.
-    Online,
-    /// A write or sync failed. Appends are rejected until the partition has recovered from disk.
-    Offline(String),
-    /// The topic was deleted. No more requests are served.
-    Deleted,
-}
-
 /// This broker's replica of one topic partition. Shared by all cores.
 pub struct Partition {
     /// This broker's id and incarnation.
@@ -67,16 +58,14 @@ pub struct Partition {
     topic_id: TopicId,
     pub(crate) runtime: Runtime,
     pub(crate) kv: Option<Kv>,
-    state: Mutex<State>,
+    state: Lock<State>,
 }
 
 /// The state protected by the partition lock.
 pub(crate) struct State {
     pub(crate) log: Log,
     pub(crate) config: PartitionConfig,
-    pub(crate) status: Status,
-    /// Set at shutdown. No more records are appended or replicated.
-    pub(crate) is_closed: bool,
+    pub(crate) lifecycle: Lifecycle,
     /// The latest leader epoch in the metadata.
     pub(crate) epoch: LeaderEpoch,
     /// The leader epoch of the latest unclean election ([`PartitionState::unclean`]).
@@ -87,66 +76,19 @@ pub(crate) struct State {
     /// Whether the metadata lists this replica in the ISR.
     pub(crate) is_in_sync: bool,
     pub(crate) offsets: Offsets,
-    /// The log end offset at the last call of [`Partition::fail_delayed_produces`].
-    pub(crate) end_at_last_fail: Offset,
-    /// The consumers most recently redirected to a preferred read replica.
-    pub(crate) redirects: VecDeque<Redirect>,
-    /// When this broker last became leader or advanced the log start offset.
-    pub(crate) start_advanced_at: Duration,
-    /// [`Partition::fail_delayed_produces`] failed the delayed produces below this offset. New
-    /// acks=all batches are rejected until the high watermark reaches it.
-    pub(crate) abandoned_below: Offset,
     pub(crate) delayed_produces: DelayedProduces,
     pub(crate) delayed_fetches: DelayedFetches,
     /// The ready sets to notify whenever this partition changes.
     pub(crate) subscribers: Subscribers,
-    /// Per follower, the offset being prefetched from disk and when the read began. The time is
-    /// `None` once the records are in the page cache.
-    pub(crate) prefetches: BTreeMap<BrokerId, (Offset, Option<Duration>)>,
-    /// The log start offset that each follower last reported.
-    pub(crate) follower_starts: BTreeMap<BrokerId, Offset>,
+    pub(crate) followers: Followers,
     pub(crate) tail: TailCache,
     pub(crate) cleaning: Cleaning,
     pub(crate) verifications: Verifications,
-    /// Whether the sync task is running. It exits when no further sync is due.
-    pub(crate) syncing: bool,
-    /// Whether a sync was requested after the one in progress began.
-    pub(crate) sync_requested: bool,
-    /// When the sync in progress began.
-    pub(crate) sync_began: Option<Duration>,
-    /// When `disk_stall` first found the disk slow.
-    pub(crate) hang_seen: Option<Duration>,
-    /// Limits the log events about disk failures.
-    pub(crate) failure_log: LogLimiter,
-    /// Whether logging of the last failure was suppressed because it closely followed another.
-    pub(crate) is_failure_suppressed: bool,
-    /// Callers waiting for the sync task to exit.
-    pub(crate) sync_waiters: Vec<oneshot::Sender<()>>,
-    /// Recovered records must be synced up to this offset before any read is served. A previous
-    /// incarnation may have served them, and clients must never see the high watermark move back.
-    pub(crate) unsynced_recovery_end: Option<Offset>,
-    /// First offset of the synced records that the disk lost. A follower refetches them.
-    pub(crate) lost_from: Option<Offset>,
-    /// First offset of a lost tail, when the head of the log was lost too. Moves to `lost_from`
-    /// once the leader's log start offset shows that the head need not be refetched.
-    pub(crate) lost_end_from: Option<Offset>,
-    /// The log end offset before the disk lost the tail; `None` once the tail has been refetched.
-    pub(crate) end_before_loss: Option<Offset>,
-    /// Bytes appended since the log was opened.
-    pub(crate) appended_bytes: u64,
-    /// How many of these bytes are committed.
-    pub(crate) committed_bytes: u64,
+    pub(crate) sync: SyncState,
+    pub(crate) lost: LostRanges,
+    pub(crate) suspects: SuspectSegments,
     pub(crate) append_sizes: AppendSizes,
     pub(crate) append_counts: AppendCounts,
-    /// Whether a read found corruption in the active segment.
-    pub(crate) is_active_segment_corrupt: bool,
-    /// The offset of the last failed read for a follower, so that each such offset is logged once.
-    pub(crate) unreadable_at: Option<Offset>,
-    /// Sealed segments that may be corrupt, queued for the broker's repair task.
-    pub(crate) suspects: BTreeSet<SegmentNo>,
-    /// Segments whose header was unreadable when the log was opened. The next
-    /// [`Partition::roll_by_time`] moves them to `suspects`.
-    pub(crate) broken: Vec<SegmentNo>,
 }
 
 impl fmt::Debug for Partition {
@@ -172,46 +114,27 @@ impl Partition {
         let mut offsets = Offsets::at(log.start(), log.start());
         offsets.appended(log.end());
         let (name, topic_id) = (log.name().clone(), log.topic_id());
-        let broken = broken_segments(&log);
+        let mut suspects = SuspectSegments::default();
+        suspects.on_open(log.segments());
         let state = State {
-            status: Status::Online,
-            is_closed: false,
+            lifecycle: Lifecycle::default(),
             epoch: LeaderEpoch(0),
             unclean: LeaderEpoch(0),
             role: Role::Idle,
             is_in_sync: false,
             offsets,
             delayed_produces: DelayedProduces::default(),
-            end_at_last_fail: Offset::ZERO,
-            redirects: VecDeque::new(),
-            start_advanced_at: Duration::ZERO,
-            abandoned_below: Offset::ZERO,
             delayed_fetches: DelayedFetches::default(),
             subscribers: Subscribers::default(),
-            follower_starts: BTreeMap::new(),
-            prefetches: BTreeMap::new(),
+            followers: Followers::default(),
             tail: TailCache::new(&config.tails),
             verifications: Verifications::default(),
             cleaning: Cleaning::default(),
-            syncing: false,
-            sync_requested: false,
-            sync_began: None,
-            failure_log: LogLimiter::default(),
-            is_failure_suppressed: false,
-            hang_seen: None,
-            is_active_segment_corrupt: false,
-            unreadable_at: None,
-            sync_waiters: Vec::new(),
-            unsynced_recovery_end: None,
-            lost_from: None,
-            lost_end_from: None,
-            end_before_loss: None,
-            appended_bytes: 0,
-            committed_bytes: 0,
+            sync: SyncState::default(),
+            lost: LostRanges::default(),
             append_sizes: AppendSizes::default(),
             append_counts: AppendCounts::default(),
-            suspects: BTreeSet::new(),
-            broken,
+            suspects,
             config,
             log,
         };
@@ -222,7 +145,7 @@ impl Partition {
             topic_id,
             runtime,
             kv,
-            state: Mutex::new(state),
+            state: Lock::new(state),
         })
     }
 
@@ -248,7 +171,7 @@ impl Partition {
 
     /// Whether the partition is online, offline or deleted.
     pub fn status(&self) -> Status {
-        self.lock().status.clone()
+        self.lock().lifecycle.status().clone()
     }
 
     /// The number of delayed fetches and delayed produces on this partition.
@@ -278,7 +201,7 @@ impl Partition {
     /// Marks the partition deleted, wakes its delayed fetches and fails its delayed produces.
     pub fn delete(&self) {
         let mut state = self.lock();
-        state.status = Status::Deleted;
+        state.lifecycle.delete();
         state.delayed_fetches.wake();
         state.delayed_produces.fail_all(&AckError::Deleted);
         state.tail.clear();
@@ -302,7 +225,7 @@ impl Partition {
         let has_space = limits.is_none_or(|it| it.free_inodes.min(it.free_bytes >> 20) > RESERVE);
         {
             let mut state = self.lock();
-            state.is_closed = true;
+            state.lifecycle.close();
             if has_space {
                 state.log.close();
             }
@@ -315,14 +238,6 @@ impl Partition {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state
-            .lock()
-            .expect("a panic under this lock stops the broker")
+        self.state.lock()
     }
-}
-
-/// The segments whose header was unreadable when `log` was opened. They are not served.
-pub(crate) fn broken_segments(log: &Log) -> Vec<SegmentNo> {
-    let broken = log.segments().filter(|segment| segment.broken);
-    broken.map(|segment| segment.no).collect()
 }

@@ -16,7 +16,7 @@ use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position, plant};
 use crate::partition::State;
 use crate::role::Role;
 use crate::tail::TailBatch;
-use crate::{DelayedFetch, OffsetError, Offsets, Partition, Status};
+use crate::{DelayedFetch, OffsetError, Offsets, Partition};
 
 /// A consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,7 +198,7 @@ impl Partition {
             self.runtime.mark("fetch.out-of-range-at-follower");
             return Err(OffsetError::NotLeader);
         }
-        let follows_until = state.start_advanced_at + 2 * state.config.lag_max;
+        let follows_until = state.followers.start_deadline(state.config.lag_max);
         if from < offsets.start
             && self.runtime.mono() < follows_until
             && state.follower_may_have(from, self.me.0)
@@ -379,7 +379,7 @@ impl Partition {
     ) -> Parked {
         let mut state = self.lock();
         // An offline partition keeps its delayed fetches parked and wakes them when it recovers.
-        if state.status == Status::Deleted || isolation.limit(&state.offsets) != seen {
+        if state.lifecycle.is_deleted() || isolation.limit(&state.offsets) != seen {
             waiter.wake();
         }
         let id = state.delayed_fetches.park(waiter, isolation);
@@ -442,18 +442,18 @@ impl State {
             Role::Leading(_) => true,
             // A follower that is offline or out of the ISR may receive no more records, so its
             // consumers would stall.
-            Role::Following(_) => any_replica && self.is_in_sync && self.status == Status::Online,
+            Role::Following(_) => any_replica && self.is_in_sync && self.lifecycle.is_online(),
             Role::Idle | Role::Resigned { .. } => false,
         };
-        if !serves && self.status != Status::Deleted {
+        if self.lifecycle.is_deleted() {
+            return Err(OffsetError::Deleted);
+        }
+        if !serves {
             return Err(OffsetError::NotLeader);
         }
-        match &self.status {
-            Status::Online | Status::Offline(_) => match self.unsynced_recovery_end {
-                None => Ok(self.offsets),
-                Some(_) => Err(OffsetError::HighWatermarkUnknown(self.offsets)),
-            },
-            Status::Deleted => Err(OffsetError::Deleted),
+        if self.sync.blocks_reads() {
+            return Err(OffsetError::HighWatermarkUnknown(self.offsets));
         }
+        Ok(self.offsets)
     }
 }

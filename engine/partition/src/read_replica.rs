@@ -1,5 +1,6 @@
 //! Selects a preferred read replica for a consumer (KIP-392, fetch from follower).
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -15,9 +16,12 @@ const REDIRECT_TTL: Duration = Duration::from_secs(30);
 /// The maximum number of redirects remembered.
 const REDIRECTS_MAX: usize = 64;
 
-/// A consumer that was redirected to a preferred read replica.
+/// The consumers most recently redirected to a preferred read replica, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Redirects(VecDeque<Redirect>);
+
 #[derive(Debug)]
-pub(crate) struct Redirect {
+struct Redirect {
     /// The consumer's socket address.
     reader: SocketAddr,
     /// Its fetch offset.
@@ -51,39 +55,84 @@ impl Partition {
         };
         let in_sync = &leader_state.isr_state().in_sync;
         let has = |broker: &&BrokerId| {
-            let start = state.follower_starts.get(*broker);
+            let start = state.followers.reported_start(**broker);
             let reached = leader_state.follower_offsets(**broker);
             in_sync.contains(*broker)
-                && start.is_some_and(|start| *start <= from)
+                && start.is_some_and(|start| start <= from)
                 && reached.is_some_and(|reached| reached.end >= from)
         };
         let replica = near.iter().find(has).copied()?;
         let now = self.runtime.mono();
-        state.redirects.retain(|one| now < one.at + REDIRECT_TTL);
-        let mut known = state.redirects.iter_mut();
-        if let Some(known) = known.find(|one| one.reader == reader) {
+        match state.followers.redirects().decide(reader, from, now) {
+            Decision::Redirect => Some(replica),
+            Decision::CameBack => {
+                self.runtime.mark("fetch.returned-to-leader");
+                None
+            }
+            Decision::StaysOnLeader => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Decision {
+    Redirect,
+    /// The consumer came back without progress. The replica may be unreachable for it, or have
+    /// undetected corruption.
+    CameBack,
+    /// The consumer came back less than [`REDIRECT_TTL`] ago.
+    StaysOnLeader,
+}
+
+impl Redirects {
+    /// Decides whether to redirect the consumer `reader`, which fetches at offset `from`.
+    fn decide(&mut self, reader: SocketAddr, from: Offset, now: Duration) -> Decision {
+        self.0.retain(|one| now < one.at + REDIRECT_TTL);
+        if let Some(known) = self.0.iter_mut().find(|one| one.reader == reader) {
             if known.came_back {
-                return None;
+                return Decision::StaysOnLeader;
             }
             known.at = now;
             if known.from == from {
-                // The replica may be unreachable for this consumer, or have undetected corruption.
-                self.runtime.mark("fetch.returned-to-leader");
                 known.came_back = true;
-                return None;
+                return Decision::CameBack;
             }
             known.from = from;
-            return Some(replica);
+            return Decision::Redirect;
         }
-        if state.redirects.len() >= REDIRECTS_MAX {
-            state.redirects.pop_front();
+        if self.0.len() >= REDIRECTS_MAX {
+            self.0.pop_front();
         }
-        state.redirects.push_back(Redirect {
+        self.0.push_back(Redirect {
             reader,
             from,
             at: now,
             came_back: false,
         });
-        Some(replica)
+        Decision::Redirect
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_that_comes_back_without_progress_stays_on_the_leader_for_a_while() {
+        let (mut redirects, reader) = (Redirects::default(), ([127, 0, 0, 1], 1).into());
+        for (second, from, decision) in [
+            (0, 4, Decision::Redirect),
+            (1, 5, Decision::Redirect),
+            (2, 5, Decision::CameBack),
+            (31, 9, Decision::StaysOnLeader),
+            (32, 9, Decision::Redirect),
+        ] {
+            let now = Duration::from_secs(second);
+            assert_eq!(
+                redirects.decide(reader, Offset(from), now),
+                decision,
+                "{second}"
+            );
+        }
     }
 }

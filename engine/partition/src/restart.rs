@@ -66,8 +66,7 @@ impl Partition {
         if !self.truncate_fully_and_start_at(state, start) {
             return false;
         }
-        state.end_before_loss = state.end_before_loss.max(Some(end));
-        (state.lost_from, state.lost_end_from) = (None, None);
+        state.lost.on_discard(end);
         state.cleaning.requests_restart = false;
         if !is_blank {
             warn!(

@@ -6,8 +6,8 @@ use highwater_log::RetentionOutcome;
 use highwater_runtime::info;
 use highwater_types::{Offset, plant};
 
+use crate::Partition;
 use crate::role::Role;
-use crate::{Partition, Status};
 
 impl Partition {
     /// Frees the tail cache if it has not been used since the last call. Also forgets which bytes
@@ -24,14 +24,13 @@ impl Partition {
     /// `may_roll` to postpone time-based rolls while inodes are short.
     pub fn roll_by_time(self: &Arc<Self>, now_ms: i64, may_roll: bool) {
         let mut state = self.lock();
-        for no in std::mem::take(&mut state.broken) {
+        for no in state.suspects.take_broken() {
             self.suspect(&mut state, no);
         }
-        if state.status != Status::Online {
+        if !state.lifecycle.is_online() {
             return;
         }
-        let corrupt =
-            std::mem::take(&mut state.is_active_segment_corrupt) && state.has_other_replicas();
+        let corrupt = state.suspects.take_active_corrupt() && state.has_other_replicas();
         if corrupt {
             let no = state.log.active_segment().no;
             if state.log.roll(now_ms).is_ok_and(|rolled| rolled) {
@@ -63,7 +62,7 @@ impl Partition {
     /// the records from `keep_from` on. Called by the broker's scheduler.
     pub fn apply_retention(self: &Arc<Self>, now_ms: i64, may_roll: bool, keep_from: Offset) {
         let mut state = self.lock();
-        if state.status != Status::Online {
+        if !state.lifecycle.is_online() {
             return;
         }
         // Runs even with unlimited retention, or the state of short-lived producers would grow
@@ -117,7 +116,7 @@ impl Partition {
         if start > state.offsets.start {
             self.runtime.mark("retention.deleted");
             state.offsets.advance_start(start);
-            state.start_advanced_at = self.runtime.mono();
+            state.followers.on_start_advanced(self.runtime.mono());
             state.tail.trim(start);
             state.subscribers.notify(self.key());
         }

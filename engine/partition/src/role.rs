@@ -19,7 +19,8 @@ use highwater_runtime::error;
 use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, plant};
 
 use crate::partition::State;
-use crate::{AckError, Partition, Status};
+use crate::sync_state::DiskHealth;
+use crate::{AckError, Partition};
 
 /// This broker's role for a partition.
 #[derive(Debug)]
@@ -57,9 +58,6 @@ pub enum AlterIsrOutcome {
 /// How long a resigned leader waits for a metadata update before it resends its resignation.
 const RESIGN_PAUSE: Duration = Duration::from_millis(500);
 
-/// The minimum time between first seeing a slow disk operation and declaring the disk hung.
-const HANG_PAUSE: Duration = Duration::from_millis(200);
-
 /// The backoff before resigning again when the controller re-elected this broker although its disk
 /// is still offline. No other replica was available, and every resignation bumps the leader epoch.
 const RESIGN_AGAIN_PAUSE: Duration = Duration::from_secs(10);
@@ -69,7 +67,7 @@ impl Partition {
     /// needed. A state with an older leader epoch is ignored.
     pub fn apply_partition_state(self: &Arc<Self>, wanted: &PartitionState) {
         let mut state = self.lock();
-        if state.status == Status::Deleted {
+        if state.lifecycle.is_deleted() {
             return;
         }
         let leads = wanted.leader == Some(self.me.0);
@@ -151,12 +149,10 @@ impl Partition {
             self.report_unclean_election(epoch, end, is_copying);
         }
         state.epoch = epoch;
-        state.abandoned_below = Offset::ZERO;
-        // Log start offsets reported in an earlier epoch may be stale.
-        state.follower_starts.clear();
+        state.delayed_produces.forget_abandoned();
         state.cleaning.reset();
         state.verifications.clear();
-        state.start_advanced_at = self.runtime.mono();
+        state.followers.on_election(self.runtime.mono());
         let had_resigned = matches!(state.role, Role::Resigned { .. });
         let now = self.runtime.mono();
         let began_at = end;
@@ -172,9 +168,11 @@ impl Partition {
             // Recovered records must be synced before any read is served, because a previous
             // incarnation may have served them.
             let behind = state.offsets.high_watermark < end;
-            state.unsynced_recovery_end = (state.config.fsync && behind).then_some(end);
+            state
+                .sync
+                .block_reads_until((state.config.fsync && behind).then_some(end));
         } else {
-            state.unsynced_recovery_end = None;
+            state.sync.block_reads_until(None);
             self.runtime.mark(match state.role {
                 Role::Following(Some(_)) => "partition.taken-over",
                 // This broker knows of no immediately preceding leader.
@@ -187,7 +185,7 @@ impl Partition {
             }
         }
         state.role = Role::Leading(leader_state);
-        if matches!(state.status, Status::Offline(_)) {
+        if state.lifecycle.is_offline() {
             // The disk is still offline: another replica must lead, or this one in a newer epoch.
             let is_last = wanted.in_sync.len() == 1 && wanted.eligible.is_empty();
             let ask_at = match had_resigned {
@@ -218,7 +216,7 @@ impl Partition {
         self.repair_lost_range(state);
         state.tail.clear();
         state.delayed_fetches.wake();
-        if state.status == Status::Online {
+        if state.lifecycle.is_online() {
             self.start_sync(state);
         }
         self.advance_high_watermark(state);
@@ -265,7 +263,7 @@ impl Partition {
         state.epoch = wanted.leader_epoch;
         state.role = Role::Following(wanted.leader);
         state.cleaning.reset();
-        state.unsynced_recovery_end = None;
+        state.sync.block_reads_until(None);
         state.verifications.clear();
         state.tail.clear();
         state.delayed_produces.fail_all(&AckError::NotLeader);
@@ -308,14 +306,14 @@ impl Partition {
     pub fn next_isr_change(&self, may_join: impl Fn(BrokerId) -> bool) -> Option<IsrChange> {
         let mut state = self.lock();
         let (now, by_sync) = (self.runtime.mono(), state.config.fsync);
-        match state.disk_stall(now) {
-            Some(true) if by_sync => {
+        match state.disk_health(now) {
+            DiskHealth::Hung if by_sync => {
                 self.runtime.mark("partition.disk-stalled");
                 self.resign(&mut state, now);
             }
             // Followers may be lagging because this disk hangs. Do not shrink the ISR until that is
             // known.
-            Some(false) if by_sync => return None,
+            DiskHealth::Slow if by_sync => return None,
             _ => {}
         }
         let own = state.local_offsets();
@@ -394,13 +392,8 @@ impl Partition {
     pub fn fail_delayed_produces(&self) {
         let mut state = self.lock();
         let end = state.log.end();
-        let previous_end = std::mem::replace(&mut state.end_at_last_fail, end);
-        let markers = &mut state.delayed_produces.markers;
-        markers.complete_through(previous_end, &Err(AckError::Isolated));
-        let acks = &mut state.delayed_produces.acks;
-        if let Some(end) = acks.complete_through(previous_end, &Err(AckError::Isolated)) {
+        if state.delayed_produces.fail_isolated(end) {
             self.runtime.mark("produce.delayed-failed");
-            state.abandoned_below = state.abandoned_below.max(end);
         }
     }
 
@@ -493,28 +486,14 @@ impl State {
         self.unclean > self.log.epoch_newest().unwrap_or_default()
     }
 
-    /// Checks for a hung disk while another ISR member could lead. Looks at the oldest sync or
-    /// follower prefetch in progress. Returns `Some(false)` if it has taken half of `lag_max`,
-    /// `Some(true)` if it has taken all of `lag_max` (the disk hangs), and `None` otherwise.
-    ///
-    /// After this process was paused, operations look slow but complete a moment later. So the disk
-    /// is declared hung only if a second check, at least [`HANG_PAUSE`] after the first, agrees.
-    fn disk_stall(&mut self, now: Duration) -> Option<bool> {
-        let lag_max = self.config.lag_max;
-        let reads = self
-            .prefetches
-            .values()
-            .filter_map(|(_, asked_at)| *asked_at);
-        let began = self.sync_began.into_iter().chain(reads).min();
-        let has_successor = |leader_state: &LeaderState| leader_state.isr_state().in_sync.len() > 1;
-        let could_go =
-            matches!(&self.role, Role::Leading(leader_state) if has_successor(leader_state));
-        let Some(began) = began.filter(|began| could_go && now >= *began + lag_max / 2) else {
-            self.hang_seen = None;
-            return None;
-        };
-        let seen = *self.hang_seen.get_or_insert(now);
-        Some(now >= (began + lag_max).max(seen + HANG_PAUSE))
+    /// Rates the oldest sync or follower prefetch in progress against `lag_max`, if another ISR
+    /// member could lead.
+    fn disk_health(&mut self, now: Duration) -> DiskHealth {
+        let has_successor =
+            matches!(&self.role, Role::Leading(led) if led.isr_state().in_sync.len() > 1);
+        let limit = has_successor.then_some(self.config.lag_max);
+        self.sync
+            .disk_health(self.followers.oldest_prefetch(), limit, now)
     }
 
     /// Whether the partition has replicas on other brokers.

@@ -12,7 +12,7 @@ use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
 use crate::partition::State;
 use crate::role::Role;
-use crate::{OffsetError, Partition, Status};
+use crate::{OffsetError, Partition};
 
 /// The changes to a leader's sealed segments that are not yet recorded in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Partition {
         let state = self.lock();
         let leads =
             matches!(&state.role, Role::Leading(leader_state) if !leader_state.is_sole_replica());
-        if !leads || state.status != Status::Online {
+        if !leads || !state.lifecycle.is_online() {
             return None;
         }
         if state.log.is_compacted() {
@@ -68,7 +68,7 @@ impl Partition {
     /// the partition was deleted.
     pub fn sealed_range(&self, no: SegmentNo) -> Option<(Offset, Offset)> {
         let state = self.lock();
-        if state.status == Status::Deleted {
+        if state.lifecycle.is_deleted() {
             return None;
         }
         let mut sealed = state.log.sealed_segments();
@@ -98,7 +98,7 @@ impl Partition {
 
     pub(crate) fn suspect(&self, state: &mut State, no: SegmentNo) {
         self.runtime.mark("segment.suspected");
-        state.suspects.insert(no);
+        state.suspects.queue(no);
         state.config.corruption.notify(self.key());
     }
 
@@ -110,7 +110,7 @@ impl Partition {
         let is_disk = matches!(error, ReadError::Disk(_));
         // While the log is offline, a disk error does not implicate a segment: the log will be
         // reopened.
-        let is_told = !is_disk || state.status == Status::Online;
+        let is_told = !is_disk || state.lifecycle.is_online();
         let Some(segment) = state.log.segment_of(&error).filter(|_| is_told) else {
             return error.into();
         };
@@ -118,10 +118,10 @@ impl Partition {
         if is_sealed {
             self.suspect(&mut state, segment);
         } else {
-            state.is_active_segment_corrupt = true;
+            state.suspects.mark_active_corrupt();
             if !is_disk && !state.has_other_replicas() {
                 // Nothing can repair it, so it is not rolled. Health checks report it.
-                state.suspects.insert(segment);
+                state.suspects.queue(segment);
             }
         }
         match state.has_other_replicas() && !is_disk {
@@ -135,8 +135,8 @@ impl Partition {
     #[must_use]
     pub fn stuck_at(&self) -> Option<Offset> {
         let state = self.lock();
-        let leads = matches!(state.role, Role::Leading(_)) && state.status == Status::Online;
-        let rejected = state.unreadable_at.filter(|_| leads)?;
+        let leads = matches!(state.role, Role::Leading(_)) && state.lifecycle.is_online();
+        let rejected = state.suspects.unreadable_at().filter(|_| leads)?;
         let is_uncommitted = rejected >= state.offsets.high_watermark && rejected < state.log.end();
         // The device may have failed only once, and the segment may have been repaired since.
         (is_uncommitted && state.log.replica_read(rejected, 1).is_err()).then_some(rejected)
@@ -146,14 +146,14 @@ impl Partition {
     #[must_use]
     pub fn has_suspects(&self) -> bool {
         let state = self.lock();
-        let is_kept = |no: &SegmentNo| state.log.segments().any(|segment| segment.no == *no);
-        state.suspects.iter().any(is_kept)
+        let mut segments = state.log.segments();
+        state.suspects.has_queued() && segments.any(|it| state.suspects.is_queued(it.no))
     }
 
     /// Removes and returns the segments that may be corrupt. The caller must verify them.
     #[must_use]
     pub fn take_suspects(&self) -> BTreeSet<SegmentNo> {
-        std::mem::take(&mut self.lock().suspects)
+        self.lock().suspects.take_queued()
     }
 
     /// Marks segment `no` as corrupt, so that every later read from it is verified.
@@ -168,7 +168,7 @@ impl Partition {
     /// See [`ReplaceError`].
     pub fn replacement(&self, wanted: SealedSegment) -> Result<Replacement, ReplaceError> {
         let state = self.lock();
-        if state.status != Status::Online {
+        if !state.lifecycle.is_online() {
             return Err(ReplaceError::Changed(wanted.no));
         }
         state.log.replacement(wanted)
@@ -184,7 +184,7 @@ impl Partition {
         new: SyncedReplacement,
     ) -> Result<(), ReplaceError> {
         let mut state = self.lock();
-        if state.status != Status::Online {
+        if !state.lifecycle.is_online() {
             // The directory may be gone, or belong to a new topic with the same name.
             return Err(ReplaceError::Changed(no));
         }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions, SyncDone, SyncJob};
-use highwater_runtime::task::{Either, oneshot, select_biased};
+use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{DiskError, error, info};
 
-use crate::partition::{State, broken_segments};
+use crate::partition::State;
 use crate::role::Role;
 use crate::{AckError, Offsets, Partition, Status};
 
@@ -17,9 +17,6 @@ use crate::{AckError, Offsets, Partition, Status};
 /// doubles after each failed attempt, up to [`RECOVERY_PAUSE_MAX`].
 const RECOVERY_PAUSE: Duration = Duration::from_millis(500);
 const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(8);
-
-/// After a disk failure is logged, further failures of the partition are not logged for this long.
-const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 
 /// A sync that takes longer than this may still be in progress, and then fail, when the process is
 /// killed. The next startup must then not trust the page cache.
@@ -39,11 +36,9 @@ enum ReopenError {
 impl Partition {
     /// Starts the sync task unless it is running, so that everything appended so far gets synced.
     pub(crate) fn start_sync(self: &Arc<Self>, state: &mut State) {
-        state.sync_requested = true;
-        if state.syncing {
+        if !state.sync.request() {
             return;
         }
-        state.syncing = true;
         let partition = Arc::clone(self);
         self.runtime.spawn("partition-sync", async move {
             partition.sync_until_clean().await
@@ -53,32 +48,21 @@ impl Partition {
     /// Starts a sync of everything appended so far, even with `durability=replicated`.
     pub fn flush(self: &Arc<Self>) {
         let mut state = self.lock();
-        if state.status == Status::Online {
+        if state.lifecycle.is_online() {
             self.start_sync(&mut state);
         }
     }
 
     /// Waits until everything appended so far is durable, or the disk failed.
     pub async fn sync_now(self: &Arc<Self>) {
-        {
-            let mut state = self.lock();
-            if state.status == Status::Online {
-                self.start_sync(&mut state);
-            }
-        }
+        self.flush();
         self.syncs_ended().await;
     }
 
     /// Waits until the sync task has exited.
     async fn syncs_ended(&self) {
-        let ended = {
-            let mut state = self.lock();
-            if !state.syncing {
-                return;
-            }
-            let (sender, ended) = oneshot::channel();
-            state.sync_waiters.push(sender);
-            ended
+        let Some(ended) = self.lock().sync.wait() else {
+            return;
         };
         // A dropped sender also means that the task is gone.
         let _ = ended.await;
@@ -93,7 +77,7 @@ impl Partition {
             "{} is not deleted",
             self.name()
         );
-        if self.lock().syncing {
+        if self.lock().sync.is_running() {
             self.runtime.mark("partition.deletion-waited");
         }
         self.syncs_ended().await;
@@ -101,14 +85,7 @@ impl Partition {
 
     async fn sync_until_clean(self: Arc<Self>) {
         self.run_syncs().await;
-        let waiters = {
-            let mut state = self.lock();
-            if state.syncing {
-                // Another core has started a new sync task, which will wake the waiters.
-                return;
-            }
-            std::mem::take(&mut state.sync_waiters)
-        };
+        let waiters = self.lock().sync.take_waiters();
         for waiter in waiters {
             // The waiter may have given up.
             let _ = waiter.send(());
@@ -120,21 +97,23 @@ impl Partition {
         loop {
             let job = {
                 let mut state = self.lock();
-                if state.status == Status::Deleted {
+                if state.lifecycle.is_deleted() {
                     // The directory may soon belong to a new topic with the same name.
-                    state.syncing = false;
+                    state.sync.stop();
                     return;
                 }
                 // With `durability=replicated`, records appended during a sync wait for the next
                 // flush. Otherwise a busy partition would fsync without pause.
-                let is_due = std::mem::take(&mut state.sync_requested)
+                let is_due = state.sync.take_request()
                     || state.config.fsync
                     || state.log.has_unsynced_structure();
                 let job = is_due.then(|| state.log.begin_sync()).flatten();
-                state.syncing = job.is_some();
-                state.sync_began = job.as_ref().map(|_| self.runtime.mono());
+                match job {
+                    Some(_) => state.sync.begin_job(self.runtime.mono()),
+                    None => state.sync.stop(),
+                }
                 if job.is_none()
-                    && state.status == Status::Online
+                    && state.lifecycle.is_online()
                     && let Some(failure) = state.log.failure().cloned()
                 {
                     self.disk_failed(&mut state, failure);
@@ -144,23 +123,21 @@ impl Partition {
             let Some(job) = job else { return };
             let result = self.run_job(job).await;
             let mut state = self.lock();
-            if let Some(began) = state.sync_began.take() {
-                let duration = self.runtime.mono().saturating_sub(began);
-                state.config.counters.fsyncs.observe(duration);
-            }
-            if state.status == Status::Deleted {
+            let duration = state.sync.end_job(self.runtime.mono());
+            state.config.counters.fsyncs.observe(duration);
+            if state.lifecycle.is_deleted() {
                 continue;
             }
             let finished = result.map(|done| state.log.finish_sync(done));
             match finished {
-                Ok(()) if state.status == Status::Online => {
+                Ok(()) if state.lifecycle.is_online() => {
                     self.advance_high_watermark(&mut state);
                     // A follower reports its new synced offset to its leader.
                     state.subscribers.notify(self.key());
                 }
                 Ok(()) => {}
                 Err(failure) => {
-                    state.syncing = false;
+                    state.sync.stop();
                     state.log.fail(failure.clone());
                     self.disk_failed(&mut state, failure);
                     return;
@@ -195,14 +172,14 @@ impl Partition {
         // Do this first: the next incarnation must not trust the page cache.
         state.config.page_cache.sync_failed(self.runtime.disk());
         self.runtime.mark("partition.offline");
-        if state.status == Status::Deleted {
+        if state.lifecycle.is_deleted() {
             return;
         }
-        if state.status == Status::Online {
+        if state.lifecycle.is_online() {
             state.config.counters.disk_failures.add(1);
             self.log_failure(state, &why);
         }
-        state.status = Status::Offline(why.clone());
+        state.lifecycle.set_offline(why.clone());
         state
             .delayed_produces
             .fail_all(&AckError::Storage(why.clone()));
@@ -215,12 +192,9 @@ impl Partition {
         );
     }
 
-    /// Logs why the partition goes offline. A retrying producer may trigger the same failure after
-    /// each recovery, so only the first failure per [`FAILURE_PAUSE`] and its recovery are logged.
+    /// Logs why the partition goes offline, unless another failure was logged recently.
     fn log_failure(&self, state: &mut State, why: &str) {
-        let now = self.runtime.mono();
-        state.is_failure_suppressed = state.failure_log.try_log(now, FAILURE_PAUSE).is_none();
-        if !state.is_failure_suppressed {
+        if state.lifecycle.try_log_failure(self.runtime.mono()) {
             error!(
                 self.runtime,
                 topic = %self.name().topic,
@@ -242,7 +216,9 @@ impl Partition {
     pub fn await_space(self: &Arc<Self>) {
         self.runtime.mark("partition.awaits-space");
         let mut state = self.lock();
-        state.status = Status::Offline(ReopenError::NoSpace.to_string());
+        state
+            .lifecycle
+            .set_offline(ReopenError::NoSpace.to_string());
         drop(state);
         let partition = Arc::clone(self);
         self.runtime.spawn(
@@ -258,16 +234,16 @@ impl Partition {
             self.runtime.sleep(pause).await;
             pause = (pause * 2).min(RECOVERY_PAUSE_MAX);
             let mut state = self.lock();
-            if !matches!(state.status, Status::Offline(_)) {
+            if !state.lifecycle.is_offline() {
                 return;
             }
-            if state.syncing {
+            if state.sync.is_running() {
                 continue;
             }
             match self.reopen(&mut state) {
                 Ok(()) => {
                     self.runtime.mark("partition.recovered");
-                    state.status = Status::Online;
+                    state.lifecycle.set_online();
                     self.accept_producer_loss(&mut state);
                     self.update_last_stable(&mut state);
                     if let Role::Resigned { ask_at, .. } = &mut state.role {
@@ -283,7 +259,7 @@ impl Partition {
                     self.repair_lost_range(&mut state);
                     return;
                 }
-                Err(error) => state.status = Status::Offline(error.to_string()),
+                Err(error) => state.lifecycle.set_offline(error.to_string()),
             }
         }
     }
@@ -305,7 +281,7 @@ impl Partition {
             options,
             now_ms,
         )?;
-        if !state.is_failure_suppressed {
+        if state.lifecycle.logs_recovery() {
             let name = self.name();
             info!(
                 self.runtime,
@@ -322,7 +298,7 @@ impl Partition {
         let synced = state.log.synced();
         log.inherit_from(&state.log);
         state.log = log;
-        state.broken = broken_segments(&state.log);
+        state.suspects.on_open(state.log.segments());
         if matches!(state.role, Role::Leading(_))
             && let Err(error) = state.log.become_leader(state.epoch)
         {
@@ -336,12 +312,12 @@ impl Partition {
                 self.name()
             );
         }
-        state.record_loss(&report);
+        state.lost.record(&report);
         let committed = state.offsets.high_watermark;
         if !matches!(&state.role, Role::Leading(leader_state) if leader_state.is_sole_replica()) {
             // Other replicas have whatever this one lost. Adopt the recovered offsets and refetch
             // the rest.
-            state.end_before_loss = state.end_before_loss.max(Some(had));
+            state.lost.refetch_to(had);
             state.offsets.truncate(start, end);
             state.append_sizes.truncate(end);
             return Ok(());
@@ -359,11 +335,11 @@ impl Partition {
             );
             self.report_unsynced_loss(state, end);
             state.offsets = Offsets::at(start, end);
-            state.unsynced_recovery_end = None;
+            state.sync.block_reads_until(None);
         } else {
             state.offsets.end = end;
-            let unproven = state.unsynced_recovery_end.map(|_| end);
-            state.unsynced_recovery_end = unproven.filter(|end| committed < *end);
+            let is_unproven = state.sync.blocks_reads() && committed < end;
+            state.sync.block_reads_until(is_unproven.then_some(end));
         }
         state.offsets.check();
         Ok(())

@@ -14,29 +14,33 @@ use highwater_log::RecoveryReport;
 use highwater_runtime::{error, warn};
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
+use crate::Partition;
+use crate::lost_ranges::LostRanges;
 use crate::partition::State;
 use crate::role::Role;
-use crate::{Partition, Status};
 
 impl Partition {
     /// Records the synced records that log recovery found missing. They are restored from other
     /// replicas; until then this replica does not lead if another can.
     pub fn record_loss(&self, report: &RecoveryReport) {
-        self.lock().record_loss(report);
+        self.lock().lost.record(report);
     }
 
     /// Whether synced records are missing from the head of the log.
     pub fn has_lost_head(&self) -> bool {
         let state = self.lock();
-        state.lost_from.is_some_and(|hole| hole < state.log.start())
+        state.lost.head(state.log.start()).is_some()
     }
 
     /// The first offset that is known to be lost, or else the log end offset. `None` if the log is
     /// offline, or if the replica is not in leader epoch `epoch`.
     pub fn intact_end(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let state = self.lock();
-        let end = state.log.end().min(state.lost_from.unwrap_or(Offset::MAX));
-        (state.status == Status::Online && state.epoch == epoch).then_some(end)
+        let end = state
+            .log
+            .end()
+            .min(state.lost.first().unwrap_or(Offset::MAX));
+        (state.lifecycle.is_online() && state.epoch == epoch).then_some(end)
     }
 
     /// Queues the segment with the lost records for repair from another replica. Later records are
@@ -45,12 +49,12 @@ impl Partition {
     /// If no segment covers the lost records, the head of the log is gone: see
     /// [`Partition::refetch_lost_head`].
     pub(crate) fn repair_lost_range(&self, state: &mut State) {
-        let Some(hole) = state.lost_from else {
+        let Some(hole) = state.lost.first() else {
             return;
         };
         if matches!(state.role, Role::Leading(_)) {
             // No better replica is available, so this log is authoritative from now on.
-            (state.lost_from, state.lost_end_from, state.end_before_loss) = (None, None, None);
+            state.lost = LostRanges::default();
             state.log.accept_head_loss();
             let start = state.log.start();
             if hole < start && state.has_other_replicas() {
@@ -78,13 +82,12 @@ impl Partition {
         state: &mut State,
         log_start: Offset,
     ) -> bool {
-        let Some(hole) = state.lost_from.filter(|hole| *hole < state.log.start()) else {
+        let Some(hole) = state.lost.head(state.log.start()) else {
             return false;
         };
-        state.lost_from = None;
         if log_start >= state.log.start() {
             state.log.accept_head_loss();
-            state.lost_from = state.lost_end_from.take();
+            state.lost.accept_head_loss();
             self.repair_lost_range(state);
             // The leader counts this follower again once it reports its position.
             state.subscribers.notify(self.key());
@@ -96,8 +99,7 @@ impl Partition {
             .truncate_keeping_files(hole, self.runtime.wall_ms())
         {
             Ok(end) => {
-                state.end_before_loss = state.end_before_loss.max(Some(had));
-                state.lost_end_from = None;
+                state.lost.on_discard(had);
                 self.runtime.mark("replica.refetches-lost-range");
                 warn!(
                     self.runtime,
@@ -113,10 +115,7 @@ impl Partition {
                 self.start_sync(state);
                 state.subscribers.notify(self.key());
             }
-            Err(error) => {
-                state.lost_from = Some(hole);
-                self.truncation_failed(state, &error);
-            }
+            Err(error) => self.truncation_failed(state, &error),
         }
         true
     }
@@ -127,22 +126,15 @@ impl Partition {
         let mut state = self.lock();
         state.log.segment_verified(no);
         self.update_last_stable(&mut state);
-        let is_filled =
-            |hole: &Offset| range.is_some_and(|(start, end)| start <= *hole && *hole < end);
-        state.lost_from.take_if(|hole| is_filled(hole));
+        if let Some((start, end)) = range {
+            state.lost.on_repair(start, end);
+        }
     }
 }
 
 impl State {
-    /// Records the losses in `report`, keeping the known ones if it has none.
-    pub(crate) fn record_loss(&mut self, report: &RecoveryReport) {
-        let from = |range: Option<(Offset, Offset)>| range.map(|(from, _)| from);
-        self.lost_from = from(report.missing).or(self.lost_from);
-        self.lost_end_from = from(report.missing_end).or(self.lost_end_from);
-    }
-
     /// Whether the disk lost records that have not been restored yet.
     pub(crate) fn has_lost_records(&self) -> bool {
-        self.lost_from.is_some() || self.end_before_loss.is_some_and(|had| self.log.end() < had)
+        self.lost.is_incomplete(self.log.end())
     }
 }

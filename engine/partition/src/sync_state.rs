@@ -1,0 +1,194 @@
+//! The state of a partition's sync task, and the detection of a hung disk.
+
+use std::time::Duration;
+
+use highwater_runtime::task::oneshot;
+use highwater_types::Offset;
+
+/// The minimum time between first seeing a slow disk operation and declaring the disk hung.
+const HANG_PAUSE: Duration = Duration::from_millis(200);
+
+/// A partition has at most one sync task, which runs sync jobs until none is due.
+///
+/// ```text
+///           request            begin_job
+///  stopped ---------> running -----------> running a job
+///     ^                |   ^                   |
+///     '----- stop -----'   '----- end_job -----'
+/// ```
+#[derive(Debug, Default)]
+pub(crate) struct SyncState {
+    is_running: bool,
+    /// Whether a sync was requested after the one in progress began.
+    is_requested: bool,
+    /// When the job in progress began.
+    job_began: Option<Duration>,
+    /// When [`SyncState::disk_health`] first found the disk slow.
+    slow_since: Option<Duration>,
+    /// Callers waiting for the task to exit.
+    waiters: Vec<oneshot::Sender<()>>,
+    /// Recovered records must be synced up to this offset before any read is served. A previous
+    /// incarnation may have served them, and clients must never see the high watermark move back.
+    recovery_end: Option<Offset>,
+}
+
+/// How long the oldest disk operation in progress has taken, relative to a time limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiskHealth {
+    Responsive,
+    /// Half of the limit or more.
+    Slow,
+    /// The whole limit or more.
+    Hung,
+}
+
+impl SyncState {
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    /// Requests a sync. Returns whether the caller must spawn the task.
+    pub(crate) fn request(&mut self) -> bool {
+        self.is_requested = true;
+        !std::mem::replace(&mut self.is_running, true)
+    }
+
+    /// Returns whether a sync was requested since the last call.
+    pub(crate) fn take_request(&mut self) -> bool {
+        std::mem::take(&mut self.is_requested)
+    }
+
+    pub(crate) fn begin_job(&mut self, now: Duration) {
+        self.job_began = Some(now);
+        self.check();
+    }
+
+    /// Returns the duration of the job.
+    pub(crate) fn end_job(&mut self, now: Duration) -> Duration {
+        let began = self.job_began.take();
+        now.saturating_sub(began.expect("only the sync task begins and ends jobs"))
+    }
+
+    /// Records that the task exits. The next request starts another one.
+    pub(crate) fn stop(&mut self) {
+        self.is_running = false;
+        self.check();
+    }
+
+    /// Returns a channel that completes when the task has exited; `None` if none is running.
+    pub(crate) fn wait(&mut self) -> Option<oneshot::Receiver<()>> {
+        self.is_running.then(|| {
+            let (sender, ended) = oneshot::channel();
+            self.waiters.push(sender);
+            ended
+        })
+    }
+
+    /// Returns the waiters that a stopped task must wake. If another core has started a new task
+    /// meanwhile, they keep waiting for that one.
+    pub(crate) fn take_waiters(&mut self) -> Vec<oneshot::Sender<()>> {
+        if self.is_running {
+            return Vec::new();
+        }
+        std::mem::take(&mut self.waiters)
+    }
+
+    /// Rates the older of the job in progress and the read that began at `read_began` against
+    /// `limit`. Without a limit the disk counts as responsive.
+    ///
+    /// After this process was paused, operations look slow but complete a moment later. So the disk
+    /// is declared hung only if a second call, at least [`HANG_PAUSE`] after the first, agrees.
+    pub(crate) fn disk_health(
+        &mut self,
+        read_began: Option<Duration>,
+        limit: Option<Duration>,
+        now: Duration,
+    ) -> DiskHealth {
+        let began = self.job_began.into_iter().chain(read_began).min();
+        let is_slow = |(began, limit): &(Duration, Duration)| now >= *began + *limit / 2;
+        let Some((began, limit)) = began.zip(limit).filter(is_slow) else {
+            self.slow_since = None;
+            return DiskHealth::Responsive;
+        };
+        let seen = *self.slow_since.get_or_insert(now);
+        if now >= (began + limit).max(seen + HANG_PAUSE) {
+            DiskHealth::Hung
+        } else {
+            DiskHealth::Slow
+        }
+    }
+
+    /// Whether reads wait for recovered records to be synced.
+    pub(crate) fn blocks_reads(&self) -> bool {
+        self.recovery_end.is_some()
+    }
+
+    /// Blocks reads until the high watermark reaches `end`; `None` unblocks them.
+    pub(crate) fn block_reads_until(&mut self, end: Option<Offset>) {
+        self.recovery_end = end;
+    }
+
+    /// Records a new high watermark. Returns whether that has unblocked reads.
+    pub(crate) fn on_commit(&mut self, high_watermark: Offset) -> bool {
+        let reached = self.recovery_end.take_if(|end| high_watermark >= *end);
+        reached.is_some()
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        assert!(
+            self.is_running || self.job_began.is_none(),
+            "a sync job runs without the sync task"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_share_the_running_task() {
+        let mut sync = SyncState::default();
+        assert!(sync.request());
+        assert!(!sync.request());
+        assert!(sync.take_request());
+        assert!(!sync.take_request());
+        sync.stop();
+        assert!(sync.request());
+    }
+
+    #[test]
+    fn waiters_pass_to_a_task_that_starts_before_they_are_woken() {
+        let mut sync = SyncState::default();
+        assert!(sync.wait().is_none());
+        sync.request();
+        let _ended = sync.wait();
+        sync.stop();
+        sync.request();
+        assert!(sync.take_waiters().is_empty());
+        sync.stop();
+        assert_eq!(sync.take_waiters().len(), 1);
+    }
+
+    #[test]
+    fn a_disk_is_hung_only_if_a_second_check_agrees() {
+        let (mut sync, ms) = (SyncState::default(), Duration::from_millis);
+        sync.request();
+        sync.begin_job(ms(0));
+        let mut health = |now| sync.disk_health(None, Some(ms(1_000)), ms(now));
+        assert_eq!(health(499), DiskHealth::Responsive);
+        assert_eq!(health(5_000), DiskHealth::Slow);
+        assert_eq!(health(5_199), DiskHealth::Slow);
+        assert_eq!(health(5_200), DiskHealth::Hung);
+    }
+
+    #[test]
+    fn reads_are_unblocked_once_when_the_recovered_records_are_committed() {
+        let mut sync = SyncState::default();
+        sync.block_reads_until(Some(Offset(5)));
+        assert!(!sync.on_commit(Offset(4)) && sync.blocks_reads());
+        assert!(sync.on_commit(Offset(5)) && !sync.blocks_reads());
+        assert!(!sync.on_commit(Offset(6)));
+    }
+}
