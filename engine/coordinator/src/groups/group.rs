@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::groups::consumer::{ConsumerGroup, Journal};
+use crate::groups::delayed_join::DelayedJoin;
 use crate::groups::member::Member;
 use crate::groups::staged_offsets::StagedOffsets;
 use crate::groups::{Committed, GroupError, GroupValue, Identity, JoinedMember, subscription};
@@ -88,16 +89,6 @@ impl GroupType {
     }
 }
 
-/// A rebalance's wait for members to join. Kafka: DelayedJoin.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct JoinWait {
-    /// A sequence number that distinguishes this wait from the group's earlier ones.
-    pub(crate) number: u64,
-    /// How much further the initial rebalance delay may be extended; set only in the first
-    /// rebalance of an empty group.
-    pub(crate) initial_left_ms: Option<u64>,
-}
-
 /// A group. Kafka: ClassicGroup, unless `consumer` is set; then the fields of the classic protocol
 /// are those of an empty group.
 #[derive(Debug)]
@@ -115,10 +106,7 @@ pub(crate) struct Group {
     pub(crate) instances: BTreeMap<Arc<str>, Arc<str>>,
     /// Member ids that were issued with MEMBER_ID_REQUIRED and have not joined yet.
     pub(crate) pending_members: BTreeSet<Arc<str>>,
-    pub(crate) join_wait: Option<JoinWait>,
-    pub(crate) join_waits: u64,
-    /// Whether a member was added since the initial delay was last extended.
-    pub(crate) member_added: bool,
+    pub(crate) delayed_join: DelayedJoin,
     /// The leader's assignment, until it is durable.
     pub(crate) assignment_pending: Option<BTreeMap<Arc<str>, Bytes>>,
     /// Offsets by topic and partition.
@@ -150,9 +138,7 @@ impl Group {
             members: BTreeMap::new(),
             instances: BTreeMap::new(),
             pending_members: BTreeSet::new(),
-            join_wait: None,
-            join_waits: 0,
-            member_added: false,
+            delayed_join: DelayedJoin::default(),
             assignment_pending: None,
             offsets: BTreeMap::new(),
             staged: StagedOffsets::default(),
@@ -378,7 +364,10 @@ impl Group {
         match self.state {
             GroupState::Empty => assert!(!has_members, "{id}: an empty group has members"),
             GroupState::PreparingRebalance => {
-                assert!(self.join_wait.is_some(), "{id}: rebalance has no timeout");
+                assert!(
+                    self.delayed_join.is_waiting(),
+                    "{id}: rebalance has no timeout"
+                );
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 assert!(has_members, "{id}: {:?} without members", self.state);
@@ -400,7 +389,7 @@ impl Group {
         );
         let preparing = self.state == GroupState::PreparingRebalance;
         assert!(
-            preparing || self.join_wait.is_none(),
+            preparing || !self.delayed_join.is_waiting(),
             "{id}: a join wait is active in {:?}",
             self.state
         );

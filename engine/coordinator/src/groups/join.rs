@@ -9,7 +9,8 @@ use bytes::Bytes;
 use highwater_types::plant;
 
 use super::RebalanceReason;
-use crate::groups::group::{Group, GroupState, JoinWait};
+use crate::groups::delayed_join::JoinTimeout;
+use crate::groups::group::{Group, GroupState};
 use crate::groups::member::Member;
 use crate::groups::pending::Change;
 use crate::groups::step::Step;
@@ -116,12 +117,7 @@ impl Group {
         if self.members.is_empty() {
             self.protocol_type = Some(Arc::clone(&join.protocol_type));
         }
-        if self
-            .join_wait
-            .is_some_and(|wait| wait.initial_left_ms.is_some())
-        {
-            self.member_added = true;
-        }
+        self.delayed_join.on_member_added();
         let mut member = Member::joining(id, join);
         member.is_new = true;
         member.awaiting_join = Some(token);
@@ -237,7 +233,6 @@ impl Group {
         }
         let is_first = self.state == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance, step.time_ms);
-        self.member_added = false;
         let delay_ms = step.config.initial_rebalance_delay_ms;
         if is_first && delay_ms > 0 {
             let left_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms);
@@ -249,12 +244,7 @@ impl Group {
     }
 
     fn wait_for_joins(&mut self, step: &mut Step<'_>, for_ms: u64, initial_left_ms: Option<u64>) {
-        self.join_waits += 1;
-        let number = self.join_waits;
-        self.join_wait = Some(JoinWait {
-            number,
-            initial_left_ms,
-        });
+        let number = self.delayed_join.begin(initial_left_ms);
         let timer = Timer::Join(Arc::clone(&self.id), number);
         step.timers.arm(step.now.mono_ms + for_ms, timer);
     }
@@ -262,26 +252,20 @@ impl Group {
     /// Completes the join phase early if all members have joined. The initial rebalance delay of an
     /// empty group always runs to its end, because more members may arrive.
     pub(crate) fn maybe_complete_join(&mut self, step: &mut Step<'_>) {
-        let Some(wait) = self.join_wait else {
-            return;
-        };
-        if wait.initial_left_ms.is_none() && self.all_joined() {
+        if self.delayed_join.may_end_early() && self.all_joined() {
             self.complete_join(step);
         }
     }
 
     /// Handles the timeout of join wait `number`.
     pub(crate) fn on_join_timeout(&mut self, step: &mut Step<'_>, number: u64) {
-        let Some(wait) = self.join_wait.filter(|wait| wait.number == number) else {
-            return;
-        };
-        match wait.initial_left_ms {
-            Some(left_ms) if self.member_added && left_ms > 0 => {
-                self.member_added = false;
+        match self.delayed_join.on_timeout(number) {
+            JoinTimeout::Stale => {}
+            JoinTimeout::Extend(left_ms) => {
                 let more_ms = step.config.initial_rebalance_delay_ms.min(left_ms);
                 self.wait_for_joins(step, more_ms, Some(left_ms - more_ms));
             }
-            Some(_) | None => self.complete_join(step),
+            JoinTimeout::Complete => self.complete_join(step),
         }
     }
 
@@ -313,7 +297,7 @@ impl Group {
                 }
             }
         }
-        self.join_wait = None;
+        self.delayed_join.end();
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol_name = self.elected_protocol();
         if self.members.is_empty() {

@@ -7,6 +7,7 @@
 mod config;
 mod consumer;
 mod coordinator;
+mod delayed_join;
 mod describe;
 mod effect;
 mod error;

@@ -80,7 +80,8 @@ impl Group {
         self.state = GroupState::Empty;
         self.protocol_type = Some(Arc::from(CONSUMER));
         (self.protocol_name, self.leader) = (None, None);
-        (self.join_wait, self.assignment_pending) = (None, None);
+        self.delayed_join.end();
+        self.assignment_pending = None;
         consumer.dirty.header = true;
         (consumer.dirty).merge(std::mem::take(&mut self.journal.orphans));
         consumer.restart_timeouts(step);
