@@ -2,22 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
 use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
-use highwater_partition::{PartitionKey, ReadySet};
+use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::{Call, MqttCall, Reply};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, warn};
 use highwater_types::{Offset, TopicId};
 
+use crate::availability::{Availability, ISOLATION_GRACE};
 use crate::browse::{Mailboxes, Query};
 use crate::client_log::ClientLog;
+use crate::metadata_watch::MetadataWatch;
 use crate::registry::ClientRegistry;
 use crate::retained::{self, RetainedStore};
 use crate::share::ShareDispatchers;
@@ -28,11 +30,6 @@ use crate::{MqttStats, rules, topics};
 
 /// How often the background tasks run, once an MQTT topic exists.
 const TICK: Duration = Duration::from_millis(250);
-
-/// A broker that has had no lease for this long closes its connections, so that their clients move
-/// to other brokers, and before the session coordinators count them as lost. The lease alone would
-/// drop every client during a controller election.
-const ISOLATION_GRACE: Duration = Duration::from_secs(8);
 
 /// How long a clean shutdown waits for the sessions and wills.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,19 +50,10 @@ pub struct MqttFrontend {
     pub(crate) shares: ShareDispatchers,
     pub(crate) stats: MqttStats,
     pub(crate) sys: SysCounters,
-    /// Counts the changes of the catalog, so that hubs need not lock it for every publish.
-    metadata_version: AtomicU64,
-    /// Wakes the background task after a change of the catalog.
-    metadata_changed: Arc<ReadySet>,
-    /// Wakes [`rules::keep_active`].
-    pub(crate) rules_changed: Arc<ReadySet>,
+    pub(crate) metadata_watch: MetadataWatch,
     has_background_tasks: AtomicBool,
-    /// When the background task last found the lease valid; `None` until it runs, and on a single
-    /// node.
-    lease_seen_at: Mutex<Option<Duration>>,
-    is_draining: AtomicBool,
+    availability: Availability,
     pub(crate) client_log: ClientLog,
-    isolated_log: LogLimiter,
     pub(crate) deleted_log: LogLimiter,
     pub(crate) unmappable_log: LogLimiter,
 }
@@ -92,13 +80,9 @@ impl MqttFrontend {
             missed_claims: MissedClaims::default(),
             retained: RetainedStore::default(),
             stats: MqttStats::default(),
-            metadata_version: AtomicU64::new(0),
-            metadata_changed: ReadySet::new(),
-            rules_changed: ReadySet::new(),
+            metadata_watch: MetadataWatch::default(),
             has_background_tasks: AtomicBool::new(false),
-            lease_seen_at: Mutex::new(None),
-            is_draining: AtomicBool::new(false),
-            isolated_log: LogLimiter::default(),
+            availability: Availability::default(),
             deleted_log: LogLimiter::default(),
             unmappable_log: LogLimiter::default(),
         })
@@ -121,7 +105,7 @@ impl MqttFrontend {
     /// Call it before
     /// [`Broker::stop`], while the hubs are running.
     pub async fn drain(&self) {
-        self.is_draining.store(true, Ordering::SeqCst);
+        self.availability.drain();
         let runtime = self.broker.runtime();
         let deadline = runtime.mono() + DRAIN_TIMEOUT;
         while !self.registry.is_empty() && runtime.mono() < deadline {
@@ -143,23 +127,10 @@ impl MqttFrontend {
         self.has_users.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn metadata_version(&self) -> u64 {
-        self.metadata_version.load(Ordering::Acquire)
-    }
-
     /// Whether new connections are rejected.
     pub(crate) fn is_unavailable(&self) -> bool {
-        self.is_draining.load(Ordering::SeqCst) || self.is_isolated()
-    }
-
-    /// Whether this broker has been cut off from the cluster for longer than the grace period.
-    pub(crate) fn is_isolated(&self) -> bool {
-        self.lease_seen_at()
-            .is_some_and(|at| self.broker.runtime().mono() >= at + ISOLATION_GRACE)
-    }
-
-    fn lease_seen_at(&self) -> MutexGuard<'_, Option<Duration>> {
-        self.lease_seen_at.lock().expect("the lock is not poisoned")
+        self.availability
+            .is_unavailable(|| self.broker.runtime().mono())
     }
 
     /// Starts the background tasks on the calling core, unless another core has.
@@ -174,9 +145,10 @@ impl MqttFrontend {
 
     async fn run_background(self: Arc<Self>, router: Rc<Router>) {
         let (broker, runtime) = (&self.broker, self.broker.runtime());
+        let metadata_changed = self.metadata_watch.background();
         while retained::sources(broker).is_empty() && topics::retained_partition(broker).is_none() {
-            self.metadata_changed.notified().await;
-            drop(self.metadata_changed.take());
+            metadata_changed.notified().await;
+            drop(metadata_changed.take());
             if broker.is_stopping() {
                 return;
             }
@@ -199,13 +171,15 @@ impl MqttFrontend {
             "mqtt share groups",
             ShareDispatchers::run(Arc::clone(&self), Rc::clone(&router)),
         );
-        *self.lease_seen_at() = (!broker.is_alone()).then(|| runtime.mono());
+        if !broker.is_alone() {
+            self.availability.watch_lease(runtime.mono());
+        }
         while !broker.is_stopping() {
-            drop(self.metadata_changed.take());
+            drop(metadata_changed.take());
             self.retained.apply_leadership(&self, &router);
-            if self.is_isolated() && !self.registry.is_empty() {
+            if self.availability.is_isolated(|| runtime.mono()) && !self.registry.is_empty() {
                 runtime.mark("mqtt.isolated");
-                if self.isolated_log.allows(runtime.mono()) {
+                if self.availability.try_log_isolation(runtime.mono()) {
                     warn!(
                         runtime,
                         "no contact with the controller for {ISOLATION_GRACE:?}: closing all MQTT \
@@ -215,12 +189,10 @@ impl MqttFrontend {
                 self.registry.close_all(ReasonCode::SERVER_BUSY);
             }
             // Updated last, so that the check above also detects a long pause of this process.
-            if !broker.lease_expired()
-                && let Some(at) = &mut *self.lease_seen_at()
-            {
-                *at = runtime.mono();
+            if !broker.lease_expired() {
+                self.availability.on_valid_lease(|| runtime.mono());
             }
-            timeout(runtime, TICK, self.metadata_changed.notified()).await;
+            timeout(runtime, TICK, metadata_changed.notified()).await;
         }
     }
 
@@ -244,9 +216,7 @@ impl MqttFrontend {
 impl Frontend for MqttFrontend {
     fn leadership_changed(&self) {
         self.store.coordinators.apply_leadership_changes();
-        self.metadata_version.fetch_add(1, Ordering::AcqRel);
-        self.metadata_changed.notify((TopicId::NONE, 0));
-        self.rules_changed.notify((TopicId::NONE, 0));
+        self.metadata_watch.on_change();
     }
 
     /// [`Frontend::leadership_changed`] follows.
@@ -260,12 +230,11 @@ impl Frontend for MqttFrontend {
     fn release_idle(&self) {}
 
     fn close(&self) {
-        self.is_draining.store(true, Ordering::SeqCst);
+        self.availability.drain();
         self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
         self.store.coordinators.close();
         self.shares.close();
-        self.metadata_changed.notify((TopicId::NONE, 0));
-        self.rules_changed.notify((TopicId::NONE, 0));
+        self.metadata_watch.wake_tasks();
     }
 
     fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {

@@ -29,6 +29,7 @@
 //! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
 
 mod authorization;
+mod availability;
 mod browse;
 mod catch_up;
 mod client_log;
@@ -39,6 +40,7 @@ mod hub;
 mod mapping;
 mod memory;
 mod message_set;
+mod metadata_watch;
 mod metrics;
 mod offsets;
 mod publisher;

@@ -21,7 +21,7 @@ pub(crate) struct Publisher {
     /// A writer is started by its first record. It outlives its rule, so that a partition that is
     /// mapped again keeps the order of the publishes.
     writers: BTreeMap<PartitionKey, PartitionWriter>,
-    /// The [`MqttFrontend::metadata_version`] that `routes` reflects.
+    /// The `MetadataWatch::version` that `routes` reflects.
     metadata_version: Option<u64>,
     headers: HeadersBuilder,
 }
@@ -87,7 +87,7 @@ impl Publisher {
     /// Follows changed rules, added partitions, and deleted or re-created topics.
     #[inline]
     fn refresh(&mut self, frontend: &MqttFrontend) {
-        let version = Some(frontend.metadata_version());
+        let version = Some(frontend.metadata_watch.version());
         if std::mem::replace(&mut self.metadata_version, version) != version {
             self.routes = Routes::new(&frontend.broker);
             let catalog = frontend.broker.catalog();

@@ -25,8 +25,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) async fn keep_active(frontend: Arc<MqttFrontend>, router: Rc<Router>) {
     let broker = &frontend.broker;
     while !broker.is_stopping() {
-        drop(frontend.rules_changed.take());
-        let changed = frontend.rules_changed.notified();
+        drop(frontend.metadata_watch.rules().take());
+        let changed = frontend.metadata_watch.rules().notified();
         match activate(&router).await {
             true => changed.await,
             false => drop(timeout(broker.runtime(), RETRY_INTERVAL, changed).await),
