@@ -23,6 +23,7 @@ use highwater_protocol_kafka::message::messages::{
 
 use super::topics::{ApiError, error_fields, text};
 use crate::KafkaFrontend;
+use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
 /// The codes that only filters use.
@@ -33,8 +34,9 @@ const MATCH: i8 = 2;
 const ENTRIES_MAX: usize = 10_000;
 
 /// Handles DescribeAcls from this broker's metadata.
-pub(crate) fn describe(
-    frontend: &KafkaFrontend,
+pub(crate) async fn describe(
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
     let asked = DeleteAclsFilter::default()
@@ -80,7 +82,8 @@ pub(crate) fn describe_error(error: ApiError) -> DescribeAclsResponse {
 
 /// Handles CreateAcls on the controller. Responds when all live brokers enforce the ACLs.
 pub(crate) async fn create(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     if let Err(error) = check_request(frontend, request.creations.len()) {
@@ -110,7 +113,8 @@ fn create_response(results: impl Iterator<Item = Result<(), ApiError>>) -> Creat
 
 /// Handles DeleteAcls on the controller. Responds when no live broker applies the ACLs any more.
 pub(crate) async fn delete(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     if let Err(error) = check_request(frontend, request.filters.len()) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_broker::{Broker, PartitionLookupError};
+use highwater_broker::PartitionLookupError;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -17,6 +17,7 @@ use highwater_protocol_kafka::message::messages::{
     DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 
+use crate::KafkaFrontend;
 use crate::authorization::OPERATIONS_OMITTED;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
@@ -30,10 +31,11 @@ const CONTROLLERS: i8 = 2;
 /// Handles DescribeCluster: returns the cluster id and the brokers, including fenced brokers on
 /// request. Source: KIP-700, KIP-1073.
 pub(crate) async fn describe(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
+    let broker = &frontend.broker;
     let rejected = |error: ResponseError, message: String| {
         DescribeClusterResponse::default()
             .with_error_code(error.code())
@@ -94,10 +96,11 @@ pub(crate) async fn describe(
 /// Handles DescribeLogDirs: returns the data directory's disk space and the size of each partition.
 /// Source: KIP-113.
 pub(crate) async fn describe_log_dirs(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    let broker = &frontend.broker;
     let wanted = request.topics.map(|topics| {
         let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         for topic in topics {
@@ -154,10 +157,12 @@ pub(crate) async fn describe_log_dirs(
 
 /// Handles AlterReplicaLogDirs. A broker has one data directory, so a request succeeds only for
 /// replicas that are already in the requested directory. Source: KIP-113.
-pub(crate) fn alter_log_dirs(
-    broker: &Broker,
+pub(crate) async fn alter_log_dirs(
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
+    let broker = &frontend.broker;
     let settings = broker.settings();
     let mut results = Vec::new();
     for directory in request.dirs {

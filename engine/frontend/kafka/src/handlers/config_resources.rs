@@ -1,6 +1,7 @@
 //! ListConfigResources: the resources whose settings DescribeConfigs returns. Source: KIP-1142.
 
-use highwater_broker::Broker;
+use std::sync::Arc;
+
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::list_config_resources_response::ConfigResource;
 use highwater_protocol_kafka::message::messages::{
@@ -10,6 +11,7 @@ use highwater_protocol_kafka::message::messages::{
 use super::configs::{BROKER, GROUP, TOPIC};
 use super::metadata::live_broker_ids;
 use super::topics::text;
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 
@@ -19,11 +21,12 @@ const CLIENT_METRICS: i8 = 16;
 
 /// Handles ListConfigResources. An empty list of types selects all types; version 0 selects only
 /// client metrics. As in Kafka, the groups are those that have setting overrides.
-pub(crate) fn list(
-    broker: &Broker,
+pub(crate) async fn list(
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
-    request: &ListConfigResourcesRequest,
+    request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
+    let broker = &frontend.broker;
     let response = ListConfigResourcesResponse::default();
     let types = &request.resource_types;
     let is_known = |kind: &i8| [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP].contains(kind);

@@ -24,6 +24,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_types::BrokerId;
 
+use crate::KafkaFrontend;
 use crate::authorization::{Access, explained};
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode, broker_config, topic_config};
@@ -89,10 +90,11 @@ fn authorize(
 
 /// Handles DescribeConfigs: returns each setting's effective value, source and documentation.
 pub(crate) async fn describe(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
+    let broker = &frontend.broker;
     let with_documentation = request.include_documentation && context.version() >= 3;
     // Deduplicate resources, so that a small, repetitive request cannot produce a large response.
     let mut seen = BTreeSet::new();
@@ -194,10 +196,11 @@ enum Alteration {
 
 /// Handles IncrementalAlterConfigs: changes individual settings.
 pub(crate) async fn alter_incrementally(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
+    let broker = &frontend.broker;
     let changes = request.resources.into_iter().map(|resource| {
         let ops: Result<Vec<ConfigOp>, ApiError> = resource
             .configs
@@ -233,10 +236,11 @@ pub(crate) async fn alter_incrementally(
 
 /// Handles AlterConfigs: replaces all settings of each resource.
 pub(crate) async fn alter(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
+    let broker = &frontend.broker;
     let changes = request.resources.into_iter().map(|resource| {
         let configs = resource.configs.into_iter();
         let configs = configs.map(|config| {

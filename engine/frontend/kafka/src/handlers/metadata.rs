@@ -22,6 +22,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_types::TopicId;
 
+use crate::KafkaFrontend;
 use crate::authorization::{Access, OPERATIONS_OMITTED};
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
@@ -35,10 +36,11 @@ const PAGE_PARTITIONS_MAX: usize = 2_000;
 
 /// Handles Metadata, for all topics or for topics selected by name or id.
 pub(crate) async fn handle(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: MetadataRequest,
 ) -> MetadataResponse {
+    let broker = &frontend.broker;
     let version = context.version();
     let with_topic_operations = request.include_topic_authorized_operations;
     let topics = match TopicSelection::of(&request, version) {
@@ -424,10 +426,11 @@ struct PartitionInfo {
 /// Handles DescribeTopicPartitions: returns one page of partitions, with topics sorted by name.
 /// Source: KIP-966.
 pub(crate) async fn describe_partitions(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
+    let broker = &frontend.broker;
     if !has_valid_cursor(&request) {
         let topics = request.topics.into_iter();
         let topics = topics.map(|topic| failed_page(topic.name, ResponseError::InvalidRequest));

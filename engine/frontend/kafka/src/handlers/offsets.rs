@@ -22,6 +22,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_types::LeaderEpoch;
 
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
@@ -51,10 +52,11 @@ fn special_since(timestamp: i64) -> Option<i16> {
 
 /// Handles ListOffsets: looks up offsets by timestamp, and the earliest and latest offsets.
 pub(crate) async fn list(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
+    let broker = &frontend.broker;
     let isolation = match request.isolation_level {
         1 => Isolation::ReadCommitted,
         _ => Isolation::ReadUncommitted,
@@ -195,10 +197,11 @@ fn find(
 /// Handles OffsetForLeaderEpoch: returns the end offset of each requested epoch, so that clients
 /// can detect log truncation.
 pub(crate) async fn for_leader_epoch(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
+    let broker = &frontend.broker;
     let requested = request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|requested| (&*topic.topic.0, requested.partition, requested.leader_epoch))

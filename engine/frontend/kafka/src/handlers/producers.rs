@@ -1,5 +1,7 @@
 //! InitProducerId: allocates producer ids for idempotent and transactional producers.
 
+use std::sync::Arc;
+
 use highwater_broker::access::{self, ProducerIdError};
 use highwater_coordinator::transactions::Request;
 use highwater_protocol_kafka::message::messages::{
@@ -22,7 +24,7 @@ const NO_EPOCH: i16 = -1;
 /// With a transactional id, its coordinator returns the next epoch of its producer id instead, after
 /// aborting any open transaction (kafka rule 82).
 pub(crate) async fn init(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {

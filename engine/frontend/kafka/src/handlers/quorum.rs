@@ -20,6 +20,7 @@ use highwater_protocol_kafka::message::messages::{
 use highwater_quorum::{Change, ChangeError, Member};
 use highwater_types::BrokerId as Id;
 
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 use crate::handlers::topics::ApiError;
@@ -36,10 +37,11 @@ const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Handles DescribeQuorum: returns the leader, the voters and observers, and their log end offsets.
 pub(crate) async fn describe(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
+    let broker = &frontend.broker;
     if !names_metadata_log(&request) {
         return unknown_partitions(request);
     }
@@ -132,10 +134,11 @@ fn unknown_partitions(request: DescribeQuorumRequest) -> DescribeQuorumResponse 
 
 /// Handles AddRaftVoter: promotes a learner to voter.
 pub(crate) async fn add_voter(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
+    let broker = &frontend.broker;
     let is_controller = broker.metadata().is_still_controller().await;
     let members = broker.metadata().quorum().status().members;
     let id = node(request.voter_id);
@@ -167,10 +170,11 @@ pub(crate) async fn add_voter(
 
 /// Handles RemoveRaftVoter: removes a voter from the quorum.
 pub(crate) async fn remove_voter(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
+    let broker = &frontend.broker;
     let is_controller = broker.metadata().is_still_controller().await;
     let members = broker.metadata().quorum().status().members;
     let votes = |id: &Id| members.iter().any(|one| one.id == *id && one.is_voter);
@@ -261,10 +265,11 @@ async fn change(broker: &Broker, change: Change) -> Result<(), ApiError> {
 
 /// Handles UnregisterBroker: removes a permanently stopped broker from the cluster.
 pub(crate) async fn unregister(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
+    let broker = &frontend.broker;
     let rejected = |error: ResponseError, why: String| {
         UnregisterBrokerResponse::default()
             .with_error_code(error.code())

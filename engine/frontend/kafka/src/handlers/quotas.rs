@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_broker::Broker;
 use highwater_metadata::quotas::{
     EntityName, NameFilter, QuotaAlteration, QuotaEntity, QuotaError, QuotaFilter, QuotaValues,
 };
@@ -16,6 +15,8 @@ use highwater_protocol_kafka::message::messages::{
 };
 
 use super::topics::ApiError;
+use crate::KafkaFrontend;
+use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode, quota_filter};
 
 /// The match types of a filter component.
@@ -24,11 +25,13 @@ const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
 /// Handles DescribeClientQuotas from this broker's metadata.
-pub(crate) fn describe(
-    broker: &Broker,
-    request: &DescribeClientQuotasRequest,
+pub(crate) async fn describe(
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
+    request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
-    let filter = match filter(request) {
+    let broker = &frontend.broker;
+    let filter = match filter(&request) {
         Ok(filter) => filter,
         Err(error) => return describe_error(error),
     };
@@ -85,9 +88,11 @@ fn described(entity: &QuotaEntity, values: &QuotaValues) -> describe_response::E
 /// Handles AlterClientQuotas on the controller. Responds when all live brokers have applied the
 /// changes.
 pub(crate) async fn alter(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
+    let broker = &frontend.broker;
     let parsed = alterations(&request.entries);
     let valid: Vec<QuotaAlteration> = parsed.iter().flatten().cloned().collect();
     let metadata = broker.metadata();

@@ -12,6 +12,7 @@ use highwater_protocol_kafka::message::messages::delete_records_response::{
 use highwater_protocol_kafka::message::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use highwater_types::Offset;
 
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::deadline::time_limit;
 use crate::error_code::{ResponseError, WireCode};
@@ -24,10 +25,11 @@ const RETENTION_LIMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
 pub(crate) async fn delete(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
+    let broker = &frontend.broker;
     let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = broker.runtime().mono() + limit;
     let limit_deadline = broker.runtime().mono() + time_limit(request.timeout_ms);

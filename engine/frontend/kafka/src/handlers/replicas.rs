@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_broker::Broker;
 use highwater_metadata::state::{ElectError, Election, PartitionState, ReassignError};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::alter_partition_reassignments_response::{
@@ -25,6 +24,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_types::TopicId;
 
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::deadline::await_propagation;
 use crate::error_code::{ResponseError, WireCode};
@@ -36,10 +36,11 @@ const UNCLEAN: i8 = 1;
 
 /// Handles ElectLeaders: elects the preferred replica or, in an unclean election, any live replica.
 pub(crate) async fn elect(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
+    let broker = &frontend.broker;
     let election = match request.election_type {
         UNCLEAN => Election::Unclean,
         PREFERRED => Election::Preferred,
@@ -111,10 +112,11 @@ pub(crate) async fn elect(
 /// Handles AlterPartitionReassignments: starts or cancels reassignments, and responds once they
 /// have started. Source: KIP-455, KIP-860.
 pub(crate) async fn reassign(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
+    let broker = &frontend.broker;
     let response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change);
     let state = broker.metadata().state();
@@ -186,10 +188,11 @@ fn api_error(error: &ReassignError) -> ApiError {
 
 /// Handles ListPartitionReassignments: lists the reassignments in progress.
 pub(crate) async fn list_reassignments(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
+    let broker = &frontend.broker;
     // A client takes an empty list to mean that its reassignment has finished.
     let metadata = broker.metadata();
     if metadata.is_controller() && !metadata.is_still_controller().await {

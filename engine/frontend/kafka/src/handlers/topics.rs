@@ -26,6 +26,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_types::{TopicId, plant};
 
+use crate::KafkaFrontend;
 use crate::authorization::{Access, explained};
 use crate::context::Context;
 use crate::deadline::await_propagation;
@@ -51,10 +52,11 @@ pub(crate) fn error_fields(result: Result<(), ApiError>) -> (i16, Option<StrByte
 /// Handles CreateTopics, with one result per topic. The topics are served by the time the response
 /// is sent.
 pub(crate) async fn create(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
+    let broker = &frontend.broker;
     let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
     let access = context.access;
     let rejected: BTreeMap<&StrBytes, ApiError> = (names.iter())
@@ -185,10 +187,11 @@ fn created(
 
 /// Handles DeleteTopics: deletes topics by name or, since version 6, by id.
 pub(crate) async fn delete(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
+    let broker = &frontend.broker;
     let asked: Vec<DeleteTopicState> = if context.version() >= 6 {
         request.topics
     } else {
@@ -359,10 +362,11 @@ fn with_outcome(
 
 /// Handles CreatePartitions: adds partitions to existing topics.
 pub(crate) async fn create_partitions(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
+    let broker = &frontend.broker;
     let names = count_occurrences(request.topics.iter().map(|topic| &topic.name.0));
     let mut results = Vec::with_capacity(names.len());
     for (name, times) in &names {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use highwater_broker::Broker;
 use highwater_metadata::acl::Identity;
-use highwater_metadata::{CredentialChange, USER_NAME_BYTES_MAX, Users};
+use highwater_metadata::{CredentialChange, USER_NAME_BYTES_MAX};
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use highwater_protocol_kafka::message::messages::describe_user_scram_credentials_response::{
@@ -20,15 +20,18 @@ use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_sasl::{Credential, ScramHash};
 
 use super::topics::{ApiError, Occurrence, count_occurrences, error_fields, text};
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::{ResponseError, WireCode};
 
 /// Handles DescribeUserScramCredentials: mechanisms and iteration counts, never a salt or a key.
-pub(crate) fn describe(
-    users: &Users,
+pub(crate) async fn describe(
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
+    let users = frontend.security.users();
     let mut names: Vec<StrBytes> = request
         .users
         .into_iter()
@@ -73,9 +76,11 @@ pub(crate) fn describe_error(
 /// Handles AlterUserScramCredentials on the controller. As in Kafka, a request may change one
 /// credential of each user. Responds when all live brokers have applied the changes.
 pub(crate) async fn alter(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
+    let broker = &frontend.broker;
     let deletions = request
         .deletions
         .iter()

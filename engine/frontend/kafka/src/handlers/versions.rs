@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use highwater_broker::Broker;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::api::APIS;
 use highwater_protocol_kafka::message::messages::api_versions_response::{
@@ -11,6 +10,7 @@ use highwater_protocol_kafka::message::messages::api_versions_response::{
 use highwater_protocol_kafka::message::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use highwater_runtime::debug;
 
+use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 
@@ -22,10 +22,11 @@ const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version"
 /// Handles ApiVersions: lists every API with its version range. A malformed client software name or
 /// version gets only INVALID_REQUEST (kafka item 42).
 pub(crate) async fn handle(
-    broker: &Arc<Broker>,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
+    let broker = &frontend.broker;
     let named = |name: &str| is_valid_software_name(name);
     let bad_name =
         !named(&request.client_software_name) || !named(&request.client_software_version);

@@ -27,7 +27,7 @@ use crate::handlers::topics::ApiError;
 
 /// Handles ConsumerGroupHeartbeat. Responds once every change that the response reveals is durable.
 pub(crate) async fn heartbeat(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
@@ -116,7 +116,7 @@ pub(crate) fn heartbeat_error((error, message): ApiError) -> ConsumerGroupHeartb
 
 /// Handles ConsumerGroupDescribe: returns each group's epochs, members and assignments.
 pub(crate) async fn describe(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {

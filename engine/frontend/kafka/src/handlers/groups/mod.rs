@@ -33,7 +33,7 @@ const TRANSACTION: i8 = 1;
 /// Handles FindCoordinator. The coordinator of a group or a transactional id is the leader of its
 /// partition of `__consumer_offsets` or `__transaction_state`.
 pub(crate) async fn find(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {

@@ -1,6 +1,7 @@
 //! AddPartitionsToTxn and AddOffsetsToTxn (kafka rule 83).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use highwater_coordinator::transactions::Request;
 use highwater_metadata::acl::Operation;
@@ -21,7 +22,7 @@ use crate::error_code::ResponseError;
 /// Handles AddPartitionsToTxn. From version 4, a request has several transactions and may only
 /// verify their partitions.
 pub(crate) async fn partitions(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
@@ -108,7 +109,7 @@ async fn add(
 
 /// Handles AddOffsetsToTxn: adds the group's partition of `__consumer_offsets`.
 pub(crate) async fn offsets(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {

@@ -33,7 +33,7 @@ const PATTERN_BYTES_MAX: usize = 32 << 10;
 
 /// Handles ListTransactions: lists the transactional ids that this broker coordinates.
 pub(crate) async fn list(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
@@ -113,7 +113,7 @@ fn whole_match(pattern: &str) -> Result<Regex, ResponseError> {
 
 /// Handles DescribeTransactions.
 pub(crate) async fn describe(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {

@@ -25,7 +25,7 @@ const NEW_EPOCH_SINCE: i16 = 5;
 
 /// Handles EndTxn. Responds once the decision is durable; the markers follow (kafka rule 84).
 pub(crate) async fn end(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: EndTxnRequest,
 ) -> EndTxnResponse {

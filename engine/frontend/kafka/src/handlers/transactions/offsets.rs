@@ -27,7 +27,7 @@ const ADDS_SINCE: i16 = 5;
 /// Handles TxnOffsetCommit. Responds once the offsets are durable; they take effect with the
 /// transaction's commit marker.
 pub(crate) async fn commit(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {

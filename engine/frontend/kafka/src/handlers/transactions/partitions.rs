@@ -2,8 +2,8 @@
 //! DescribeProducers and WriteTxnMarkers (KIP-664).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use highwater_broker::Broker;
 use highwater_log::Log;
 use highwater_metadata::acl::Operation;
 use highwater_protocol_kafka::message::messages::describe_producers_response::{
@@ -28,10 +28,11 @@ use crate::transactions::append_marker;
 
 /// Handles DescribeProducers. Any replica responds with its own state.
 pub(crate) async fn describe_producers(
-    broker: &Broker,
+    frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    let broker = &frontend.broker;
     // Deduplicate partitions, so that a small request cannot produce a large response.
     let mut seen = BTreeSet::new();
     let topics = request.topics.iter().map(|topic| {
@@ -72,7 +73,8 @@ fn producers(log: &Log) -> Vec<ProducerState> {
 /// Handles WriteTxnMarkers, with which an administrator ends a transaction in a partition without
 /// its coordinator.
 pub(crate) async fn write_markers(
-    frontend: &KafkaFrontend,
+    frontend: &Arc<KafkaFrontend>,
+    _context: &Context<'_>,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let mut response = WriteTxnMarkersResponse::default();
