@@ -19,6 +19,7 @@ const PRODUCER_BYTES: u64 = 200;
 const KEPT: usize = 2;
 
 /// The snapshot files of a log.
+#[derive(Default)]
 pub(crate) struct Snapshots {
     /// The offsets of durable snapshots, in ascending order.
     pub(crate) durable: Vec<Offset>,
@@ -26,16 +27,6 @@ pub(crate) struct Snapshots {
     pub(crate) pending: Vec<(Offset, File)>,
     /// Bytes appended since the last snapshot.
     pub(crate) since_bytes: u64,
-}
-
-impl Default for Snapshots {
-    fn default() -> Self {
-        Self {
-            durable: Vec::new(),
-            pending: Vec::new(),
-            since_bytes: 0,
-        }
-    }
 }
 
 impl Log {
