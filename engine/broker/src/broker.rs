@@ -1,14 +1,14 @@
 //! The broker state that all connections on all cores share.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use highwater_log::{BlockCache, DataDir, PageCacheTrust};
 use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::{Partition, TailBudget};
-use highwater_runtime::{Kv, LogLimiter, Runtime, error};
+use highwater_runtime::{Kv, Lock, LogLimiter, Runtime, error};
 use highwater_types::TopicId;
 
 use crate::catalog::{Catalog, PartitionLookupError};
@@ -32,8 +32,8 @@ pub struct Broker {
     pub(crate) kv: Option<Kv>,
     pub(crate) data_dir: DataDir,
     pub(crate) metadata: Metadata,
-    pub(crate) settings: Mutex<Arc<BrokerSettings>>,
-    pub(crate) catalog: Mutex<Arc<Catalog>>,
+    pub(crate) settings: Lock<Arc<BrokerSettings>>,
+    pub(crate) catalog: Lock<Arc<Catalog>>,
     pub(crate) frontends: Frontends,
     pub(crate) cluster: Cluster,
     pub(crate) endpoints: Vec<highwater_types::Endpoint>,
@@ -53,9 +53,9 @@ pub struct Broker {
     pub(crate) disk_space: DiskSpace,
     pub(crate) page_cache: Arc<PageCacheTrust>,
     /// Names of topics that were deleted in this run.
-    pub(crate) deleted: Mutex<BTreeSet<Arc<str>>>,
+    pub(crate) deleted: Lock<BTreeSet<Arc<str>>>,
     /// Corruption messages that have been logged.
-    pub(crate) logged_corruptions: Mutex<BTreeSet<String>>,
+    pub(crate) logged_corruptions: Lock<BTreeSet<String>>,
     pub(crate) stopping: AtomicBool,
     /// Whether the scheduler is running its jobs: see [`Broker::await_scheduler_idle`].
     pub(crate) scheduler_busy: AtomicBool,
@@ -69,12 +69,12 @@ impl Broker {
 
     /// A snapshot of this broker's effective settings.
     pub fn settings(&self) -> Arc<BrokerSettings> {
-        Arc::clone(&self.settings.lock().expect("the lock is not poisoned"))
+        Arc::clone(&self.settings.lock())
     }
 
     /// A snapshot of the topics that this broker serves.
     pub fn catalog(&self) -> Arc<Catalog> {
-        Arc::clone(&self.catalog.lock().expect("the lock is not poisoned"))
+        Arc::clone(&self.catalog.lock())
     }
 
     /// The cluster's metadata, as far as this broker has applied it.
@@ -168,10 +168,7 @@ impl Broker {
     /// Logs that stored data is corrupt or unreadable, once however often clients read it.
     pub fn log_corrupt(&self, place: &str, error: &dyn std::error::Error) {
         let what = format!("{place}: {error}");
-        let mut reported = self
-            .logged_corruptions
-            .lock()
-            .expect("the lock is not poisoned");
+        let mut reported = self.logged_corruptions.lock();
         if reported.len() >= LOGGED_CORRUPTIONS_MAX {
             reported.clear();
         }

@@ -3,14 +3,15 @@
 //! A single-node broker runs none of these tasks: it is its own controller.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
+use highwater_runtime::Lock;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use crate::controller::sessions::Sessions;
@@ -39,21 +40,21 @@ pub(crate) struct Cluster {
     pub(crate) address: String,
     /// When the leadership lease expires. Until then no other broker leads this broker's
     /// partitions.
-    pub(crate) lease_deadline: Mutex<Duration>,
+    pub(crate) lease_deadline: Lock<Duration>,
     /// When the last heartbeat or registration that renewed the lease was sent.
-    pub(crate) lease_renewed_at: Mutex<Duration>,
+    pub(crate) lease_renewed_at: Lock<Duration>,
     /// The leader epochs from which this broker resigned, by topic and partition.
-    pub(crate) resigned: Mutex<BTreeMap<(TopicId, u32), LeaderEpoch>>,
+    pub(crate) resigned: Lock<BTreeMap<(TopicId, u32), LeaderEpoch>>,
     /// Set during a controlled shutdown.
     pub(crate) leaving: AtomicBool,
     /// This node was, or is about to be, demoted to learner although no operator requested that.
     pub(crate) lost_vote: AtomicBool,
     /// The controller's broker sessions.
-    pub(crate) sessions: Mutex<Sessions>,
+    pub(crate) sessions: Lock<Sessions>,
     /// The fetch sessions of this broker's followers, by connection.
-    pub(crate) follower_sessions: Mutex<BTreeMap<u64, Arc<FollowerSession>>>,
+    pub(crate) follower_sessions: Lock<BTreeMap<u64, Arc<FollowerSession>>>,
     /// The leaders that this broker fetches from, each with the ready set that wakes its fetcher.
-    pub(crate) fetchers: Mutex<BTreeMap<BrokerId, Arc<ReadySet>>>,
+    pub(crate) fetchers: Lock<BTreeMap<BrokerId, Arc<ReadySet>>>,
     /// Enforces `leader.replication.throttled.rate`.
     pub(crate) leader_throttle: ReplicationThrottle,
     /// Enforces `follower.replication.throttled.rate`.
@@ -63,7 +64,7 @@ pub(crate) struct Cluster {
     /// Partitions with a sealed segment that may be corrupt.
     pub(crate) corruption: Arc<ReadySet>,
     /// Corrupt segments that could not be repaired from any replica yet.
-    pub(crate) unrepaired: Mutex<Unrepaired>,
+    pub(crate) unrepaired: Lock<Unrepaired>,
 }
 
 impl Cluster {
@@ -72,19 +73,19 @@ impl Cluster {
         Self {
             peers,
             address,
-            lease_deadline: Mutex::default(),
-            lease_renewed_at: Mutex::default(),
-            resigned: Mutex::default(),
+            lease_deadline: Lock::default(),
+            lease_renewed_at: Lock::default(),
+            resigned: Lock::default(),
             leaving: AtomicBool::new(false),
             lost_vote: AtomicBool::new(false),
-            sessions: Mutex::default(),
-            follower_sessions: Mutex::default(),
-            fetchers: Mutex::default(),
+            sessions: Lock::default(),
+            follower_sessions: Lock::default(),
+            fetchers: Lock::default(),
             leader_throttle: ReplicationThrottle::default(),
             follower_throttle: ReplicationThrottle::default(),
             isr_changes: ReadySet::new(),
             corruption: ReadySet::new(),
-            unrepaired: Mutex::default(),
+            unrepaired: Lock::default(),
         }
     }
 

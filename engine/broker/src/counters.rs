@@ -1,10 +1,11 @@
 //! What the core of a broker counts for metrics.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use highwater_metadata::settings::{Listener, Protocol};
 use highwater_partition::PartitionCounters;
+use highwater_runtime::Lock;
 use highwater_runtime::metrics::Counter;
 
 /// The counters of a broker's core, since its start. None is written per request.
@@ -20,7 +21,7 @@ pub struct BrokerCounters {
     pub recovery_us: Counter,
     /// The bytes of torn writes that this recovery truncated.
     pub recovery_truncated_bytes: Counter,
-    listeners: Mutex<BTreeMap<Arc<str>, Arc<ListenerCounters>>>,
+    listeners: Lock<BTreeMap<Arc<str>, Arc<ListenerCounters>>>,
 }
 
 /// The work of the log cleaner.
@@ -69,13 +70,13 @@ pub struct ListenerCounters {
 impl BrokerCounters {
     /// The counters of the listeners that are served, ordered by name.
     pub fn listeners(&self) -> Vec<Arc<ListenerCounters>> {
-        let listeners = self.listeners.lock().expect("the lock is not poisoned");
+        let listeners = self.listeners.lock();
         listeners.values().cloned().collect()
     }
 
     /// The counters of `listener`, which all cores share.
     pub(crate) fn of_listener(&self, listener: &Listener) -> Arc<ListenerCounters> {
-        let mut listeners = self.listeners.lock().expect("the lock is not poisoned");
+        let mut listeners = self.listeners.lock();
         let entry = listeners.entry(Arc::clone(&listener.name));
         Arc::clone(entry.or_insert_with(|| {
             Arc::new(ListenerCounters {

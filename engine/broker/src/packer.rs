@@ -1,12 +1,12 @@
 //! The packer's tasks: replace sealed segments with packed files when they are due (ADR 29).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_log::CleanError;
 use highwater_partition::{Partition, PartitionKey};
-use highwater_runtime::{LogLimiter, debug, warn};
+use highwater_runtime::{Lock, LogLimiter, debug, warn};
 
 use crate::Broker;
 
@@ -22,7 +22,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(10);
 /// The packer of one broker.
 pub(crate) struct Packer {
     broker: Arc<Broker>,
-    state: Mutex<State>,
+    state: Lock<State>,
     failure_log: LogLimiter,
 }
 
@@ -48,7 +48,7 @@ impl Packer {
         let runtime = broker.runtime.clone();
         let packer = Arc::new(Self {
             broker,
-            state: Mutex::default(),
+            state: Lock::default(),
             failure_log: LogLimiter::default(),
         });
         while !packer.broker.is_stopping() {
@@ -125,6 +125,6 @@ impl Packer {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
+        self.state.lock()
     }
 }

@@ -73,10 +73,7 @@ struct ApplyProgress {
 
 impl Broker {
     pub(crate) fn broker_sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.cluster
-            .sessions
-            .lock()
-            .expect("the lock is not poisoned")
+        self.cluster.sessions.lock()
     }
 
     /// The controller task: fences brokers whose session has expired while this node is the

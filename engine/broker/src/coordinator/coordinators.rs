@@ -1,10 +1,11 @@
 //! The coordinators of one kind on this broker, and the lookup of a key's coordinator.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_metadata::state::NewTopic;
 use highwater_partition::PartitionKey;
+use highwater_runtime::Lock;
 use highwater_types::{BrokerId, TopicId, plant};
 
 use super::{CoordinatorError, EventOf, Service, Shard};
@@ -21,7 +22,7 @@ const CREATE_BACKOFF: Duration = Duration::from_millis(25);
 pub struct Coordinators<S: Service> {
     broker: Arc<Broker>,
     service: Arc<S>,
-    shards: Mutex<Shards<S>>,
+    shards: Lock<Shards<S>>,
 }
 
 /// The shards for one topic id.
@@ -41,7 +42,7 @@ impl<S: Service> Coordinators<S> {
         Self {
             broker,
             service: Arc::new(service),
-            shards: Mutex::new(shards),
+            shards: Lock::new(shards),
         }
     }
 
@@ -52,7 +53,7 @@ impl<S: Service> Coordinators<S> {
 
     /// Loads each partition that this broker now leads, and closes the shards of the others.
     pub fn apply_leadership_changes(&self) {
-        let mut shards = self.lock();
+        let mut shards = self.shards.lock();
         // Checked under the lock, so that a concurrent shutdown closes any shard opened here.
         if !self.broker.is_stopping() {
             self.update(&mut shards);
@@ -100,7 +101,7 @@ impl<S: Service> Coordinators<S> {
     /// calling thread. Returns `None` if the shard is not open, or another broker may have taken
     /// it over.
     pub fn open_shard_at(&self, index: u32) -> Option<Arc<Shard<S>>> {
-        let shard = self.lock().slots.get(index as usize)?.clone()?;
+        let shard = self.shards.lock().slots.get(index as usize)?.clone()?;
         let state = self.broker.metadata().state();
         let newest = state.partition_by_id(shard.partition().key())?.leader_epoch;
         (newest <= shard.epoch() && !self.broker.lease_expired()).then_some(shard)
@@ -194,16 +195,12 @@ impl<S: Service> Coordinators<S> {
 
     /// Closes all shards at shutdown, which fails every pending request.
     pub fn close(&self) {
-        self.lock().close_all();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Shards<S>> {
-        self.shards.lock().expect("the lock is not poisoned")
+        self.shards.lock().close_all();
     }
 
     /// Locks the shards after applying any leadership changes.
     fn lock_current(&self) -> Result<MutexGuard<'_, Shards<S>>, CoordinatorError> {
-        let mut shards = self.lock();
+        let mut shards = self.shards.lock();
         // Checked under the lock, so that a concurrent shutdown closes any shard opened here.
         if self.broker.is_stopping() {
             return Err(CoordinatorError::NotCoordinator);
@@ -219,7 +216,7 @@ impl<S: Service> Coordinators<S> {
     }
 
     fn open_shards(&self) -> Vec<Arc<Shard<S>>> {
-        self.lock().slots.iter().flatten().cloned().collect()
+        self.shards.lock().slots.iter().flatten().cloned().collect()
     }
 
     /// The shard of partition `at`. There is none if another broker leads the partition, or its log

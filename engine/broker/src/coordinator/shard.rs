@@ -11,13 +11,13 @@ mod load;
 mod time;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use highwater_coordinator::machine::{AppendId, Effect, Loader, Machine, Now, Signal, Token};
 use highwater_partition::{Ack, Partition};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{LogLimiter, Runtime, error};
+use highwater_runtime::{Lock, LogLimiter, Runtime, error};
 use highwater_types::LeaderEpoch;
 
 use super::{CoordinatorError, EventOf, Service};
@@ -41,7 +41,7 @@ pub struct Shard<S: Service> {
     epoch: LeaderEpoch,
     append_log: LogLimiter,
     write_timeout: Duration,
-    state: Mutex<State<S>>,
+    state: Lock<State<S>>,
 }
 
 enum Phase<M> {
@@ -90,7 +90,7 @@ impl<S: Service> Shard<S> {
             epoch,
             append_log: LogLimiter::default(),
             write_timeout: Duration::from_millis(S::write_timeout_ms(&broker.settings())),
-            state: Mutex::new(State {
+            state: Lock::new(State {
                 phase: Phase::Loading,
                 generation: 0,
                 tokens: 0,
@@ -133,7 +133,7 @@ impl<S: Service> Shard<S> {
     ) -> Result<ResponseOf<S>, S::Error> {
         let (sender, response) = oneshot::channel();
         if let Some(config) = self.broker.upgrade().map(|broker| S::config(&broker)) {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.machine().map_err(S::error)?.configure(config);
             state.tokens += 1;
             let token = Token(state.tokens);
@@ -166,23 +166,19 @@ impl<S: Service> Shard<S> {
     /// # Errors
     /// As [`Shard::submit`].
     pub fn read<T>(&self, look: impl FnOnce(&S::Machine) -> T) -> Result<T, S::Error> {
-        Ok(look(self.lock().machine().map_err(S::error)?))
+        Ok(look(self.state.lock().machine().map_err(S::error)?))
     }
 
     /// Closes the shard, because this broker no longer serves the partition.
     pub(super) fn close(self: &Arc<Self>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.unload(&mut state, Phase::Closed);
         state.wake = None;
     }
 
     /// Passes the machine an event that has no response. Ignored unless the machine is loaded.
     pub fn event(self: &Arc<Self>, event: EventOf<S>) {
-        self.run(&mut self.lock(), event);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State<S>> {
-        self.state.lock().expect("the lock is not poisoned")
+        self.run(&mut self.state.lock(), event);
     }
 
     /// Drops the machine and fails its requests.
@@ -199,7 +195,7 @@ impl<S: Service> Shard<S> {
         let Some(broker) = self.broker.upgrade() else {
             return;
         };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Loading) {
             return;
         }
@@ -259,11 +255,11 @@ impl<S: Service> Shard<S> {
     /// Makes `call` until it has a result, or the machine of `generation` is unloaded.
     async fn call(self: Arc<Self>, generation: u64, call: CallOf<S>) {
         let mut backoff = CALL_BACKOFF_MIN;
-        while self.lock().generation == generation
+        while self.state.lock().generation == generation
             && let Some(broker) = self.broker.upgrade()
         {
             if let Some(event) = self.service.call(&broker, self.epoch, &call).await {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 if state.generation == generation {
                     self.run(&mut state, event);
                 }

@@ -1,13 +1,13 @@
 //! Opens the partitions at startup: recovers each log and records the findings in the
 //! [`StartReport`].
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions, RecoveryReport};
 use highwater_metadata::Topic;
 use highwater_partition::{Partition, Status};
-use highwater_runtime::DiskErrorKind;
+use highwater_runtime::{DiskErrorKind, Lock};
 use highwater_types::{LeaderEpoch, ProducerId, TopicPartition, plant};
 
 use crate::Broker;
@@ -62,7 +62,7 @@ impl Broker {
         if report.offline.is_empty() && created.iter().all(is_whole) {
             self.page_cache.mark_trusted(self.runtime.disk());
         }
-        *self.catalog.lock().expect("the lock is not poisoned") = Arc::new(catalog);
+        *self.catalog.lock() = Arc::new(catalog);
         self.sync_recovered(created);
     }
 
@@ -70,10 +70,10 @@ impl Broker {
     /// appends. Until its log is synced, a partition accepts records but may return a retriable
     /// error to readers.
     fn sync_recovered(&self, partitions: Vec<Arc<Partition>>) {
-        let waiting = Arc::new(Mutex::new(partitions.into_iter()));
+        let waiting = Arc::new(Lock::new(partitions.into_iter()));
         for _ in 0..RECOVERY_SYNCS {
             let waiting = Arc::clone(&waiting);
-            let next = move || waiting.lock().expect("the lock is not poisoned").next();
+            let next = move || waiting.lock().next();
             self.runtime.spawn("recovery-sync", async move {
                 while let Some(partition) = next() {
                     partition.sync_now().await;

@@ -1,7 +1,7 @@
 //! Broker startup: opens the data directory, the metadata and the logs, in that order.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use highwater_log::{BlockCache, DataDir, DataDirError, DataDirOptions, RecoveryReport};
@@ -9,7 +9,7 @@ use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
 use highwater_partition::TailBudget;
 use highwater_quorum::Transport;
-use highwater_runtime::{DiskError, Kv, KvError, LogLimiter, NetError, Runtime, warn};
+use highwater_runtime::{DiskError, Kv, KvError, Lock, LogLimiter, NetError, Runtime, warn};
 use highwater_types::{BrokerId, TopicId, TopicPartition};
 
 use crate::catalog::Catalog;
@@ -171,8 +171,8 @@ impl Broker {
             kv,
             data_dir,
             metadata,
-            settings: Mutex::new(Arc::new(settings)),
-            catalog: Mutex::new(Arc::new(Catalog::default())),
+            settings: Lock::new(Arc::new(settings)),
+            catalog: Lock::new(Arc::new(Catalog::default())),
             endpoints: config.endpoints.clone(),
             tails: TailBudget::new(config.tail_bytes),
             blocks: BlockCache::for_broker(),
@@ -187,8 +187,8 @@ impl Broker {
             mismatch_log: MismatchLog::default(),
             disk_space: DiskSpace::default(),
             page_cache: Arc::default(),
-            deleted: Mutex::default(),
-            logged_corruptions: Mutex::default(),
+            deleted: Lock::default(),
+            logged_corruptions: Lock::default(),
             stopping: AtomicBool::new(false),
             scheduler_busy: AtomicBool::new(false),
             runtime,

@@ -6,8 +6,10 @@
 //! are waiting for it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
+
+use highwater_runtime::Lock;
 
 /// Limit on the bytes of all partial requests in one pool, ordinary or large. Above it only the
 /// oldest request continues. Each connection may exceed the limit by one read, and the oldest by
@@ -46,8 +48,8 @@ const ROOM_PAUSE: Duration = Duration::from_millis(50);
 /// Memory accounting for a broker's partially received requests.
 #[derive(Default)]
 pub struct RequestMemory {
-    ordinary: Arc<Mutex<Pool>>,
-    large: Arc<Mutex<Pool>>,
+    ordinary: Arc<Lock<Pool>>,
+    large: Arc<Lock<Pool>>,
 }
 
 /// Counted requests, in the order in which their counting began.
@@ -83,7 +85,7 @@ pub struct PartialRequest {
 
 /// A counted request's entry in its pool.
 struct Share {
-    pool: Arc<Mutex<Pool>>,
+    pool: Arc<Lock<Pool>>,
     number: u64,
 }
 
@@ -137,7 +139,7 @@ impl RequestMemory {
             true => &self.ordinary,
             false => &self.large,
         };
-        let mut counted = lock(pool);
+        let mut counted = pool.lock();
         let number = counted.next;
         counted.next += 1;
         counted.requests.insert(number, 0);
@@ -152,7 +154,7 @@ impl Share {
     /// Records that `arrived` bytes have been received. Returns whether the pool has room (or holds
     /// only this request), and whether this request is the oldest in it.
     fn update(&self, arrived: usize) -> (bool, bool) {
-        let mut pool = lock(&self.pool);
+        let mut pool = self.pool.lock();
         let before = pool.requests.insert(self.number, arrived);
         pool.bytes = pool.bytes + arrived - before.expect("it counts until it is dropped");
         let first = pool.requests.first_key_value();
@@ -164,14 +166,10 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut pool = lock(&self.pool);
+        let mut pool = self.pool.lock();
         let bytes = pool.requests.remove(&self.number);
         pool.bytes -= bytes.expect("it counts until it is dropped");
     }
-}
-
-fn lock(pool: &Mutex<Pool>) -> MutexGuard<'_, Pool> {
-    pool.lock().expect("the lock is not poisoned")
 }
 
 #[cfg(test)]
@@ -181,8 +179,8 @@ mod tests {
     const START: Duration = Duration::from_secs(1_000);
     const LARGE: usize = 100 << 20;
 
-    fn bytes_of(pool: &Mutex<Pool>) -> usize {
-        lock(pool).bytes
+    fn bytes_of(pool: &Lock<Pool>) -> usize {
+        pool.lock().bytes
     }
 
     /// Adds requests of `len` bytes, each missing its last byte, until reading pauses.

@@ -61,15 +61,13 @@ impl Broker {
     /// Shortens the lease to [`LEAVING_LEASE`]. Called before this broker requests a controlled
     /// shutdown.
     pub(crate) fn shorten_lease(&self) {
-        let until = self.cluster.lease_deadline.lock();
-        let mut until = until.expect("the lock is not poisoned");
+        let mut until = self.cluster.lease_deadline.lock();
         *until = (*until).min(self.runtime.mono() + LEAVING_LEASE);
     }
 
     fn set_lease(&self, time: Duration) {
         plant!(LeaseNeverExpires => let time = time + Duration::from_secs(3_600));
-        let until = self.cluster.lease_deadline.lock();
-        *until.expect("the lock is not poisoned") = time;
+        *self.cluster.lease_deadline.lock() = time;
     }
 
     /// When the controller's own lease expires: half a session timeout after it last heard from a
@@ -91,7 +89,7 @@ impl Broker {
 
     fn lease_renewed_at(&self) -> MutexGuard<'_, Duration> {
         let at = self.cluster.lease_renewed_at.lock();
-        at.expect("the lock is not poisoned")
+        at
     }
 
     /// When the lease expires, as known at `now`.
@@ -100,7 +98,7 @@ impl Broker {
             return self.controller_lease_deadline(now);
         }
         let until = self.cluster.lease_deadline.lock();
-        *until.expect("the lock is not poisoned")
+        *until
     }
 
     /// Whether the lease has expired because this broker was isolated or paused. Other brokers may
@@ -138,7 +136,6 @@ impl Broker {
     /// metadata shows that only once the disk accepts writes again.
     pub fn has_resigned(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
         let given_away = self.cluster.resigned.lock();
-        let given_away = given_away.expect("the lock is not poisoned");
         given_away.get(&(topic, partition)) == Some(&epoch)
     }
 
@@ -158,8 +155,7 @@ impl Broker {
                 partition.resign_from(change.leader_epoch);
             }
         }
-        let given_away = self.cluster.resigned.lock();
-        let mut given_away = given_away.expect("the lock is not poisoned");
+        let mut given_away = self.cluster.resigned.lock();
         given_away.extend(changes.iter().map(|change| {
             let place = (change.topic, change.partition);
             (place, change.leader_epoch)

@@ -1,12 +1,12 @@
 //! Establishes the shared peer connections. They all run on one core and serve callers on all
 //! cores.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::mpsc::UnboundedReceiver;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Either, select_biased};
+use highwater_runtime::{Lock, Runtime};
 use highwater_types::BrokerId;
 
 use super::Identity;
@@ -35,7 +35,7 @@ pub(super) struct ConnectRequest {
 
 /// Reconnect backoff for one address. Times are those of [`Runtime::mono`].
 #[derive(Default)]
-pub(super) struct Backoff(Mutex<BackoffState>);
+pub(super) struct Backoff(Lock<BackoffState>);
 
 #[derive(Clone, Copy, Default)]
 struct BackoffState {
@@ -45,18 +45,18 @@ struct BackoffState {
 
 impl Backoff {
     fn left(&self, now: Duration) -> Duration {
-        let state = self.0.lock().expect("the lock is not poisoned");
+        let state = self.0.lock();
         state.until.saturating_sub(now)
     }
 
     fn grow(&self, now: Duration) {
-        let mut state = self.0.lock().expect("the lock is not poisoned");
+        let mut state = self.0.lock();
         state.len = (2 * state.len).clamp(BACKOFF_MIN, BACKOFF_MAX);
         state.until = now + state.len;
     }
 
     fn clear(&self) {
-        *self.0.lock().expect("the lock is not poisoned") = BackoffState::default();
+        *self.0.lock() = BackoffState::default();
     }
 }
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
 use highwater_protocol_peer::{Call, Frame, Notice, Reply};
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{LogLimiter, NetError, Runtime, error};
+use highwater_runtime::{Lock, LogLimiter, NetError, Runtime, error};
 use highwater_types::BrokerId;
 
 use super::dial::{Dialed, dial};
@@ -28,7 +28,7 @@ pub struct Peers {
     runtime: Runtime,
     me: Identity,
     ids: AtomicU64,
-    nodes: Mutex<BTreeMap<BrokerId, Node>>,
+    nodes: Lock<BTreeMap<BrokerId, Node>>,
     /// Connection requests. At most one per node is pending: the next is sent only after the
     /// previous connection has closed.
     connect_requests: UnboundedSender<ConnectRequest>,
@@ -79,7 +79,7 @@ impl Peers {
             runtime,
             me,
             ids: AtomicU64::new(1),
-            nodes: Mutex::default(),
+            nodes: Lock::default(),
             connect_requests: wanted,
             too_large_log: LogLimiter::default(),
         })
@@ -101,14 +101,10 @@ impl Peers {
         self.me.is_expected_member.load(Ordering::Relaxed)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, Node>> {
-        self.nodes.lock().expect("the lock is not poisoned")
-    }
-
     /// Sets the address (`host:port`) of `node`, and closes the shared connection if the address
     /// changed.
     pub(crate) fn set_address(&self, node: BrokerId, address: &str) {
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         if nodes
             .get(&node)
             .is_some_and(|known| known.address == address)
@@ -133,7 +129,7 @@ impl Peers {
     /// Adds `address` as an alternative for `node`: the configured list may be older or newer than
     /// the address that the node registered.
     pub(crate) fn add_address(&self, node: BrokerId, address: &str) {
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         match nodes.get_mut(&node) {
             None => {
                 drop(nodes);
@@ -148,12 +144,15 @@ impl Peers {
 
     /// The address of `node`, if known.
     pub(crate) fn address(&self, node: BrokerId) -> Option<String> {
-        self.lock().get(&node).map(|known| known.address.clone())
+        self.nodes
+            .lock()
+            .get(&node)
+            .map(|known| known.address.clone())
     }
 
     /// Every node whose address is known.
     pub(crate) fn known(&self) -> Vec<BrokerId> {
-        self.lock().keys().copied().collect()
+        self.nodes.lock().keys().copied().collect()
     }
 
     /// Sends a call to `to` over the shared connection and waits at most `limit` for the response.
@@ -222,7 +221,7 @@ impl Peers {
         // Opens a new connection if the last one has closed. A missing address is reported by the
         // call itself.
         drop(self.wire(to));
-        self.lock().get(&to).map_or(0, |node| node.links)
+        self.nodes.lock().get(&to).map_or(0, |node| node.links)
     }
 
     /// Opens a dedicated connection to `to` within `limit`. It runs on the caller's core.
@@ -237,7 +236,8 @@ impl Peers {
     /// Checks within `limit` whether `to` is alive.
     pub(crate) async fn probe(&self, to: BrokerId, limit: Duration) -> Probe {
         let has_other = || {
-            self.lock()
+            self.nodes
+                .lock()
                 .get(&to)
                 .is_some_and(|node| node.alternate_address.is_some())
         };
@@ -265,7 +265,7 @@ impl Peers {
         let address = self.address(to).ok_or(PeerError::NoAddress(to))?;
         let dialed = dial(&self.runtime, &self.me, &address, Some(to), limit).await;
         if dialed.is_err()
-            && let Some(node) = self.lock().get_mut(&to)
+            && let Some(node) = self.nodes.lock().get_mut(&to)
             && node.address == address
         {
             node.switch_address();
@@ -285,7 +285,7 @@ impl Peers {
 
     /// The shared connection to `to`; opens a new one if the last has closed.
     fn wire(&self, to: BrokerId) -> Result<Arc<Wire>, PeerError> {
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         let node = nodes.get_mut(&to).ok_or(PeerError::NoAddress(to))?;
         let ended = match &node.wire {
             Some(wire) => match wire.ended() {
@@ -316,7 +316,7 @@ impl Peers {
 
 impl Drop for Peers {
     fn drop(&mut self) {
-        let nodes = std::mem::take(&mut *self.lock());
+        let nodes = std::mem::take(&mut *self.nodes.lock());
         for wire in nodes.into_values().filter_map(|node| node.wire) {
             wire.end(wire.broken(CloseReason::Dropped));
         }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, Reply};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{oneshot, timeout};
+use highwater_runtime::{Lock, Runtime};
 
 use super::keepalive::{Keepalive, TickOutcome};
 use super::{CloseReason, PeerError};
@@ -55,7 +55,7 @@ pub(super) struct Wire {
     address: String,
     /// Whether the connection closes after a minute of inactivity. The next caller opens a new one.
     closes_when_idle: bool,
-    state: Mutex<State>,
+    state: Lock<State>,
 }
 
 #[derive(Default)]
@@ -98,12 +98,8 @@ impl Wire {
         Self {
             address,
             closes_when_idle: ends_unused,
-            state: Mutex::default(),
+            state: Lock::default(),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
     }
 
     /// The error that callers get when the connection closes for `reason`.
@@ -118,7 +114,7 @@ impl Wire {
     /// [`PeerError::Busy`], or the error that closed the connection. Nothing was sent.
     pub(super) fn send_call(self: &Arc<Self>, message: Message) -> Result<PendingCall, PeerError> {
         let id = message.id.expect("a call has an id");
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(ended) = &state.ended {
             return Err(ended.clone());
         }
@@ -141,7 +137,7 @@ impl Wire {
     /// Queues a message that expects no response. Returns false if the connection has closed or the
     /// queue would exceed `bytes_max`.
     pub(super) fn send(&self, message: Message, bytes_max: usize) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let takes = state.ended.is_none() && state.has_room(&message, bytes_max);
         if takes {
             state.keepalive.used = true;
@@ -152,7 +148,7 @@ impl Wire {
 
     /// Delivers a reply to its caller, which may have timed out.
     pub(super) fn complete_call(&self, id: u64, reply: Reply) {
-        let sender = self.lock().open.remove(&id);
+        let sender = self.state.lock().open.remove(&id);
         if let Some(sender) = sender {
             let _ = sender.send(Ok(reply));
         }
@@ -160,7 +156,7 @@ impl Wire {
 
     /// Cancels a call. Returns false if it had not been sent yet, and so never will be.
     fn cancel_call(&self, id: u64) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.open.remove(&id).is_none() {
             return true;
         }
@@ -175,7 +171,7 @@ impl Wire {
     /// Closes the connection: all in-flight and later calls fail with `error`. Later closes have no
     /// effect.
     pub(super) fn end(&self, error: PeerError) {
-        Self::end_locked(self.lock(), error);
+        Self::end_locked(self.state.lock(), error);
     }
 
     fn end_locked(mut state: MutexGuard<'_, State>, error: PeerError) {
@@ -200,14 +196,14 @@ impl Wire {
 
     /// The error that closed the connection, if any.
     pub(super) fn ended(&self) -> Option<PeerError> {
-        self.lock().ended.clone()
+        self.state.lock().ended.clone()
     }
 
     /// Resolves once the connection has closed.
     pub(super) async fn closed(&self) {
         let (sender, receiver) = oneshot::channel();
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.ended.is_some() {
                 return;
             }
@@ -219,7 +215,7 @@ impl Wire {
 
     /// Like [`Wire::closed`], for the connection's task.
     pub(super) fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.ended.is_some() {
             return Poll::Ready(());
         }
@@ -230,7 +226,7 @@ impl Wire {
     /// Waits for the next bytes to send, in order; for the connection's task.
     pub(super) async fn next(&self) -> Vec<Bytes> {
         poll_fn(|cx| {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.keepalive.is_writing = !state.queue.is_empty();
             if state.queue.is_empty() {
                 state.task = Some(cx.waker().clone());
@@ -251,20 +247,20 @@ impl Wire {
 
     /// Records that bytes were received.
     pub(super) fn record_read(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.keepalive.received = true;
         state.reads += 1;
     }
 
     /// Records that bytes were sent.
     pub(super) fn record_write(&self) {
-        self.lock().keepalive.wrote = true;
+        self.state.lock().keepalive.wrote = true;
     }
 
     /// Runs the keepalive check: sends a ping if nothing else was sent, and closes a dead
     /// connection. Returns false if the connection has closed.
     pub(super) fn tick(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.ended.is_some() {
             return false;
         }
@@ -326,11 +322,11 @@ impl PendingCall {
     ) -> CallResult {
         let until = runtime.mono() + limit_max.saturating_sub(limit);
         loop {
-            let reads = self.wire.lock().reads;
+            let reads = self.wire.state.lock().reads;
             if let Some(answer) = timeout(runtime, limit, &mut self.response).await {
                 return answer.expect("a call completes or fails with its connection");
             }
-            let comes = self.wire.lock().reads > reads + PINGS_MAX;
+            let comes = self.wire.state.lock().reads > reads + PINGS_MAX;
             if !comes || runtime.mono() > until {
                 return self.response(runtime, Duration::ZERO).await;
             }

@@ -1,9 +1,8 @@
 //! Warns about settings of this broker that do not fit the cluster's metadata.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
-use highwater_runtime::warn;
+use highwater_runtime::{Lock, warn};
 use highwater_types::Endpoint;
 
 use crate::Broker;
@@ -12,7 +11,7 @@ use crate::Broker;
 /// authorization is a way to recover from wrong ACLs, and an address may be moving between brokers.
 #[derive(Debug, Default)]
 pub(crate) struct MismatchLog {
-    logged: Mutex<BTreeSet<String>>,
+    logged: Lock<BTreeSet<String>>,
 }
 
 impl MismatchLog {
@@ -20,7 +19,7 @@ impl MismatchLog {
     pub(crate) fn check(&self, broker: &Broker) {
         let (state, settings) = (broker.metadata.state(), broker.settings());
         let log = |text: String| {
-            let mut logged = self.logged.lock().expect("the lock is not poisoned");
+            let mut logged = self.logged.lock();
             if !logged.contains(&text) {
                 warn!(broker.runtime, "{text}");
                 logged.insert(text);

@@ -1,16 +1,15 @@
 //! Tells the operator about settings that are accepted but have no effect.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use highwater_metadata::settings::{Key, StaticSettings, Support, broker_key, topic_key};
 use highwater_metadata::state::{ConfigChange, MetadataRecord};
-use highwater_runtime::{Runtime, info};
+use highwater_runtime::{Lock, Runtime, info};
 
 /// Logs each setting without effect once per process, however many topics set it.
 #[derive(Debug, Default)]
 pub(crate) struct NoEffectLog {
-    logged: Mutex<BTreeSet<&'static str>>,
+    logged: Lock<BTreeSet<&'static str>>,
 }
 
 impl NoEffectLog {
@@ -55,7 +54,7 @@ impl NoEffectLog {
     }
 
     fn is_first(&self, name: &'static str) -> bool {
-        let mut logged = self.logged.lock().expect("the lock is not poisoned");
+        let mut logged = self.logged.lock();
         logged.insert(name)
     }
 }

@@ -200,7 +200,7 @@ impl Broker {
         let name = partition_name(&entry.name, index);
         match self.create_log(&name, entry.id, config.log.clone()).await {
             Ok((mut log, recovery)) => {
-                let deleted = self.deleted.lock().expect("the lock is not poisoned");
+                let deleted = self.deleted.lock();
                 if deleted.contains(&entry.name) {
                     let next = self.metadata.state().next_producer_id();
                     log.expect_old_producers(ProducerId(next.0 - 1));
@@ -248,7 +248,7 @@ impl Broker {
         }
         let mut dirs = Vec::new();
         {
-            let mut deleted = self.deleted.lock().expect("the lock is not poisoned");
+            let mut deleted = self.deleted.lock();
             if deleted.len() >= DELETED_MAX {
                 deleted.clear();
             }
@@ -310,7 +310,7 @@ impl Broker {
     /// Applies changed broker settings, which are the defaults of every topic, too.
     pub(crate) fn broker_configured(&self) {
         let settings = self.metadata.broker_settings();
-        *self.settings.lock().expect("the lock is not poisoned") = Arc::new(settings);
+        *self.settings.lock() = Arc::new(settings);
         let state = self.metadata.state();
         let catalog = self.catalog();
         let entries = catalog.topics().filter_map(|entry| {
@@ -384,7 +384,7 @@ impl Broker {
     }
 
     pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) {
-        let mut catalog = self.catalog.lock().expect("the lock is not poisoned");
+        let mut catalog = self.catalog.lock();
         let mut changed = Catalog::clone(&catalog);
         change(&mut changed);
         *catalog = Arc::new(changed);

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_runtime::{LogLimiter, Runtime, warn};
+use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
 use thiserror::Error;
 
 use super::Rate;
@@ -20,7 +20,7 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The connections of a broker by address, over all listeners.
 #[derive(Debug, Default)]
 pub(crate) struct AddressLimits {
-    table: Mutex<Table>,
+    table: Lock<Table>,
     rejection_log: LogLimiter,
 }
 
@@ -61,6 +61,7 @@ impl AddressLimits {
         let rate = broker.metadata().state().quotas().connection_rate(ip);
         let rate = rate.map(|rate| Rate::new(rate.as_u64(), settings.burst));
         let opened = self
+            .table
             .lock()
             .open(ip, settings.connections_max(ip), rate, now);
         match opened {
@@ -79,10 +80,6 @@ impl AddressLimits {
                 None
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -138,7 +135,7 @@ impl Admission {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        self.limits.lock().close(self.ip);
+        self.limits.table.lock().close(self.ip);
     }
 }
 

@@ -1,8 +1,10 @@
 //! A table of token buckets whose size is bounded, whatever keys the clients choose.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
+
+use highwater_runtime::Lock;
 
 use super::{Rate, TokenBucket};
 
@@ -14,11 +16,11 @@ const EVICT_AT_MIN: usize = 1_024;
 
 /// A bucket that connections on any core share.
 #[derive(Clone, Debug)]
-pub(super) struct SharedBucket(Arc<Mutex<TokenBucket>>);
+pub(super) struct SharedBucket(Arc<Lock<TokenBucket>>);
 
 impl SharedBucket {
     pub(super) fn lock(&self) -> MutexGuard<'_, TokenBucket> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.0.lock()
     }
 
     /// Whether only the table refers to the bucket.
@@ -52,7 +54,7 @@ impl<K: Copy + Ord> Buckets<K> {
         if self.buckets.len() >= self.evict_at {
             self.evict(now);
         }
-        let new = || SharedBucket(Arc::new(Mutex::new(TokenBucket::new(rate))));
+        let new = || SharedBucket(Arc::new(Lock::new(TokenBucket::new(rate))));
         let bucket = self.buckets.entry(key).or_insert_with(new);
         bucket.lock().set_rate(rate, now);
         bucket.clone()

@@ -1,13 +1,13 @@
 //! Finds the token bucket of a client. Kafka: ClientQuotaManager.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_metadata::Metadata;
 use highwater_metadata::quotas::{EntityType, QuotaKey, Quotas};
-use highwater_runtime::Runtime;
 use highwater_runtime::metrics::Counter;
+use highwater_runtime::{Lock, Runtime};
 use highwater_types::plant;
 use sha2::{Digest, Sha256};
 
@@ -43,7 +43,7 @@ pub struct ClientQuotas {
     burst: Duration,
     /// The latest [`Metadata::quotas_version`] that is known to have no quotas.
     empty_version: AtomicU64,
-    table: Mutex<Table>,
+    table: Lock<Table>,
     /// The pauses for `producer_byte_rate` and for `consumer_byte_rate`, in microseconds.
     throttled_us: [Counter; 2],
 }
@@ -65,7 +65,7 @@ impl ClientQuotas {
             metadata: broker.metadata().clone(),
             burst: broker.settings().quotas.burst,
             empty_version: AtomicU64::new(0),
-            table: Mutex::default(),
+            table: Lock::default(),
             throttled_us: Default::default(),
         })
     }
@@ -95,7 +95,7 @@ impl ClientQuotas {
         client: QuotaClient<'_>,
         version: u64,
     ) -> Option<SharedBucket> {
-        let table = &mut *self.table.lock().expect("the lock is not poisoned");
+        let table = &mut *self.table.lock();
         if table.version < version {
             table.quotas = Arc::clone(self.metadata.state().quotas());
             table.version = version;

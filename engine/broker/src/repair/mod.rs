@@ -123,15 +123,12 @@ impl Broker {
     /// Whether segment `no` is corrupt and waiting for a repair retry.
     pub(crate) fn is_awaiting_repair(&self, key: PartitionKey, no: SegmentNo) -> bool {
         let unrepaired = self.cluster.unrepaired.lock();
-        unrepaired
-            .expect("the lock is not poisoned")
-            .contains_key(&(key, no))
+        unrepaired.contains_key(&(key, no))
     }
 
     /// The partitions with corrupt segments that are waiting for a repair retry.
     pub(crate) fn unrepaired_partitions(&self) -> BTreeSet<PartitionKey> {
         let unrepaired = self.cluster.unrepaired.lock();
-        let unrepaired = unrepaired.expect("the lock is not poisoned");
         unrepaired.keys().map(|(key, _)| *key).collect()
     }
 
@@ -143,11 +140,7 @@ impl Broker {
             return catalog.partitions().filter(|it| it.has_suspects()).count();
         }
         let unrepaired = self.cluster.unrepaired.lock();
-        let segments: Vec<_> = unrepaired
-            .expect("the lock is not poisoned")
-            .keys()
-            .copied()
-            .collect();
+        let segments: Vec<_> = unrepaired.keys().copied().collect();
         // A deleted segment stays in the list until its next retry.
         let kept = segments
             .into_iter()
@@ -158,7 +151,6 @@ impl Broker {
     fn due_repairs(&self) -> Vec<(PartitionKey, SegmentNo)> {
         let now = self.runtime.mono();
         let unrepaired = self.cluster.unrepaired.lock();
-        let unrepaired = unrepaired.expect("the lock is not poisoned");
         let due = unrepaired.iter().filter(|((key, _), one)| {
             let is_new = |source: &BrokerId| !one.sources.contains(source);
             one.retry_at <= now || self.other_replicas(*key).iter().any(is_new)
@@ -173,8 +165,7 @@ impl Broker {
         is_good: bool,
     ) {
         let now = self.runtime.mono();
-        let unrepaired = self.cluster.unrepaired.lock();
-        let mut unrepaired = unrepaired.expect("the lock is not poisoned");
+        let mut unrepaired = self.cluster.unrepaired.lock();
         if is_good {
             unrepaired.remove(&(key, no));
             return;

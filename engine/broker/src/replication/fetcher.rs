@@ -48,11 +48,7 @@ impl Broker {
         if self.cluster.is_single_node() {
             return;
         }
-        let mut copied = self
-            .cluster
-            .fetchers
-            .lock()
-            .expect("the lock is not poisoned");
+        let mut copied = self.cluster.fetchers.lock();
         for partition in self.catalog().partitions() {
             let Some((leader, _)) = partition.followed_leader() else {
                 continue;
@@ -77,11 +73,7 @@ impl Broker {
             {
                 // The check and the removal share one lock: a partition that starts to follow
                 // `leader` later either finds this task or starts a new one.
-                let mut copied = self
-                    .cluster
-                    .fetchers
-                    .lock()
-                    .expect("the lock is not poisoned");
+                let mut copied = self.cluster.fetchers.lock();
                 let catalog = self.catalog();
                 let mut partitions = catalog.partitions();
                 let follows = |(found, _)| found == leader;

@@ -2,11 +2,12 @@
 //! partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch, Reply};
+use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::{FetchResult, ReplicaPosition, TopicId};
 
@@ -30,12 +31,12 @@ pub(crate) struct FollowerSession {
     number: u64,
     /// Notified by every partition in the session.
     ready: Arc<ReadySet>,
-    positions: Mutex<Positions>,
+    positions: Lock<Positions>,
 }
 
 impl FollowerSession {
     fn awaits_follower_allowance(&self) -> bool {
-        let positions = self.positions.lock().expect("the lock is not poisoned");
+        let positions = self.positions.lock();
         positions.deferred.awaits_follower()
     }
 }
@@ -78,18 +79,14 @@ fn round_robin(rung: &BTreeSet<PartitionKey>, last: Option<PartitionKey>) -> Vec
 
 impl Broker {
     fn follower_session(&self, from: &Caller) -> Arc<FollowerSession> {
-        let mut supplies = self
-            .cluster
-            .follower_sessions
-            .lock()
-            .expect("the lock is not poisoned");
+        let mut supplies = self.cluster.follower_sessions.lock();
         let newest = supplies.values().map(|supply| supply.number).max();
         let supply = supplies.entry(from.connection).or_insert_with(|| {
             Arc::new(FollowerSession {
                 from: *from,
                 number: newest.map_or(0, |newest| newest + 1),
                 ready: ReadySet::new(),
-                positions: Mutex::default(),
+                positions: Lock::default(),
             })
         });
         Arc::clone(supply)
@@ -100,8 +97,7 @@ impl Broker {
     /// them.
     pub(crate) fn close_follower_session(&self, from: &Caller) {
         {
-            let supplies = self.cluster.follower_sessions.lock();
-            let mut supplies = supplies.expect("the lock is not poisoned");
+            let mut supplies = self.cluster.follower_sessions.lock();
             supplies.remove(&from.connection);
         }
         self.reapply_session_positions(|supply| supply.from.node == from.node, |_| true);
@@ -116,7 +112,7 @@ impl Broker {
         forgotten: &[(TopicId, u32)],
     ) {
         let supply = self.follower_session(from);
-        let mut of = supply.positions.lock().expect("the lock is not poisoned");
+        let mut of = supply.positions.lock();
         for key in forgotten {
             of.known.remove(key);
             of.sent.remove(key);
@@ -144,13 +140,12 @@ impl Broker {
     ) {
         let mut supplies: Vec<Arc<FollowerSession>> = {
             let supplies = self.cluster.follower_sessions.lock();
-            let supplies = supplies.expect("the lock is not poisoned");
             let chosen = supplies.values().filter(|supply| of(supply));
             chosen.map(Arc::clone).collect()
         };
         supplies.sort_unstable_by_key(|supply| supply.number);
         for supply in supplies {
-            let of = supply.positions.lock().expect("the lock is not poisoned");
+            let of = supply.positions.lock();
             let reported = of
                 .known
                 .values()
@@ -230,10 +225,7 @@ impl Broker {
     /// follower that has reported no position since.
     fn resend_expired(&self, supply: &FollowerSession) {
         let time = self.runtime.mono().saturating_sub(RESEND_TIMEOUT);
-        let positions = supply.positions.lock();
-        let old = positions
-            .expect("the lock is not poisoned")
-            .restore_expired(time);
+        let old = supply.positions.lock().restore_expired(time);
         for key in old {
             self.runtime.mark("replica.response-resent");
             supply.ready.notify(key);
@@ -250,7 +242,7 @@ impl Broker {
     ) -> Vec<PartitionFetchResponse> {
         let (catalog, asker) = (self.catalog(), supply.from.node);
         let (me, now) = (self.metadata.broker(), self.runtime.mono());
-        let mut of = supply.positions.lock().expect("the lock is not poisoned");
+        let mut of = supply.positions.lock();
         of.deferred.release(budget, &supply.ready);
         let throttle_of = |key| Throttled::on_leader(&catalog, key, [me, asker]);
         let mut ready = supply.ready.take();

@@ -7,10 +7,10 @@
 //! Unlike in Kafka, the bytes of in-sync replicas do not count, so they cannot use up the rate.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use highwater_partition::{PartitionKey, ReadySet};
+use highwater_runtime::Lock;
 use highwater_types::BrokerId;
 
 use crate::quotas::{Rate, TokenBucket};
@@ -27,7 +27,7 @@ const CREDIT: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationThrottle {
     /// `None` while no rate is set.
-    bucket: Mutex<Option<TokenBucket>>,
+    bucket: Lock<Option<TokenBucket>>,
 }
 
 /// What a throttle permits at one time.
@@ -42,7 +42,7 @@ pub(super) struct Allowance {
 impl ReplicationThrottle {
     /// The allowance at `now`, if the throttle's setting is `rate` bytes per second.
     pub(super) fn allowance(&self, rate: Option<u64>, now: Duration) -> Allowance {
-        let mut bucket = self.bucket.lock().expect("the lock is not poisoned");
+        let mut bucket = self.bucket.lock();
         *bucket = rate.map(|rate| {
             let rate = Rate::new(rate, BURST);
             let mut bucket = bucket.unwrap_or(TokenBucket::new(rate));
@@ -59,7 +59,7 @@ impl ReplicationThrottle {
 
     /// Records that `bytes` were transferred for a throttled replica.
     pub(super) fn record(&self, bytes: usize, now: Duration) {
-        if let Some(bucket) = &mut *self.bucket.lock().expect("the lock is not poisoned") {
+        if let Some(bucket) = &mut *self.bucket.lock() {
             bucket.take(bytes as u64, now);
         }
     }

@@ -223,7 +223,7 @@ impl Security {
 
     async fn verify_token(&self, message: &[u8]) -> Result<Proven, SaslError> {
         let (acts_as, token) = bearer_token(message)?;
-        let jwks = Arc::clone(&self.jwks.lock().expect("the lock is not poisoned"));
+        let jwks = Arc::clone(&self.jwks.lock());
         let (token, rules) = (token.to_owned(), self.settings.token_rules.clone());
         let now_ms = self.runtime.wall_ms();
         let verified = self

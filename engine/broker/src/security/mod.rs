@@ -8,15 +8,15 @@ mod login;
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::settings::SecuritySettings;
 use highwater_metadata::{Metadata, Users};
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{LogLimiter, Runtime, info};
+use highwater_runtime::{Lock, LogLimiter, Runtime, info};
 use highwater_sasl::{Jwks, JwksError};
 use highwater_types::plant;
 
@@ -35,7 +35,7 @@ pub struct Security {
     runtime: Runtime,
     metadata: Metadata,
     settings: SecuritySettings,
-    jwks: Mutex<Arc<Jwks>>,
+    jwks: Lock<Arc<Jwks>>,
     has_unknown_key: AtomicBool,
     /// One password or token is checked at a time, so a login flood takes at most one core, and
     /// other jobs of the compute pool wait for at most one check.
@@ -52,7 +52,7 @@ impl Security {
             runtime: broker.runtime().clone(),
             metadata: broker.metadata().clone(),
             settings: broker.settings().security.clone(),
-            jwks: Mutex::default(),
+            jwks: Lock::default(),
             has_unknown_key: AtomicBool::new(false),
             checks: Semaphore::new(1),
             failure_log: LogLimiter::default(),
@@ -143,7 +143,7 @@ impl Security {
     pub fn set_jwks(&self, json: &[u8]) -> Result<usize, JwksError> {
         let jwks = Jwks::parse(json)?;
         let count = jwks.key_count();
-        *self.jwks.lock().expect("the lock is not poisoned") = Arc::new(jwks);
+        *self.jwks.lock() = Arc::new(jwks);
         Ok(count)
     }
 

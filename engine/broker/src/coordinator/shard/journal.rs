@@ -86,7 +86,7 @@ impl<S: Service> Shard<S> {
     pub(super) async fn await_acks(self: Arc<Self>) {
         loop {
             let (next, generation) = {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 let next = state.acks.pop_front();
                 state.acking = next.is_some();
                 (next, state.generation)
@@ -98,7 +98,7 @@ impl<S: Service> Shard<S> {
                 self.reload(generation);
                 continue;
             }
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.generation == generation {
                 self.run(&mut state, Signal::Durable(id).into());
             }
@@ -108,7 +108,7 @@ impl<S: Service> Shard<S> {
     /// Drops the machine of `generation`, because it is unknown which of its records are in the
     /// log, and loads a new one once the log has recovered.
     fn reload(self: &Arc<Self>, generation: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.generation == generation {
             self.unload(&mut state, Phase::Loading);
             self.load();

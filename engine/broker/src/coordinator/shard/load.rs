@@ -76,7 +76,8 @@ impl<S: Service> Shard<S> {
     }
 
     fn is_loading(&self) -> bool {
-        matches!(self.lock().phase, Phase::Loading) && self.partition.status() != Status::Deleted
+        matches!(self.state.lock().phase, Phase::Loading)
+            && self.partition.status() != Status::Deleted
     }
 
     /// Whether a later attempt would fail the same way. Corrupt records can be repaired only from
@@ -95,7 +96,7 @@ impl<S: Service> Shard<S> {
 
     fn fail(&self, error: &LoadError) {
         self.log_error(format_args!("cannot load the coordinator: {error}"));
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if matches!(state.phase, Phase::Loading) {
             state.phase = Phase::Failed;
         }

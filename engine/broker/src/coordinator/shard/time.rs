@@ -16,7 +16,7 @@ impl<S: Service> Shard<S> {
     /// Records whether the broker's lease has expired. Group members must not time out because their
     /// heartbeats were rejected during that time.
     pub(in crate::coordinator) fn set_lease_expired(self: &Arc<Self>, is_expired: bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let was_expired = std::mem::replace(&mut state.is_lease_expired, is_expired);
         if was_expired && !is_expired {
             self.run(&mut state, Signal::Reachable.into());
@@ -29,7 +29,7 @@ impl<S: Service> Shard<S> {
         loop {
             let now_ms = self.now().mono_ms;
             let (sleep_ms, woken) = {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 let next = match &state.phase {
                     Phase::Closed => return,
                     Phase::Ready(_) if state.is_lease_expired => None,

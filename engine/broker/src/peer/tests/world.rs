@@ -1,11 +1,12 @@
 //! Test fixtures: machines with one node each, and a scripted service.
 
 use std::future::pending;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
+use highwater_runtime::Lock;
 use highwater_sim_disk::TestRuntime;
 use highwater_types::BrokerId;
 
@@ -33,7 +34,7 @@ pub(super) fn identity(runtime: &TestRuntime, node: u32) -> Identity {
 /// events.
 pub(super) struct TestService {
     runtime: TestRuntime,
-    seen: Mutex<Vec<String>>,
+    seen: Lock<Vec<String>>,
 }
 
 impl TestService {
@@ -41,7 +42,7 @@ impl TestService {
     pub(super) async fn open(runtime: &TestRuntime, me: Identity) -> Arc<Self> {
         let service = Arc::new(Self {
             runtime: runtime.clone(),
-            seen: Mutex::default(),
+            seen: Lock::default(),
         });
         let listener = runtime.net().listen("0.0.0.0:9093").await;
         let listener = listener.expect("the port is free");
@@ -53,12 +54,12 @@ impl TestService {
     }
 
     fn see(&self, what: impl Into<String>) {
-        self.seen.lock().expect("not poisoned").push(what.into());
+        self.seen.lock().push(what.into());
     }
 
     /// Returns the events since the last call.
     pub(super) fn seen(&self) -> Vec<String> {
-        std::mem::take(&mut *self.seen.lock().expect("not poisoned"))
+        std::mem::take(&mut *self.seen.lock())
     }
 }
 
