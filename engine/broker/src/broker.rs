@@ -1,95 +1,131 @@
-//! The broker state that all connections on all cores share.
+//! The broker: its services, and the methods through which front ends use them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use highwater_log::{BlockCache, DataDir, PageCacheTrust};
-use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
-use highwater_partition::{Partition, TailBudget};
-use highwater_runtime::{Kv, Lock, LogLimiter, Runtime, error};
-use highwater_types::TopicId;
+use highwater_metadata::state::CreateTopicError;
+use highwater_metadata::{Metadata, NewTopic, PartitionState, Topic, settings};
+use highwater_partition::{Partition, PartitionKey, ReadySet};
+use highwater_protocol_peer::{Call, Reply};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{Listener, Lock, Reader, Runtime, Writer, error};
+use highwater_types::{BrokerId, LeaderEpoch, TopicId, plant};
 
+use crate::accepted::Accepted;
 use crate::catalog::{Catalog, PartitionLookupError};
-use crate::cluster::Cluster;
+use crate::connections::Connections;
+use crate::context::BrokerContext;
+use crate::controller::Controller;
+use crate::controller_client::{ControllerCallError, ControllerClient, RETRY_BACKOFF};
 use crate::counters::BrokerCounters;
-use crate::frontend::Frontends;
+use crate::isr_updater::IsrUpdater;
+use crate::leadership::Leadership;
 use crate::limits::disk_space::DiskSpace;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
+use crate::logs::LogManager;
+use crate::membership::registration::Membership;
 use crate::peer::Peers;
-use crate::publisher::mismatch_log::MismatchLog;
-use crate::publisher::no_effect_log::NoEffectLog;
-use crate::quotas::AddressLimits;
+use crate::publisher::MetadataPublisher;
+use crate::recovery::report_loss::LossReporter;
+use crate::repair::Repairer;
+use crate::replication::fetcher::ReplicaFetchers;
+use crate::replication::follower_fetch::FollowerSessions;
+use crate::scheduler::Scheduler;
+use crate::usage::Usage;
 
 /// How many corruption messages are remembered, so that each is logged once.
 const LOGGED_CORRUPTIONS_MAX: usize = 1_000;
 
 /// One broker. Shared by all cores.
+///
+/// Each service refers only to the context and to services listed before it, and none refers to
+/// the broker.
 pub struct Broker {
-    pub(crate) runtime: Runtime,
-    pub(crate) kv: Option<Kv>,
-    pub(crate) data_dir: DataDir,
-    pub(crate) metadata: Metadata,
-    pub(crate) settings: Lock<Arc<BrokerSettings>>,
-    pub(crate) catalog: Lock<Arc<Catalog>>,
-    pub(crate) frontends: Frontends,
-    pub(crate) cluster: Cluster,
-    pub(crate) endpoints: Vec<highwater_types::Endpoint>,
-    pub(crate) tails: Arc<TailBudget>,
-    pub(crate) blocks: BlockCache,
-    pub(crate) response_memory: ResponseMemory,
-    pub(crate) request_memory: RequestMemory,
-    pub(crate) connections: AtomicUsize,
-    pub(crate) counters: BrokerCounters,
-    /// Rate limit for the log line about connections rejected at `max.connections`.
-    pub(crate) max_connections_log: LogLimiter,
-    pub(crate) address_limits: Arc<AddressLimits>,
-    /// Rate limit for the log line about topics rejected at a resource limit.
-    pub(crate) capacity_log: LogLimiter,
-    pub(crate) no_effect_log: NoEffectLog,
-    pub(crate) mismatch_log: MismatchLog,
-    pub(crate) disk_space: DiskSpace,
-    pub(crate) page_cache: Arc<PageCacheTrust>,
-    /// Names of topics that were deleted in this run.
-    pub(crate) deleted: Lock<BTreeSet<Arc<str>>>,
+    pub(crate) ctx: Arc<BrokerContext>,
+    pub(crate) logs: Arc<LogManager>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) fetchers: Arc<ReplicaFetchers>,
+    pub(crate) follower_sessions: Arc<FollowerSessions>,
+    pub(crate) publisher: Arc<MetadataPublisher>,
+    pub(crate) controller: Arc<Controller>,
+    pub(crate) client: Arc<ControllerClient>,
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) repairer: Arc<Repairer>,
+    pub(crate) loss_reporter: Arc<LossReporter>,
+    pub(crate) isr_updater: Arc<IsrUpdater>,
+    pub(crate) scheduler: Arc<Scheduler>,
+    connections: Arc<Connections>,
+    request_memory: RequestMemory,
+    response_memory: ResponseMemory,
     /// Corruption messages that have been logged.
-    pub(crate) logged_corruptions: Lock<BTreeSet<String>>,
-    pub(crate) stopping: AtomicBool,
-    /// Whether the scheduler is running its jobs: see [`Broker::await_scheduler_idle`].
-    pub(crate) scheduler_busy: AtomicBool,
+    logged_corruptions: Lock<BTreeSet<String>>,
 }
 
 impl Broker {
+    /// Creates the services. None of their tasks runs yet.
+    pub(crate) fn new(ctx: Arc<BrokerContext>, tail_bytes: usize) -> Self {
+        let (corruption, isr_changes) = (ReadySet::new(), ReadySet::new());
+        let logs = LogManager::new(&ctx, tail_bytes, &corruption);
+        let leadership = Leadership::new(&ctx);
+        let fetchers = ReplicaFetchers::new(&ctx);
+        let follower_sessions = FollowerSessions::new(&ctx, &isr_changes);
+        let publisher = MetadataPublisher::new(&ctx, &logs, &fetchers, &follower_sessions);
+        let controller = Controller::new(&ctx, &publisher, &leadership);
+        let client = ControllerClient::new(&ctx, &controller);
+        let repairer = Repairer::new(&ctx, &client, &corruption);
+        let loss_reporter = LossReporter::new(&ctx, &client, &publisher, &repairer);
+        Self {
+            membership: Membership::new(&ctx, &client, &controller, &publisher, &leadership),
+            isr_updater: IsrUpdater::new(&ctx, &client, &leadership, &loss_reporter, &isr_changes),
+            scheduler: Scheduler::new(&ctx, &logs, &publisher),
+            connections: Connections::new(&ctx),
+            request_memory: RequestMemory::default(),
+            response_memory: ResponseMemory::default(),
+            logged_corruptions: Lock::default(),
+            ctx,
+            logs,
+            leadership,
+            fetchers,
+            follower_sessions,
+            publisher,
+            controller,
+            client,
+            repairer,
+            loss_reporter,
+        }
+    }
+
     /// The broker's runtime: clock, disk, network and tasks.
     pub fn runtime(&self) -> &Runtime {
-        &self.runtime
+        &self.ctx.runtime
     }
 
     /// A snapshot of this broker's effective settings.
     pub fn settings(&self) -> Arc<BrokerSettings> {
-        Arc::clone(&self.settings.lock())
+        self.ctx.settings()
     }
 
     /// A snapshot of the topics that this broker serves.
     pub fn catalog(&self) -> Arc<Catalog> {
-        Arc::clone(&self.catalog.lock())
+        self.ctx.catalog()
     }
 
     /// The cluster's metadata, as far as this broker has applied it.
     pub fn metadata(&self) -> &Metadata {
-        &self.metadata
+        &self.ctx.metadata
     }
 
     /// Whether this is a single-node broker. That can only change with a restart.
     pub fn is_alone(&self) -> bool {
-        self.cluster.is_single_node()
+        self.ctx.is_single_node()
     }
 
     /// The connections to the other brokers; `None` for a single-node broker.
     pub fn peers(&self) -> Option<&Arc<Peers>> {
-        self.cluster.peers.as_ref()
+        self.ctx.peers.as_ref()
     }
 
     /// The memory held by partially received requests, over all front ends.
@@ -104,17 +140,17 @@ impl Broker {
 
     /// The counters for metrics.
     pub fn counters(&self) -> &BrokerCounters {
-        &self.counters
+        &self.ctx.counters
     }
 
     /// This broker's node id.
     pub fn node_id(&self) -> i32 {
-        i32::try_from(self.settings().node_id).expect("a node id is at most i32::MAX")
+        i32::try_from(self.ctx.settings().node_id).expect("a node id is at most i32::MAX")
     }
 
     /// Whether the broker is stopping.
     pub fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
+        self.ctx.is_stopping()
     }
 
     /// Looks up the local replica of partition `index` of the topic `name`.
@@ -123,7 +159,7 @@ impl Broker {
         name: &str,
         index: i32,
     ) -> Result<Arc<Partition>, PartitionLookupError> {
-        let catalog = self.catalog();
+        let catalog = self.ctx.catalog();
         let topic = catalog
             .named(name)
             .ok_or(PartitionLookupError::UnknownTopicOrPartition)?;
@@ -136,7 +172,7 @@ impl Broker {
         id: TopicId,
         index: i32,
     ) -> Result<Arc<Partition>, PartitionLookupError> {
-        let catalog = self.catalog();
+        let catalog = self.ctx.catalog();
         let topic = catalog
             .with_id(id)
             .ok_or(PartitionLookupError::UnknownTopicId)?;
@@ -145,24 +181,169 @@ impl Broker {
 
     /// Whether `topic` is an internal topic, in which the broker keeps its own records.
     pub fn is_internal(&self, topic: &str) -> bool {
-        self.catalog()
+        self.ctx
+            .catalog()
             .named(topic)
             .is_some_and(|topic| topic.internal)
     }
 
     /// Whether appends are rejected because free disk space is low.
     pub fn disk_is_full(&self) -> bool {
-        self.disk_space.is_low()
+        self.ctx.disk_space.is_low()
     }
 
     /// The free-space watermarks.
     pub fn disk_space(&self) -> &DiskSpace {
-        &self.disk_space
+        &self.ctx.disk_space
     }
 
     /// Whether the tail cache is enabled.
     pub fn has_tail_cache(&self) -> bool {
-        self.tails.is_enabled()
+        self.logs.has_tail_cache()
+    }
+
+    /// Accepts connections from `listener` until the broker stops, and runs `serve` for each in a
+    /// task on this core, after its TLS handshake. `runtime` must belong to the calling core.
+    pub async fn accept<F: Future<Output = ()> + 'static>(
+        &self,
+        runtime: Runtime,
+        listener: (Arc<settings::Listener>, Listener),
+        serve: impl Fn(Reader, Writer, Accepted) -> F + Clone + 'static,
+    ) {
+        self.connections.accept(runtime, listener, serve).await;
+    }
+
+    /// The number of open client connections.
+    pub fn connection_count(&self) -> usize {
+        self.connections.count()
+    }
+
+    /// Returns the current counts. Visits every partition, so it is meant for checks and metrics,
+    /// not for the request path.
+    pub fn usage(&self) -> Usage {
+        let catalog = self.ctx.catalog();
+        Usage {
+            connections: self.connection_count(),
+            requests: catalog.partitions().map(|one| one.waiter_count()).sum(),
+            metadata_waiters: self.ctx.metadata.waiter_count(),
+        }
+    }
+
+    /// The advertised host and port of `listener` on `broker`; `None` if the broker is not
+    /// registered or has no such listener.
+    pub fn endpoint(&self, broker: BrokerId, listener: &str) -> Option<(String, u16)> {
+        let state = self.ctx.metadata.state();
+        let endpoints = match broker == self.ctx.metadata.broker() {
+            true => &self.ctx.endpoints,
+            false => &state.broker(broker)?.endpoints,
+        };
+        let found = endpoints.iter().find(|it| it.listener == listener);
+        plant!(FirstListenerAdvertised => let found = match broker == self.ctx.metadata.broker() {
+            true => found,
+            false => endpoints.first(),
+        });
+        let found = found?;
+        Some((found.host.clone(), found.port))
+    }
+
+    /// Whether the lease has expired because this broker was isolated or paused. Other brokers may
+    /// then lead its partitions without its knowledge. Always false for a single-node broker.
+    pub fn lease_expired(&self) -> bool {
+        self.leadership.lease_expired()
+    }
+
+    /// Whether the lease expired so recently that new leaders are still being elected. During that
+    /// time clients that ask for the leader are directed to [`Broker::likely_successor`].
+    ///
+    /// Afterwards they are directed to this broker again: if no majority is left, its records can
+    /// still be read.
+    pub fn in_failover_window(&self) -> bool {
+        self.leadership.in_failover_window()
+    }
+
+    /// The most likely new leader of `partition`, if this broker led it and is isolated: the first
+    /// other unfenced replica in the ISR or ELR. A client that is connected only to this broker
+    /// discovers the others through it.
+    pub fn likely_successor(&self, partition: &PartitionState) -> Option<BrokerId> {
+        let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
+        let is_there = |id: &BrokerId| state.broker(*id).is_some_and(|broker| !broker.fenced);
+        let is_complete = |id: &BrokerId| partition.is_in_isr_or_elr(*id);
+        let mut others = partition.replicas.iter().filter(|id| **id != me);
+        others.find(|id| is_complete(id) && is_there(id)).copied()
+    }
+
+    /// Whether this broker resigned as leader in `epoch`, which its metadata may not show yet.
+    pub fn has_resigned(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
+        self.leadership.has_resigned(topic, partition, epoch)
+    }
+
+    /// Confirms with the controller that this broker still leads the partition.
+    pub async fn confirm_leadership(&self, key: PartitionKey) -> bool {
+        self.isr_updater.confirm_leadership(key).await
+    }
+
+    /// Waits, for at most one session timeout, while a client names a newer leader epoch than this
+    /// broker knows.
+    ///
+    /// The metadata normally delivers that epoch soon. If not, either this broker is isolated
+    /// ([`Broker::lease_expired`]), or the epoch belongs to an earlier topic of the same name.
+    pub async fn catch_up(&self, is_behind: impl Fn() -> bool) {
+        let session = self.ctx.session_timeout();
+        let deadline = self.ctx.runtime.mono() + session;
+        while !self.ctx.is_single_node() && is_behind() && self.ctx.runtime.mono() < deadline {
+            self.ctx.runtime.mark("epoch.awaited");
+            timeout(
+                &self.ctx.runtime,
+                RETRY_BACKOFF,
+                self.ctx.metadata.next_event(),
+            )
+            .await;
+        }
+    }
+
+    /// The controller, if this node has heard from it recently.
+    pub fn live_controller(&self) -> Option<BrokerId> {
+        self.client.live_controller()
+    }
+
+    /// Sends `call` to the controller, which may be this node, searching for it for at most
+    /// `limit`.
+    ///
+    /// # Errors
+    /// [`ControllerCallError`]; after [`ControllerCallError::Peer`] the request may have been
+    /// executed.
+    pub fn call_controller(
+        &self,
+        call: Call,
+        limit: Duration,
+    ) -> impl Future<Output = Result<Reply, ControllerCallError>> {
+        self.client.call(call, limit)
+    }
+
+    /// Returns when all metadata changes that were committed before the call have taken effect on
+    /// this broker.
+    pub async fn publish_metadata(&self) {
+        self.publisher.publish().await;
+    }
+
+    /// On the controller: waits, for a few seconds at most, until every unfenced broker has applied
+    /// the metadata committed so far.
+    pub async fn await_propagation(&self) {
+        self.controller.await_propagation().await;
+    }
+
+    /// Logs the first of `topics` that was rejected at a resource limit, according to `results`.
+    pub fn log_capacity_errors(
+        &self,
+        topics: &[NewTopic],
+        results: &[Result<Arc<Topic>, CreateTopicError>],
+    ) {
+        self.controller.log_capacity_errors(topics, results);
+    }
+
+    /// The number of local replicas with a corrupt segment that could not be repaired.
+    pub fn corrupt_replica_count(&self) -> usize {
+        self.repairer.corrupt_replica_count()
     }
 
     /// Logs that stored data is corrupt or unreadable, once however often clients read it.
@@ -173,12 +354,12 @@ impl Broker {
             reported.clear();
         }
         if reported.insert(what.clone()) {
-            let way_out = match self.cluster.is_single_node() {
+            let way_out = match self.ctx.is_single_node() {
                 true => "Restore the file from a backup, or move consumers past these offsets",
                 false => "The segment will be verified and repaired from another replica",
             };
             error!(
-                self.runtime,
+                self.ctx.runtime,
                 "{what}; reads of these records fail, other records are served. {way_out}; run \
                  `highwater log verify` for details"
             );

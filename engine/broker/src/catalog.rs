@@ -8,7 +8,7 @@ use highwater_partition::{Partition, PartitionKey};
 use highwater_types::TopicId;
 
 /// One topic with its local replicas. Immutable: any change replaces the whole entry.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct TopicEntry {
     /// The topic's name.
     pub name: Arc<str>,
@@ -40,7 +40,7 @@ pub enum PartitionLookupError {
 }
 
 /// The state of a partition on this broker. Kafka: HostedPartition.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum HostedPartition {
     /// This broker has an open replica, as leader or follower.
     Online(Arc<Partition>),
@@ -48,16 +48,6 @@ pub enum HostedPartition {
     Offline,
     /// Only other brokers have replicas.
     None,
-}
-
-impl Clone for HostedPartition {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Online(partition) => Self::Online(Arc::clone(partition)),
-            Self::Offline => Self::Offline,
-            Self::None => Self::None,
-        }
-    }
 }
 
 impl HostedPartition {
@@ -97,41 +87,11 @@ impl TopicEntry {
     }
 }
 
-impl Clone for TopicEntry {
-    fn clone(&self) -> Self {
-        Self {
-            name: Arc::clone(&self.name),
-            id: self.id,
-            internal: self.internal,
-            settings: self.settings.clone(),
-            partitions: self.partitions.clone(),
-        }
-    }
-}
-
 /// An immutable snapshot of the topics. Cheap to clone.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Catalog {
     by_name: BTreeMap<Arc<str>, Arc<TopicEntry>>,
     by_id: BTreeMap<TopicId, Arc<TopicEntry>>,
-}
-
-impl Default for Catalog {
-    fn default() -> Self {
-        Self {
-            by_name: BTreeMap::new(),
-            by_id: BTreeMap::new(),
-        }
-    }
-}
-
-impl Clone for Catalog {
-    fn clone(&self) -> Self {
-        Self {
-            by_name: self.by_name.clone(),
-            by_id: self.by_id.clone(),
-        }
-    }
 }
 
 impl Catalog {

@@ -10,7 +10,7 @@ use highwater_log::CleanError;
 use highwater_partition::{Partition, PartitionKey, PassReport};
 use highwater_runtime::{info, warn};
 
-use crate::{Broker, access};
+use crate::context::BrokerContext;
 
 /// The bounds of one sleep. The upper one lets a changed `log.cleaner.backoff.ms` take effect.
 const SLEEP_MIN: Duration = Duration::from_millis(10);
@@ -22,20 +22,20 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// The log cleaner of one broker.
 pub(crate) struct LogCleaner {
-    broker: Arc<Broker>,
+    ctx: Arc<BrokerContext>,
     /// For each partition whose last pass failed: when to retry, and the current backoff.
     failed: BTreeMap<PartitionKey, (Duration, Duration)>,
 }
 
 impl LogCleaner {
-    /// Cleans the logs of `broker` until it stops.
-    pub(crate) async fn run(broker: Arc<Broker>) {
-        let runtime = broker.runtime.clone();
+    /// Cleans the logs until the broker stops.
+    pub(crate) async fn run(ctx: Arc<BrokerContext>) {
+        let runtime = ctx.runtime.clone();
         let failed = BTreeMap::new();
-        let mut cleaner = Self { broker, failed };
+        let mut cleaner = Self { ctx, failed };
         let mut idle_since = runtime.mono();
-        while !cleaner.broker.is_stopping() {
-            let settings = cleaner.broker.settings().cleaner;
+        while !cleaner.ctx.is_stopping() {
+            let settings = cleaner.ctx.settings().cleaner;
             let backoff = Duration::from_millis(settings.backoff_ms);
             let left = backoff.saturating_sub(runtime.mono() - idle_since);
             runtime.sleep(left.clamp(SLEEP_MIN, SLEEP_MAX)).await;
@@ -49,8 +49,8 @@ impl LogCleaner {
     async fn clean_due(&mut self) -> bool {
         let mut has_cleaned = false;
         for key in self.due_partitions() {
-            let partition = self.broker.catalog().with_key(key).cloned();
-            if let Some(partition) = partition.filter(|_| !self.broker.is_stopping()) {
+            let partition = self.ctx.catalog().with_key(key).cloned();
+            if let Some(partition) = partition.filter(|_| !self.ctx.is_stopping()) {
                 has_cleaned |= self.clean(&partition).await;
             }
         }
@@ -58,7 +58,7 @@ impl LogCleaner {
     }
 
     fn due_partitions(&mut self) -> Vec<PartitionKey> {
-        let (catalog, now) = (self.broker.catalog(), self.broker.runtime.mono());
+        let (catalog, now) = (self.ctx.catalog(), self.ctx.runtime.mono());
         self.failed
             .retain(|key, _| catalog.with_key(*key).is_some());
         let topics = catalog.topics();
@@ -67,7 +67,7 @@ impl LogCleaner {
             .flat_map(|topic| topic.online_partitions())
             .filter(|it| self.failed.get(&it.key()).is_none_or(|(at, _)| *at <= now))
             .filter_map(|partition| {
-                let keep_from = access::retention_limit(&self.broker, partition);
+                let keep_from = self.ctx.frontends.retention_limit(partition.key());
                 Some((
                     Reverse(partition.cleaning_priority(keep_from)?),
                     partition.key(),
@@ -79,15 +79,15 @@ impl LogCleaner {
     }
 
     async fn clean(&mut self, partition: &Arc<Partition>) -> bool {
-        let (broker, name) = (&self.broker, partition.name());
-        let (runtime, began) = (&broker.runtime, broker.runtime.mono());
-        let keep_from = access::retention_limit(broker, partition);
-        let map_bytes_max = broker.settings().cleaner.map_bytes_max;
+        let (ctx, name) = (&self.ctx, partition.name());
+        let (runtime, began) = (&ctx.runtime, ctx.runtime.mono());
+        let keep_from = ctx.frontends.retention_limit(partition.key());
+        let map_bytes_max = ctx.settings().cleaner.map_bytes_max;
         match partition.clean(keep_from, map_bytes_max).await {
             Ok(None) => false,
             Ok(Some(report)) => {
                 self.failed.remove(&partition.key());
-                let (counters, duration) = (&broker.counters.cleaner, runtime.mono() - began);
+                let (counters, duration) = (&ctx.counters.cleaner, runtime.mono() - began);
                 counters.passes.add(1);
                 counters.read_bytes.add(report.bytes.0);
                 counters.written_bytes.add(report.bytes.1);
@@ -102,7 +102,7 @@ impl LogCleaner {
             }
             Err(error) => {
                 runtime.mark("cleaner.pass-failed");
-                broker.counters.cleaner.failures.add(1);
+                ctx.counters.cleaner.failures.add(1);
                 let before = self.failed.get(&partition.key()).map(|(_, it)| *it);
                 let backoff = before.map_or(RETRY_BACKOFF, |it| (it * 2).min(RETRY_BACKOFF_MAX));
                 self.failed

@@ -1,9 +1,7 @@
 //! A broker's startup configuration.
 
 use highwater_metadata::StaticSettings;
-use highwater_types::Endpoint;
-
-use crate::cluster::ClusterConfig;
+use highwater_types::{BrokerId, Endpoint};
 
 /// A broker's startup configuration; all other state is in its data directory.
 #[derive(Clone, Debug)]
@@ -16,4 +14,16 @@ pub struct BrokerConfig {
     pub cluster: Option<ClusterConfig>,
     /// Size of the tail cache in bytes, over all partitions; 0 disables it.
     pub tail_bytes: usize,
+}
+
+/// Cluster settings of a broker.
+#[derive(Clone, Debug)]
+pub struct ClusterConfig {
+    /// The initial nodes of the cluster, including this one, each with its peer address
+    /// (`host:port`). More may join later.
+    pub nodes: Vec<(BrokerId, String)>,
+    /// The address (`host:port`) on which this node listens for peers.
+    pub internal: String,
+    /// The secret that all nodes share; may be empty if all of them run on one machine.
+    pub secret: Vec<u8>,
 }

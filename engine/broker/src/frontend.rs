@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_partition::PartitionKey;
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_types::{Offset, TopicId};
 
 /// A front end's response to a call from another broker.
@@ -49,11 +49,29 @@ impl Frontends {
         assert!(attached.is_ok(), "front ends are attached once");
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Arc<dyn Frontend>> {
+    fn iter(&self) -> impl Iterator<Item = Arc<dyn Frontend>> {
         self.0.get().into_iter().flatten().filter_map(Weak::upgrade)
     }
 
     pub(crate) fn notify(&self, event: impl Fn(&dyn Frontend)) {
         self.iter().for_each(|frontend| event(&*frontend));
+    }
+
+    /// The lowest [`Frontend::retention_limit`] of all front ends.
+    pub(crate) fn retention_limit(&self, partition: PartitionKey) -> Offset {
+        let limits = self.iter().map(|it| it.retention_limit(partition));
+        limits.min().unwrap_or(Offset::MAX)
+    }
+
+    /// Passes `call` to the front end that it belongs to.
+    pub(crate) async fn handle_call(&self, call: Call) -> Reply {
+        let response = self.iter().find_map(|one| one.handle_call(&call));
+        match response {
+            Some(response) => response.await,
+            None => {
+                let why = "no front end handles the request".to_owned();
+                Reply::Rejected(PeerRejection::Impossible(why))
+            }
+        }
     }
 }

@@ -5,38 +5,61 @@
 //! ends serve clients on top of the core, which calls them through [`Frontend`]. [`Broker::stop`]
 //! makes everything durable and writes the clean-shutdown marker.
 //!
-//! | module | responsibility |
-//! |---|---|
-//! | `lifecycle` | startup, opening logs, shutdown |
-//! | `access` | appends and reads for front ends, on whichever broker leads the partition |
-//! | `coordinator` | runs the state machines of coordinators on the partitions of internal topics |
-//! | `publisher` | applies committed metadata to local partitions |
-//! | `membership` | bootstrap, registration, heartbeats, the leadership lease |
-//! | `replication` | replica fetcher, follower fetch, ISR changes |
-//! | `recovery` | data loss reports, unclean recovery |
-//! | `repair` | scrubbing and repair of sealed segments |
-//! | `cleaner` | log compaction |
-//! | `controller` | broker sessions, fencing, voters, leader balance |
-//! | `peer` | connections and calls between brokers |
-//! | `security` | logins and authorization, for all front ends |
-//! | `limits` | connections, request and response memory, log rate |
-//! | `quotas` | client quotas, connection limits by address |
-//! | `counters` | what the core counts for metrics |
-//! | `scheduler` | periodic work: retention, flush, checkpoints |
+//! The modules form layers. A module may use only modules of lower layers; `ci/arrows` reads this
+//! table and checks that.
+//!
+//! | layer | module | responsibility |
+//! |---|---|---|
+//! | 13 | `lifecycle` | startup, shutdown |
+//! | 12 | `dispatch` | passes the requests of other brokers to the services |
+//! | 12 | `coordinator` | runs the state machines of coordinators on the partitions of internal topics |
+//! | 11 | `access` | appends and reads for front ends, on whichever broker leads the partition |
+//! | 11 | `security` | logins and authorization, for all front ends |
+//! | 10 | `broker` | creates the services, and offers them to front ends |
+//! | 9 | `isr_updater` | ISR changes and resignations |
+//! | 8 | `recovery` | data loss reports, unclean recovery |
+//! | 7 | `repair` | scrubbing and repair of sealed segments |
+//! | 7 | `membership` | bootstrap, registration, heartbeats, controlled shutdown |
+//! | 6 | `controller_client` | finds the controller and sends requests to it |
+//! | 5 | `controller` | broker sessions, fencing, voters, leader balance |
+//! | 5 | `scheduler` | periodic work: retention, flush, checkpoints |
+//! | 4 | `publisher` | applies committed metadata to local partitions |
+//! | 3 | `replication` | replica fetchers, follower fetch sessions |
+//! | 3 | `connections` | accepts client connections |
+//! | 2 | `logs` | opens, creates, checkpoints and deletes logs |
+//! | 2 | `leadership` | the leadership lease, resigned leader epochs |
+//! | 2 | `cleaner` | log compaction |
+//! | 2 | `packer` | compression of sealed segments |
+//! | 2 | `quotas` | client quotas, connection limits by address |
+//! | 1 | `context` | the handles and snapshots that all services share |
+//! | 0 | `peer` | connections and calls between brokers |
+//! | 0 | `frontend` | the interface to the front ends |
+//! | 0 | `catalog` | the topics and their local replicas |
+//! | 0 | `limits` | disk space, request and response memory |
+//! | 0 | `accepted` | the TLS handshake of a client connection |
+//! | 0 | `config` | the startup configuration |
+//! | 0 | `counters` | what the core counts for metrics |
+//! | 0 | `usage` | counts of the resources held for clients |
 
 mod accepted;
 pub mod access;
 mod broker;
 mod catalog;
 mod cleaner;
-mod cluster;
 mod config;
+mod connections;
+mod context;
 mod controller;
+mod controller_client;
 pub mod coordinator;
 mod counters;
+mod dispatch;
 mod frontend;
+mod isr_updater;
+mod leadership;
 mod lifecycle;
 mod limits;
+mod logs;
 mod membership;
 mod packer;
 mod peer;
@@ -52,15 +75,15 @@ mod usage;
 pub use accepted::Accepted;
 pub use broker::Broker;
 pub use catalog::{Catalog, HostedPartition, PartitionLookupError, TopicEntry};
-pub use cluster::ClusterConfig;
-pub use config::BrokerConfig;
+pub use config::{BrokerConfig, ClusterConfig};
+pub use controller_client::ControllerCallError;
 pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use frontend::{Frontend, PeerResponse};
-pub use lifecycle::start::{KV_DIR, StartError, StartReport, Startup};
+pub use lifecycle::start::{KV_DIR, StartError, Startup};
 pub use limits::disk_space::DiskSpace;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use limits::response_memory::ResponseMemory;
-pub use membership::registration::ControllerCallError;
+pub use logs::start_report::StartReport;
 pub use peer::{PeerError, Peers};
 pub use quotas::{ClientQuotas, QuotaClient, Throttle};
 pub use security::{Authenticated, Login, LoginFailed, Security, SecurityCounters, Step};

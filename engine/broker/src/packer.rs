@@ -8,7 +8,7 @@ use highwater_log::CleanError;
 use highwater_partition::{Partition, PartitionKey};
 use highwater_runtime::{Lock, LogLimiter, debug, warn};
 
-use crate::Broker;
+use crate::context::BrokerContext;
 
 /// How often the partitions are checked for segments that are due.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The packer of one broker.
 pub(crate) struct Packer {
-    broker: Arc<Broker>,
+    ctx: Arc<BrokerContext>,
     state: Lock<State>,
     failure_log: LogLimiter,
 }
@@ -43,18 +43,17 @@ enum Turn {
 }
 
 impl Packer {
-    /// Packs the logs of `broker` until it stops.
-    pub(crate) async fn run(broker: Arc<Broker>) {
-        let runtime = broker.runtime.clone();
+    /// Packs the logs until the broker stops.
+    pub(crate) async fn run(ctx: Arc<BrokerContext>) {
+        let runtime = ctx.runtime.clone();
         let packer = Arc::new(Self {
-            broker,
+            ctx,
             state: Lock::default(),
             failure_log: LogLimiter::default(),
         });
-        while !packer.broker.is_stopping() {
+        while !packer.ctx.is_stopping() {
             runtime.sleep(INTERVAL).await;
-            let (catalog, now, mut state) =
-                (packer.broker.catalog(), runtime.mono(), packer.lock());
+            let (catalog, now, mut state) = (packer.ctx.catalog(), runtime.mono(), packer.lock());
             let is_over = |turn| matches!(turn, Turn::Failed { retry_at } if retry_at <= now);
             state.due.retain(|_, turn| !is_over(*turn));
             for partition in catalog.partitions().filter(|it| it.has_segment_to_pack()) {
@@ -70,9 +69,9 @@ impl Packer {
 
     async fn pack_due(self: Arc<Self>) {
         while let Some(key) = self.take_next() {
-            let partition = self.broker.catalog().with_key(key).cloned();
+            let partition = self.ctx.catalog().with_key(key).cloned();
             let next = match partition {
-                Some(partition) if !self.broker.is_stopping() => self.pack(&partition).await,
+                Some(partition) if !self.ctx.is_stopping() => self.pack(&partition).await,
                 _ => None,
             };
             match next {
@@ -93,8 +92,8 @@ impl Packer {
 
     /// Packs one segment. Returns the partition's next turn, if it needs one.
     async fn pack(&self, partition: &Arc<Partition>) -> Option<Turn> {
-        let (runtime, name) = (&self.broker.runtime, partition.name());
-        let counters = &self.broker.counters.packer;
+        let (runtime, name) = (&self.ctx.runtime, partition.name());
+        let counters = &self.ctx.counters.packer;
         match partition.pack_segment().await {
             Ok(None) => {}
             Ok(Some((plain, packed))) => {

@@ -2,13 +2,15 @@
 //! checkpoints.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use highwater_partition::Partition;
 use highwater_types::plant;
 
-use crate::{Broker, access};
+use crate::context::BrokerContext;
+use crate::logs::LogManager;
+use crate::publisher::MetadataPublisher;
 
 /// How often the scheduler wakes up; each job has its own interval on top of this.
 const TICK: Duration = Duration::from_millis(250);
@@ -43,11 +45,33 @@ struct LastRun {
     index: Duration,
 }
 
-impl Broker {
+/// The periodic jobs of one broker.
+pub(crate) struct Scheduler {
+    ctx: Arc<BrokerContext>,
+    logs: Arc<LogManager>,
+    publisher: Arc<MetadataPublisher>,
+    /// Whether jobs are running: see [`Scheduler::await_idle`].
+    is_busy: AtomicBool,
+}
+
+impl Scheduler {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        logs: &Arc<LogManager>,
+        publisher: &Arc<MetadataPublisher>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            logs: Arc::clone(logs),
+            publisher: Arc::clone(publisher),
+            is_busy: AtomicBool::new(false),
+        })
+    }
+
     /// Runs the scheduler until the broker stops.
-    pub(crate) async fn run_scheduler(self: Arc<Self>) {
-        let start = self.runtime.mono();
-        let delay_ms = self.settings().initial_task_delay_ms;
+    pub(crate) async fn run(self: Arc<Self>) {
+        let start = self.ctx.runtime.mono();
+        let delay_ms = self.ctx.settings().initial_task_delay_ms;
         let mut done = LastRun {
             tick: start,
             first_retention: delay_ms.map(|ms| start.saturating_add(Duration::from_millis(ms))),
@@ -60,15 +84,15 @@ impl Broker {
             index: start,
         };
         loop {
-            self.runtime.sleep(TICK).await;
+            self.ctx.runtime.sleep(TICK).await;
             // This task sets its busy flag and then reads `stopping`. `stop` does the reverse, so
             // one of them sees the other.
-            self.scheduler_busy.store(true, Ordering::SeqCst);
-            if !self.stopping.load(Ordering::SeqCst) {
+            self.is_busy.store(true, Ordering::SeqCst);
+            if !self.ctx.is_stopping() {
                 self.run_due_jobs(&mut done).await;
             }
-            self.scheduler_busy.store(false, Ordering::SeqCst);
-            if self.is_stopping() {
+            self.is_busy.store(false, Ordering::SeqCst);
+            if self.ctx.is_stopping() {
                 return;
             }
         }
@@ -76,21 +100,21 @@ impl Broker {
 
     /// Waits until the scheduler has finished its current jobs, so that nothing changes the logs
     /// while a clean shutdown checkpoints them.
-    pub(crate) async fn await_scheduler_idle(&self) {
-        while self.scheduler_busy.load(Ordering::SeqCst) {
-            self.runtime.sleep(TICK / 10).await;
+    pub(crate) async fn await_idle(&self) {
+        while self.is_busy.load(Ordering::SeqCst) {
+            self.ctx.runtime.sleep(TICK / 10).await;
         }
     }
 
-    async fn run_due_jobs(self: &Arc<Self>, done: &mut LastRun) {
-        let replica_count = self.catalog().partitions().count();
-        self.disk_space.set_replica_count(replica_count);
-        self.disk_space.check(&self.runtime);
-        if self.metadata.has_waiting_changes() {
-            self.publish_metadata().await;
+    async fn run_due_jobs(&self, done: &mut LastRun) {
+        let replica_count = self.ctx.catalog().partitions().count();
+        self.ctx.disk_space.set_replica_count(replica_count);
+        self.ctx.disk_space.check(&self.ctx.runtime);
+        if self.ctx.metadata.has_waiting_changes() {
+            self.publisher.publish().await;
         }
-        let settings = self.settings();
-        let now = self.runtime.mono();
+        let settings = self.ctx.settings();
+        let now = self.ctx.runtime.mono();
         let due = |last: &mut Duration, interval: Duration| {
             let due = now.saturating_sub(*last) >= interval;
             if due {
@@ -99,12 +123,12 @@ impl Broker {
             due
         };
         let retention = Duration::from_millis(settings.retention_check_interval_ms);
-        let now_ms = self.runtime.wall_ms();
+        let now_ms = self.ctx.runtime.wall_ms();
         // Retention waits for its interval even if timestamps are old, so that a user who copies an
         // old topic into this one can read the copy first. The interval is shorter while the disk
         // is full.
-        let full = self.disk_is_full();
-        let may_roll = self.disk_space.allows_idle_rolls();
+        let full = self.ctx.disk_space.is_low();
+        let may_roll = self.ctx.disk_space.allows_idle_rolls();
         plant!(IdleLogNeverRolls => let may_roll = false);
         let retention = match done.first_retention {
             _ if full => retention.min(ROLL_INTERVAL),
@@ -113,53 +137,53 @@ impl Broker {
         };
         if due(&mut done.retention, retention) {
             done.first_retention = None;
-            for partition in self.catalog().partitions() {
+            for partition in self.ctx.catalog().partitions() {
                 partition.apply_retention(
                     now_ms,
                     may_roll,
-                    access::retention_limit(self, partition),
+                    self.ctx.frontends.retention_limit(partition.key()),
                 );
             }
         }
         if due(&mut done.roll, ROLL_INTERVAL) {
-            self.catalog()
+            self.ctx
+                .catalog()
                 .partitions()
                 .for_each(|partition| partition.roll_by_time(now_ms, may_roll));
         }
         if due(&mut done.idle, IDLE_INTERVAL) {
-            self.catalog()
-                .partitions()
-                .for_each(|partition| partition.release_tail());
-            self.blocks.release_idle();
-            self.frontends.notify(|frontend| frontend.release_idle());
+            self.logs.release_idle();
+            self.ctx
+                .frontends
+                .notify(|frontend| frontend.release_idle());
         }
         if due(
             &mut done.flush,
             Duration::from_millis(settings.flush_interval_ms),
         ) {
-            self.catalog().partitions().for_each(Partition::flush);
+            self.ctx.catalog().partitions().for_each(Partition::flush);
         }
         self.flush_topics(std::mem::replace(&mut done.tick, now), now);
         if due(
             &mut done.checkpoint,
             Duration::from_millis(settings.checkpoint_interval_ms),
         ) {
-            self.write_checkpoint().await;
+            self.logs.write_checkpoint().await;
         }
-        if let Some(kv) = &self.kv
+        if let Some(kv) = &self.ctx.kv
             && due(&mut done.index, INDEX_INTERVAL)
         {
             // An error is ignored: lost index entries are rebuilt.
             let _ = kv.sync().await;
         }
         if due(&mut done.retry_offline, RETRY_OFFLINE_INTERVAL) {
-            self.retry_offline_partitions().await;
+            self.publisher.retry_offline_partitions().await;
         }
     }
 
     /// Flushes the topics with a `flush.ms` of which a multiple lies between `previous` and `now`.
     fn flush_topics(&self, previous: Duration, now: Duration) {
-        for topic in self.catalog().topics() {
+        for topic in self.ctx.catalog().topics() {
             let interval_ms = topic.settings.flush_ms.map(|ms| u128::from(ms.max(1)));
             if interval_ms.is_some_and(|ms| previous.as_millis() / ms != now.as_millis() / ms) {
                 topic.online_partitions().for_each(Partition::flush);

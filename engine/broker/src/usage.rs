@@ -1,8 +1,6 @@
 //! Counts of the resources that a broker holds for clients and other brokers. They grow with the
 //! number of those, never with time.
 
-use crate::Broker;
-
 /// Counts of the resources held for clients and other brokers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
@@ -12,17 +10,4 @@ pub struct Usage {
     pub requests: usize,
     /// Tasks that wait for a metadata change, or for the outcome of one.
     pub metadata_waiters: usize,
-}
-
-impl Broker {
-    /// Returns the current counts. Visits every partition, so it is meant for checks and metrics,
-    /// not for the request path.
-    pub fn usage(&self) -> Usage {
-        let catalog = self.catalog();
-        Usage {
-            connections: self.connection_count(),
-            requests: catalog.partitions().map(|one| one.waiter_count()).sum(),
-            metadata_waiters: self.metadata.waiter_count(),
-        }
-    }
 }

@@ -72,7 +72,7 @@ impl Server {
         let startup = Broker::open(runtime, config).await?;
         let broker = Arc::clone(startup.broker());
         let security = Security::new(&broker);
-        let quotas = ClientQuotas::new(&broker);
+        let quotas = ClientQuotas::new(broker.runtime(), broker.metadata(), &broker.settings());
         let kafka = KafkaFrontend::new(
             Arc::clone(&broker),
             Arc::clone(&security),

@@ -56,15 +56,15 @@ pub fn append_to_leader(
         return Err(AppendRejection::TooLarge(batch.len()));
     }
     broker
-        .disk_space
-        .record_append(&broker.runtime, batch.len());
-    let now_ms = broker.runtime.wall_ms();
+        .disk_space()
+        .record_append(broker.runtime(), batch.len());
+    let now_ms = broker.runtime().wall_ms();
     if settings.timestamp_type == TimestampType::LogAppendTime {
         batch.stamp_append_time(now_ms);
     }
     match partition.append(batch, original, acks, now_ms) {
         Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {
-            broker.runtime.mark("produce.lease-expired");
+            broker.runtime().mark("produce.lease-expired");
             Err(AppendRejection::LeaseExpired)
         }
         appended => appended.map_err(AppendRejection::Partition),

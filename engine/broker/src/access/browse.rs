@@ -125,7 +125,7 @@ impl Router {
                 Poll::Pending
             }
         });
-        timeout(&self.broker.runtime, limit, all).await;
+        timeout(self.broker.runtime(), limit, all).await;
         replies
     }
 
@@ -159,11 +159,11 @@ impl Router {
         limit: Duration,
     ) -> Result<Reply, crate::PeerError> {
         let broker = &self.broker;
-        if to != broker.metadata.broker() {
+        if to != broker.metadata().broker() {
             return self.call(to, call, limit).await;
         }
-        let caller = broker.local_caller();
-        Ok(Box::pin(broker.handle_peer_call(&caller, call)).await)
+
+        Ok(Box::pin(super::handle_call(broker, call)).await)
     }
 }
 
@@ -196,7 +196,7 @@ pub(crate) async fn handle_append_once(
         Err(error) => return unavailable(error),
     };
     if let Ack::Wait(ack) = appended.ack {
-        let why = match timeout(&broker.runtime, WRITE_TIMEOUT, ack).await {
+        let why = match timeout(broker.runtime(), WRITE_TIMEOUT, ack).await {
             Some(Ok(Ok(()))) => return Reply::Offsets(vec![appended.base_offset]),
             Some(Ok(Err(error))) => error.to_string(),
             Some(Err(_)) => "the broker is stopping".to_owned(),
@@ -213,7 +213,7 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: Box<SeekQuery>) -> 
     if broker.lease_expired() {
         return unavailable("another broker may lead the partitions");
     }
-    let (runtime, fetch) = (&broker.runtime, DelayedFetch::new(0));
+    let (runtime, fetch) = (broker.runtime(), DelayedFetch::new(0));
     let deadline = runtime.mono() + TIMESTAMPS_TIMEOUT;
     let (mut results, mut parked) = (Vec::new(), Vec::new());
     for (index, target) in &query.partitions {

@@ -10,7 +10,6 @@ use highwater_runtime::warn;
 use highwater_types::ProducerId;
 
 use crate::Broker;
-use crate::controller::commit_rejection;
 
 /// Timeout for creating topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,7 +40,7 @@ pub async fn create_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
     let controller = broker.live_controller();
     let lost = async {
         while broker.is_alone() || controller.is_some() && broker.live_controller() == controller {
-            broker.runtime.sleep(CONTROLLER_CHECK_INTERVAL).await;
+            broker.runtime().sleep(CONTROLLER_CHECK_INTERVAL).await;
         }
     };
     select_biased(lost, Box::pin(request_topics(broker, topics))).await;
@@ -55,8 +54,11 @@ async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
         configs: topic.configs.clone(),
     });
     let count = topics.len();
-    let reply = match broker.is_alone() || broker.metadata.is_controller() {
-        true => Ok(handle_create_topics(broker, topics.collect()).await),
+    let reply = match broker.is_alone() || broker.metadata().is_controller() {
+        true => Ok(broker
+            .controller
+            .handle_create_topics(topics.collect())
+            .await),
         false => {
             let call = Call::CreateTopics(topics.collect());
             let reply = broker.call_controller(call, CREATE_TIMEOUT).await;
@@ -69,31 +71,7 @@ async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
         Ok(_) => return,
         Err(error) => error.to_string(),
     };
-    warn!(broker.runtime, "cannot create {count} topics: {why}");
-}
-
-/// Handles `Call::CreateTopics`.
-pub(crate) async fn handle_create_topics(
-    broker: &Arc<Broker>,
-    topics: Vec<peer::NewTopic>,
-) -> Reply {
-    let topics = topics.into_iter().map(|topic| NewTopic {
-        name: topic.name,
-        partitions: topic.partitions.map_or(-1, u32::cast_signed),
-        replication: topic.replication.map_or(-1, u16::cast_signed),
-        assignments: Vec::new(),
-        configs: topic.configs,
-    });
-    let topics: Vec<NewTopic> = topics.collect();
-    let reply = match broker.metadata.create_topics(&topics, false).await {
-        Ok((results, _)) => {
-            broker.log_capacity_errors(&topics, &results);
-            Reply::Committed
-        }
-        Err(error) => commit_rejection(error),
-    };
-    broker.await_propagation().await;
-    reply
+    warn!(broker.runtime(), "cannot create {count} topics: {why}");
 }
 
 /// Returns a producer id that was never used, after getting a new block from the controller if
@@ -102,7 +80,7 @@ pub(crate) async fn handle_create_topics(
 /// # Errors
 /// [`ProducerIdError`].
 pub async fn next_producer_id(broker: &Arc<Broker>) -> Result<ProducerId, ProducerIdError> {
-    if let Some(id) = broker.metadata.take_producer_id() {
+    if let Some(id) = broker.metadata().take_producer_id() {
         return Ok(id);
     }
     match broker
@@ -110,7 +88,7 @@ pub async fn next_producer_id(broker: &Arc<Broker>) -> Result<ProducerId, Produc
         .await
     {
         Ok(Reply::ProducerIds { first, end }) => {
-            broker.metadata.set_producer_id_block(first + 1, end);
+            broker.metadata().set_producer_id_block(first + 1, end);
             Ok(ProducerId(first))
         }
         Ok(Reply::Rejected(PeerRejection::Unavailable(_))) if broker.is_alone() => {

@@ -136,7 +136,7 @@ impl Router {
         {
             return Ok(records);
         }
-        broker.runtime.mark("access.read-from-leader");
+        broker.runtime().mark("access.read-from-leader");
         self.read_from_leader(partition, from, bytes_max, wait)
             .await
     }
@@ -238,7 +238,7 @@ async fn read_replica(
         }
         let fetch = DelayedFetch::new(0);
         let _parked = replica.park(&fetch, isolation, isolation.limit(&offsets));
-        timeout(&broker.runtime, wait, fetch.woken()).await;
+        timeout(broker.runtime(), wait, fetch.woken()).await;
     }
 }
 
@@ -319,9 +319,9 @@ pub(super) async fn await_committed_end(
     replica: &Arc<Partition>,
     mut fence: EpochFence,
 ) -> Result<Offset, Reply> {
-    let deadline = broker.runtime.mono() + COMMIT_TIMEOUT;
+    let deadline = broker.runtime().mono() + COMMIT_TIMEOUT;
     let mut first = None;
-    while broker.runtime.mono() < deadline {
+    while broker.runtime().mono() < deadline {
         // The fence ensures that the end offset is committed in the epoch in which it was read.
         let (offsets, epoch) = replica.watermarks(fence).map_err(unavailable)?;
         fence = Some(epoch);
@@ -331,7 +331,7 @@ pub(super) async fn await_committed_end(
         }
         let fetch = DelayedFetch::new(0);
         let _parked = replica.park(&fetch, Isolation::ReadUncommitted, offsets.high_watermark);
-        timeout(&broker.runtime, LEADER_CHECK_INTERVAL, fetch.woken()).await;
+        timeout(broker.runtime(), LEADER_CHECK_INTERVAL, fetch.woken()).await;
     }
     Err(unavailable("the log end offset was not committed in time"))
 }

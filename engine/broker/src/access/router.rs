@@ -11,7 +11,7 @@ use highwater_protocol_peer::{Call, Reply};
 use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, LeaderEpoch};
 
-use super::unavailable;
+use super::{handle_call, unavailable};
 use crate::{Broker, PeerError, Peers};
 
 /// How often a caller that waits for a leader checks whether there is a new one.
@@ -84,17 +84,16 @@ impl Router {
             return unavailable("the partition has no leader");
         };
         let mut response = pin!(async {
-            if leader.0 == broker.metadata.broker() {
-                let caller = broker.local_caller();
-                return Box::pin(broker.handle_peer_call(&caller, call)).await;
+            if leader.0 == broker.metadata().broker() {
+                return Box::pin(handle_call(broker, call)).await;
             }
             let response = self.call(leader.0, call, limit).await;
             response.unwrap_or_else(unavailable)
         });
-        let deadline = broker.runtime.mono() + limit;
-        while self.leader(partition) == Some(leader) && broker.runtime.mono() < deadline {
+        let deadline = broker.runtime().mono() + limit;
+        while self.leader(partition) == Some(leader) && broker.runtime().mono() < deadline {
             if let Some(reply) =
-                timeout(&broker.runtime, LEADER_CHECK_INTERVAL, &mut response).await
+                timeout(broker.runtime(), LEADER_CHECK_INTERVAL, &mut response).await
             {
                 return reply;
             }
@@ -104,7 +103,7 @@ impl Router {
 
     /// The leader of `partition` and its epoch, according to the local metadata.
     pub(super) fn leader(&self, partition: PartitionKey) -> Option<(BrokerId, LeaderEpoch)> {
-        let metadata = self.broker.metadata.state();
+        let metadata = self.broker.metadata().state();
         let state = metadata.partition_by_id(partition)?;
         Some((state.leader?, state.leader_epoch))
     }

@@ -86,7 +86,10 @@ impl PartitionWriter {
             leader: None,
             is_accepted: false,
         };
-        router.broker.runtime.spawn("partition writer", task.run());
+        router
+            .broker
+            .runtime()
+            .spawn("partition writer", task.run());
         Self { queue, flags }
     }
 
@@ -158,7 +161,7 @@ struct WriterTask {
 impl WriterTask {
     async fn run(mut self) {
         let broker = std::sync::Arc::clone(&self.router.broker);
-        let runtime = &broker.runtime;
+        let runtime = broker.runtime();
         while !self.batches.is_empty() || self.await_records().await {
             let reply = match self.send().await {
                 Err(why) => unavailable(why),
@@ -211,7 +214,7 @@ impl WriterTask {
     }
 
     fn is_expired(&self) -> bool {
-        let now = self.router.broker.runtime.mono();
+        let now = self.router.broker.runtime().mono();
         self.batches
             .front()
             .is_some_and(|(_, deadline)| now >= *deadline)
@@ -222,7 +225,7 @@ impl WriterTask {
         let Some(batch) = self.queue.borrow_mut().unsent.pop_front() else {
             return false;
         };
-        let deadline = self.router.broker.runtime.mono() + DELIVERY_TIMEOUT;
+        let deadline = self.router.broker.runtime().mono() + DELIVERY_TIMEOUT;
         self.batches.push_back((batch.finish(), deadline));
         true
     }
@@ -280,12 +283,12 @@ impl WriterTask {
             // of the remaining ones, so numbering them again stores nothing twice. For a later
             // batch the gap may only mean that it overtook an earlier one.
             Reply::SequenceGap if was_first => {
-                broker.runtime.mark("writer.sequence-gap");
+                broker.runtime().mark("writer.sequence-gap");
                 self.bump_epoch();
             }
             Reply::Rejected(PeerRejection::Impossible(why)) => self.fail_all(&why),
             _ if broker
-                .metadata
+                .metadata()
                 .state()
                 .partition_by_id(self.partition)
                 .is_none() =>
@@ -296,7 +299,7 @@ impl WriterTask {
                 self.fail_all(&format!("{why} (retried for {DELIVERY_TIMEOUT:?})"));
             }
             _ => {
-                broker.runtime.mark("writer.retry");
+                broker.runtime().mark("writer.retry");
                 plant!(RetryRenumbered => self.bump_epoch());
             }
         }
@@ -330,12 +333,12 @@ impl WriterTask {
             ..
         } = &*self.router;
         failed_deliveries.set(failed_deliveries.get() + 1);
-        broker.runtime.mark("writer.failed");
+        broker.runtime().mark("writer.failed");
         let catalog = broker.catalog();
         let topic = catalog.with_id(self.partition.0).map_or("?", |it| &it.name);
         let partition = self.partition.1;
         warn!(
-            broker.runtime,
+            broker.runtime(),
             topic = topic,
             partition = partition,
             "cannot append records to {topic}-{partition}: {why}; their clients get no \
@@ -359,10 +362,10 @@ fn send_to(
     partition: PartitionKey,
     batch: &mut StagedBatch,
 ) -> Pin<Box<dyn Future<Output = Reply>>> {
-    if leader == router.broker.metadata.broker() {
+    if leader == router.broker.metadata().broker() {
         return Box::pin(append_and_commit(&router.broker, partition, batch));
     }
-    router.broker.runtime.mark("writer.forwarded");
+    router.broker.runtime().mark("writer.forwarded");
     let batch = encode_batch(partition, batch);
     let response = router.call(leader, Call::Append { partition, batch }, REQUEST_TIMEOUT);
     Box::pin(async move { response.await.unwrap_or_else(unavailable) })

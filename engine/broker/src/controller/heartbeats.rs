@@ -9,30 +9,15 @@ use highwater_metadata::state::Registration as Registered;
 use highwater_protocol_peer::{Heartbeat, PeerRejection, Registration, Reply};
 use highwater_runtime::{info, warn};
 
-use crate::Broker;
-use crate::controller::sessions::Session;
-use crate::controller::voters::membership_rejection;
-use crate::controller::{TEXT_MAX, commit_rejection};
+use crate::controller::requests::commit_rejection;
+use crate::controller::sessions::HeartbeatStatus;
+use crate::controller::voters::{ensure_member, membership_rejection, reject_duplicate_id};
+use crate::controller::{Controller, TEXT_MAX};
 use crate::peer::Caller;
 
-/// The state of a broker's session after a heartbeat.
-struct HeartbeatStatus {
-    /// The broker has applied the commit that it must reach to be unfenced.
-    caught_up: bool,
-    /// This controller had no heartbeat from the broker yet, or had marked it unresponsive.
-    first_time: bool,
-    is_being_fenced: bool,
-    /// How long the broker's disk has been stalled on the next metadata commit.
-    stalled_for: Duration,
-}
-
-impl Broker {
+impl Controller {
     /// Handles [`Call::Register`]. The broker stays fenced until it has caught up.
-    pub(crate) async fn handle_registration(
-        self: &Arc<Self>,
-        from: &Caller,
-        asked: Registration,
-    ) -> Reply {
+    pub(super) async fn handle_registration(&self, from: &Caller, asked: Registration) -> Reply {
         if asked.node != from.node || asked.incarnation != from.incarnation {
             let why = "a node can only register itself".to_owned();
             return Reply::Rejected(PeerRejection::Impossible(why));
@@ -50,22 +35,25 @@ impl Broker {
             );
             return Reply::Rejected(PeerRejection::Impossible(why));
         }
-        if asked.node != self.metadata.broker() && !self.is_registered(&self.local_caller()) {
+        if asked.node != self.ctx.metadata.broker()
+            && !self.ctx.is_registered(&self.ctx.local_caller())
+        {
             // This controller has not registered its own incarnation yet. The metadata still shows
             // its replicas as of the previous incarnation, but its logs may have lost records
             // since.
             return Reply::Rejected(PeerRejection::NotController(None));
         }
-        if let Some(other) = self.reject_duplicate_id(from).await {
+        if let Some(other) = reject_duplicate_id(&self.ctx, from).await {
             return other;
         }
-        if self.is_superseded(&asked) {
+        let (timeout, now) = (self.ctx.session_timeout(), self.ctx.runtime.mono());
+        if self.sessions.lock().is_superseded(&asked, timeout, now) {
             let why = "another incarnation of this node has an active session".to_owned();
             return Reply::Rejected(PeerRejection::Unavailable(why));
         }
-        if let Some(peers) = &self.cluster.peers
+        if let Some(peers) = &self.ctx.peers
             && !asked.address.is_empty()
-            && asked.node != self.metadata.broker()
+            && asked.node != self.ctx.metadata.broker()
         {
             peers.set_address(asked.node, &asked.address);
         }
@@ -84,65 +72,43 @@ impl Broker {
             earlier_incarnations: asked.after,
         };
         // A registered broker that is not a quorum member would never receive metadata.
-        if let Err(error) = self.ensure_member(asked.node).await {
+        if let Err(error) = ensure_member(&self.ctx, asked.node).await {
             return membership_rejection(&error);
         }
-        match self.metadata.register(&registration).await {
+        match self.ctx.metadata.register(&registration).await {
             Ok(index) => {
-                let session = Session {
-                    is_responsive: true,
-                    ..Session::new(asked.incarnation, self.runtime.mono(), index)
-                };
-                self.broker_sessions().brokers.insert(asked.node, session);
+                let now = self.ctx.runtime.mono();
+                self.sessions
+                    .lock()
+                    .register(asked.node, asked.incarnation, index, now);
                 Reply::Registered { index }
             }
             Err(error) => commit_rejection(error),
         }
     }
 
-    /// Whether the registration may be a delayed message from a dead incarnation: a later
-    /// incarnation was alive within the session timeout.
-    ///
-    /// Accepting it would make the later incarnation look like an old copy of the data directory. A
-    /// broker that really runs on an old copy retries.
-    fn is_superseded(&self, requested: &Registration) -> bool {
-        let now = self.runtime.mono();
-        let timeout = Duration::from_millis(self.settings().session_timeout_ms);
-        let sessions = self.broker_sessions();
-        sessions
-            .brokers
-            .get(&requested.node)
-            .is_some_and(|session| {
-                let is_known = session.incarnation == requested.incarnation
-                    || requested.after.contains(&session.incarnation);
-                !requested.after.is_empty()
-                    && !is_known
-                    && now < session.last_heartbeat_at + timeout
-            })
-    }
-
     /// Handles [`Call::Heartbeat`], and commits a change if the broker's fenced or leaving state
     /// changes. The response reports whether the lease is renewed and whether the broker may shut
     /// down.
-    pub(crate) async fn handle_heartbeat(self: &Arc<Self>, heartbeat: Heartbeat) -> Reply {
-        let state = self.metadata.state();
+    pub(super) async fn handle_heartbeat(self: &Arc<Self>, heartbeat: Heartbeat) -> Reply {
+        let state = self.ctx.metadata.state();
         let known = state.broker(heartbeat.node).cloned();
         let Some(known) = known.filter(|known| known.incarnation == heartbeat.incarnation) else {
             return Reply::Rejected(PeerRejection::StaleIncarnation);
         };
         drop(state);
-        self.activate_controller();
+        self.activate();
         let noted = self.record_heartbeat(heartbeat);
         // If this fails, the next heartbeat retries it.
-        let _ = self.ensure_member(heartbeat.node).await;
-        let update = self.metadata.mark_responsive(heartbeat.node) || noted.first_time;
+        let _ = ensure_member(&self.ctx, heartbeat.node).await;
+        let update = self.ctx.metadata.mark_responsive(heartbeat.node) || noted.first_time;
         // While the broker is being fenced, its heartbeats neither unfence it nor renew its lease.
         let fenced = (known.fenced || noted.is_being_fenced) && !noted.caught_up;
         let (is_given_up, hangs) = self.stalled_disk_actions(noted.stalled_for);
         if hangs && !known.leaving {
-            self.runtime.mark("broker.disk-stalled");
+            self.ctx.runtime.mark("broker.disk-stalled");
             warn!(
-                self.runtime,
+                self.ctx.runtime,
                 broker = heartbeat.node.0,
                 "the disk of broker {} has written no metadata for {} s: moving its leaderships \
                  away until it recovers",
@@ -156,7 +122,7 @@ impl Broker {
         }
         let log_status = |what| {
             info!(
-                self.runtime,
+                self.ctx.runtime,
                 broker = heartbeat.node.0,
                 "broker {} {what}",
                 heartbeat.node
@@ -168,72 +134,54 @@ impl Broker {
             log_status("is unfenced");
         }
         let changed = if known.fenced != fenced || known.leaving != leaving {
-            self.metadata
+            self.ctx
+                .metadata
                 .change_broker(heartbeat.node, fenced, leaving)
                 .await
         } else if update {
             // Elections may have waited until this broker was known to be alive.
-            self.metadata.reconcile_partitions().await
+            self.ctx.metadata.reconcile_partitions().await
         } else {
             Ok(())
         };
         if let Err(error) = changed {
             // Elections may still be pending. Treat the next heartbeat as the first one, so that it
             // retries them.
-            let mut sessions = self.broker_sessions();
-            if let Some(session) = sessions.brokers.get_mut(&heartbeat.node) {
-                session.is_responsive = false;
-            }
+            self.sessions.lock().mark_unresponsive(heartbeat.node);
             return commit_rejection(error);
         }
         // A new controller may have fenced this broker already, so this one must not renew its
         // lease. The controller's own lease needs contact with a majority anyway.
-        let is_own = heartbeat.node == self.metadata.broker();
-        if (!is_own || heartbeat.leaving) && !self.metadata.is_still_controller().await {
+        let is_own = heartbeat.node == self.ctx.metadata.broker();
+        if (!is_own || heartbeat.leaving) && !self.ctx.metadata.is_still_controller().await {
             return Reply::Rejected(PeerRejection::NotController(None));
         }
         // A broker that has not applied the loss of a leadership still acts as that leader.
-        let is_stale = (self.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
+        let is_stale = (self.ctx.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
         Reply::HeartbeatAck {
             fenced: fenced || is_given_up || is_stale,
-            may_leave: heartbeat.leaving && !self.metadata.has_movable_leaders(heartbeat.node),
+            may_leave: heartbeat.leaving && !self.ctx.metadata.has_movable_leaders(heartbeat.node),
         }
     }
 
     /// Records the heartbeat in the broker's session, and wakes the tasks that wait for metadata
     /// propagation.
     fn record_heartbeat(&self, heartbeat: Heartbeat) -> HeartbeatStatus {
-        let status = self.metadata.quorum().status();
+        let status = self.ctx.metadata.quorum().status();
         let mut members = status.members.iter();
         let member = members.find(|member| member.id == heartbeat.node);
         // A broker that is not a quorum member yet is sent no metadata, so its disk is not behind.
         let written = member.and_then(|member| member.matched);
         let written = written.unwrap_or(u64::MAX);
-        let now = self.runtime.mono();
-        let applied = self.metadata.applied();
-        let mut sessions = self.broker_sessions();
-        let fresh = Session::new(heartbeat.incarnation, now, applied);
-        let session = sessions.brokers.entry(heartbeat.node).or_insert(fresh);
-        if session.incarnation != heartbeat.incarnation {
-            session.unfence_index = applied;
-        }
-        session.incarnation = heartbeat.incarnation;
-        session.last_heartbeat_at = now;
-        session.published = heartbeat.published;
-        let hangs_for = session.stalled_for(written, status.commit, now);
-        let first_time = !std::mem::replace(&mut session.is_responsive, true);
-        let caught_up = session.published >= session.unfence_index;
-        let is_being_fenced = session.unfence_index == u64::MAX;
-        for waiter in sessions.waiters.drain(..) {
+        let now = self.ctx.runtime.mono();
+        let applied = self.ctx.metadata.applied();
+        let progress = (written, status.commit);
+        let status = (self.sessions.lock()).record_heartbeat(&heartbeat, progress, applied, now);
+        for waiter in self.propagation_waiters.lock().drain(..) {
             // The waiter may have timed out.
             let _ = waiter.send(());
         }
-        HeartbeatStatus {
-            caught_up,
-            first_time,
-            is_being_fenced,
-            stalled_for: hangs_for,
-        }
+        status
     }
 
     /// Decides how to treat a broker whose disk has written no metadata for `stalled_for`. Returns
@@ -242,7 +190,7 @@ impl Broker {
     /// Such a broker does not learn which leaderships it gains or loses. So the controller first
     /// stops renewing its lease, and elects other leaders only after the lease has expired.
     fn stalled_disk_actions(&self, hangs_for: Duration) -> (bool, bool) {
-        let settings = self.settings();
+        let settings = self.ctx.settings();
         let lag_max = Duration::from_millis(settings.replica_lag_ms_max);
         let session = Duration::from_millis(settings.session_timeout_ms);
         // The broker keeps leading until its lease expires, up to one session timeout later. That

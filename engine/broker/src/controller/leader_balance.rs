@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_metadata::state::{BrokerStatus, Election, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_types::{BrokerId, TopicId};
 
-use crate::Broker;
+use crate::context::BrokerContext;
 
 /// How often internal topics are checked.
 const INTERNAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -15,21 +15,32 @@ const INTERNAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of reassignments, or elections, started at once.
 const CHANGES_MAX: usize = 1_000;
 
-impl Broker {
+/// The task that moves leaderships and replicas back to where they belong.
+pub(crate) struct LeaderBalancer {
+    ctx: Arc<BrokerContext>,
+}
+
+impl LeaderBalancer {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+        }
+    }
+
     /// Runs until the broker stops; does nothing while this node is not the controller.
-    pub(crate) async fn run_leader_balancer(self: Arc<Self>) {
-        let mut balanced = self.runtime.mono();
-        while !self.is_stopping() {
-            self.runtime.sleep(INTERNAL_INTERVAL).await;
-            if !self.metadata.is_controller() {
-                balanced = self.runtime.mono();
+    pub(crate) async fn run(self) {
+        let mut balanced = self.ctx.runtime.mono();
+        while !self.ctx.is_stopping() {
+            self.ctx.runtime.sleep(INTERNAL_INTERVAL).await;
+            if !self.ctx.metadata.is_controller() {
+                balanced = self.ctx.runtime.mono();
                 continue;
             }
             self.expand_internal_topics().await;
-            let settings = self.settings();
+            let settings = self.ctx.settings();
             let interval = Duration::from_secs(settings.leader_check_interval_s);
-            if settings.leader_rebalance && self.runtime.mono() >= balanced + interval {
-                balanced = self.runtime.mono();
+            if settings.leader_rebalance && self.ctx.runtime.mono() >= balanced + interval {
+                balanced = self.ctx.runtime.mono();
                 self.elect_preferred_leaders().await;
             }
         }
@@ -38,16 +49,16 @@ impl Broker {
     /// Raises the replication factor of internal topics to the configured value, as far as live
     /// brokers allow.
     async fn expand_internal_topics(&self) {
-        let state = self.metadata.state();
+        let state = self.ctx.metadata.state();
         let live: Vec<BrokerId> = state
             .brokers()
-            .filter(|broker| self.metadata.broker_status(broker.id) == BrokerStatus::Live)
+            .filter(|broker| self.ctx.metadata.broker_status(broker.id) == BrokerStatus::Live)
             .map(|broker| broker.id)
             .collect();
         if live.is_empty() {
             return;
         }
-        let settings = self.settings();
+        let settings = self.ctx.settings();
         let mut moves: Vec<(TopicId, u32, Option<Vec<i32>>)> = Vec::new();
         for topic in state.topics().filter(|topic| topic.internal) {
             let wanted = match &*topic.name {
@@ -60,7 +71,7 @@ impl Broker {
                 // A replica that is being added may never catch up if its broker is down, so
                 // another one is chosen.
                 let is_gone =
-                    |id: &BrokerId| self.metadata.broker_status(*id) == BrokerStatus::Gone;
+                    |id: &BrokerId| self.ctx.metadata.broker_status(*id) == BrokerStatus::Gone;
                 let waits = partition.removing.is_empty() && partition.adding.iter().any(is_gone);
                 let moving = !(partition.adding.is_empty() && partition.removing.is_empty());
                 let enough = partition.replicas.len() >= wanted;
@@ -81,23 +92,23 @@ impl Broker {
         }
         moves.truncate(CHANGES_MAX);
         if !moves.is_empty() {
-            self.runtime.mark("internal-topic.replicas-added");
+            self.ctx.runtime.mark("internal-topic.replicas-added");
             // Rejected reassignments are retried in the next round.
-            let _ = self.metadata.reassign(&moves).await;
+            let _ = self.ctx.metadata.reassign(&moves).await;
         }
     }
 
     /// Elects the preferred replica wherever it is live and in the ISR. Kafka:
     /// `auto.leader.rebalance.enable`.
     async fn elect_preferred_leaders(&self) {
-        let state = self.metadata.state();
+        let state = self.ctx.metadata.state();
         let mut elections = Vec::new();
         for topic in state.topics() {
             for (partition, number) in topic.partitions.iter().zip(0u32..) {
                 let home = partition.replicas[0];
                 let can = partition.leader != Some(home)
                     && partition.in_sync.contains(&home)
-                    && self.metadata.broker_status(home) == BrokerStatus::Live;
+                    && self.ctx.metadata.broker_status(home) == BrokerStatus::Live;
                 if can {
                     elections.push((topic.id, number, Election::Preferred));
                 }
@@ -105,8 +116,8 @@ impl Broker {
         }
         elections.truncate(CHANGES_MAX);
         if !elections.is_empty() {
-            self.runtime.mark("leader.preferred-election");
-            let _ = self.metadata.elect(&elections).await;
+            self.ctx.runtime.mark("leader.preferred-election");
+            let _ = self.ctx.metadata.elect(&elections).await;
         }
     }
 }

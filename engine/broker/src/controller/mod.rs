@@ -5,23 +5,26 @@
 //! predecessor half of one) and probes all unfenced brokers: a broker that rejects the TCP
 //! connection is fenced immediately.
 
-pub(crate) mod heartbeats;
+mod heartbeats;
 pub(crate) mod leader_balance;
-pub(crate) mod sessions;
-pub(crate) mod voters;
+mod requests;
+mod sessions;
+mod voters;
+mod watchdog;
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::{BrokerState, CommitError};
-use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{error, info, warn};
+use highwater_runtime::{Lock, LogLimiter, error, info, warn};
 use highwater_types::BrokerId;
 
-use crate::Broker;
-use crate::controller::sessions::{Session, Sessions};
+use crate::context::BrokerContext;
+use crate::controller::sessions::Sessions;
+use crate::controller::watchdog::{ApplyProgress, ControllerPresence, PresenceChange};
+use crate::leadership::Leadership;
 use crate::peer::Probe;
+use crate::publisher::MetadataPublisher;
 
 /// How often the controller checks the broker sessions.
 const TICK: Duration = Duration::from_millis(50);
@@ -32,48 +35,48 @@ const PAUSE_THRESHOLD: Duration = Duration::from_millis(250);
 /// After this many missed heartbeats a broker is considered unresponsive.
 const MISSED_HEARTBEATS: u64 = 2;
 
-/// How long the cluster may be without a controller before a warning is logged.
-const NO_CONTROLLER_LOG_DELAY: Duration = Duration::from_secs(5);
-
-/// Backoff between leadership transfer attempts by a controller that cannot write to its disk.
-const TRANSFER_BACKOFF: Duration = Duration::from_secs(5);
-
-/// Interval between calls of [`Broker::fail_all_delayed_produces`] while this broker's lease is
+/// Interval between calls of [`Leadership::fail_all_delayed_produces`] while this broker's lease is
 /// expired. A batch waits at least this long for replication before it fails.
 const FAIL_PRODUCES_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Timeout for probing a broker.
-pub(crate) const PROBE_LIMIT: Duration = Duration::from_millis(300);
+const PROBE_LIMIT: Duration = Duration::from_millis(300);
 
 /// How long an admin request waits for all live brokers to apply its change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum length in bytes of the host, address or rack that a broker registers.
-pub(crate) const TEXT_MAX: usize = 1_000;
+const TEXT_MAX: usize = 1_000;
 
-/// Whether this node knows of a controller.
-#[derive(Clone, Copy)]
-enum ControllerPresence {
-    Present,
-    /// No controller has been known since `since`; the flag is set once that has been logged.
-    Absent {
-        since: Duration,
-        logged: bool,
-    },
+/// How long a stopping controller waits for another voter to take over.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The controller role of one node. It exists on every node, and is active on the quorum leader.
+pub(crate) struct Controller {
+    ctx: Arc<BrokerContext>,
+    publisher: Arc<MetadataPublisher>,
+    leadership: Arc<Leadership>,
+    sessions: Lock<Sessions>,
+    /// The tasks that wait for the next heartbeat. Locked after `sessions`.
+    propagation_waiters: Lock<Vec<oneshot::Sender<()>>>,
+    /// Rate limit for the log line about topics rejected at a resource limit.
+    capacity_log: LogLimiter,
 }
 
-/// State that [`Broker::run_controller`] uses to detect that this node cannot commit metadata.
-#[derive(Default)]
-struct ApplyProgress {
-    /// The last applied index, and the time since which it has not advanced.
-    applied: (u64, Duration),
-    /// The earliest time for the next leadership transfer attempt.
-    next_transfer_at: Duration,
-}
-
-impl Broker {
-    pub(crate) fn broker_sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.cluster.sessions.lock()
+impl Controller {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        publisher: &Arc<MetadataPublisher>,
+        leadership: &Arc<Leadership>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            publisher: Arc::clone(publisher),
+            leadership: Arc::clone(leadership),
+            sessions: Lock::default(),
+            propagation_waiters: Lock::default(),
+            capacity_log: LogLimiter::default(),
+        })
     }
 
     /// The controller task: fences brokers whose session has expired while this node is the
@@ -82,95 +85,106 @@ impl Broker {
     /// On every node it also fails delayed produces and suspends group sessions while the lease is
     /// expired, and transfers quorum leadership if this node leads the quorum and cannot write to
     /// its disk.
-    pub(crate) async fn run_controller(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut fail_produces_at = Duration::ZERO;
         let mut progress = ApplyProgress::default();
-        let mut control = ControllerPresence::Present;
+        let mut presence = ControllerPresence::default();
         let mut is_isolated = false;
-        while !self.is_stopping() {
-            let slept_at = self.runtime.mono();
-            self.runtime.sleep(TICK).await;
-            if self.lease_expired() != is_isolated {
+        while !self.ctx.is_stopping() {
+            let slept_at = self.ctx.runtime.mono();
+            self.ctx.runtime.sleep(TICK).await;
+            if self.leadership.lease_expired() != is_isolated {
                 is_isolated = !is_isolated;
-                self.frontends
+                self.ctx
+                    .frontends
                     .notify(|frontend| frontend.lease_changed(is_isolated));
             }
             if is_isolated && slept_at >= fail_produces_at {
                 fail_produces_at = slept_at + FAIL_PRODUCES_INTERVAL;
-                self.fail_all_delayed_produces();
+                self.leadership.fail_all_delayed_produces();
             }
-            self.log_controller_presence(&mut control, slept_at);
-            self.resign_controller_if_stalled(&mut progress, slept_at);
-            if !self.metadata.is_controller() {
-                let mut sessions = self.broker_sessions();
-                sessions.term = 0;
-                sessions.previous_controller =
-                    self.metadata.controller().or(sessions.previous_controller);
+            self.log_presence(&mut presence, slept_at);
+            self.resign_if_stalled(&mut progress, slept_at);
+            if !self.ctx.metadata.is_controller() {
+                let controller = self.ctx.metadata.controller();
+                self.sessions.lock().deactivate(controller);
                 continue;
             }
-            self.activate_controller();
-            let now = self.runtime.mono();
+            self.activate();
+            let now = self.ctx.runtime.mono();
             if now - slept_at >= PAUSE_THRESHOLD {
-                self.runtime.mark("controller.paused");
-                self.broker_sessions().discount_pause(now - slept_at, now);
+                self.ctx.runtime.mark("controller.paused");
+                self.sessions.lock().discount_pause(now - slept_at, now);
             }
             self.fence_expired_brokers().await;
         }
     }
 
     /// Logs when the cluster has been without a controller for a while, and when it has one again.
-    fn log_controller_presence(&self, control: &mut ControllerPresence, now: Duration) {
-        let is_held = self.metadata.controller().is_some();
-        *control = match *control {
-            ControllerPresence::Absent { logged: true, .. } if is_held => {
-                info!(self.runtime, "the cluster has a controller again");
-                ControllerPresence::Present
+    fn log_presence(&self, presence: &mut ControllerPresence, now: Duration) {
+        match presence.observe(self.ctx.metadata.controller().is_some(), now) {
+            Some(PresenceChange::Lost) => error!(
+                self.ctx.runtime,
+                "the cluster has no controller: a majority of the voters must be up. Until then \
+                 metadata cannot change and partition leaders cannot fail over"
+            ),
+            Some(PresenceChange::Restored) => {
+                info!(self.ctx.runtime, "the cluster has a controller again")
             }
-            _ if is_held => ControllerPresence::Present,
-            ControllerPresence::Present => ControllerPresence::Absent {
-                since: now,
-                logged: false,
-            },
-            ControllerPresence::Absent {
-                since,
-                logged: false,
-            } if now >= since + NO_CONTROLLER_LOG_DELAY => {
-                error!(
-                    self.runtime,
-                    "the cluster has no controller: a majority of the voters must be up. Until \
-                     then metadata cannot change and partition leaders cannot fail over"
-                );
-                ControllerPresence::Absent {
-                    since,
-                    logged: true,
-                }
-            }
-            lacking => lacking,
-        };
+            None => {}
+        }
     }
 
     /// Transfers quorum leadership if this node is the leader and cannot write to its disk.
-    fn resign_controller_if_stalled(&self, progress: &mut ApplyProgress, now: Duration) {
-        let status = self.metadata.quorum().status();
-        let leads = status.leader == Some(self.metadata.broker());
-        if !leads || status.applied != progress.applied.0 || status.applied == status.commit {
-            progress.applied = (status.applied, now);
-        }
-        // The quorum commits entries, but this leader's disk writes neither complete nor fail. If
-        // the first entry of its term is among them, it is not the controller yet, but it prevents
-        // the election of another one.
-        let session = Duration::from_millis(self.settings().session_timeout_ms);
-        let hangs = now >= progress.applied.1 + session;
-        let can_decide = !hangs && self.metadata.has_space();
-        if leads && !can_decide && now >= progress.next_transfer_at {
-            // This node cannot commit metadata. Another voter may be able to.
-            self.runtime.mark(match hangs {
+    ///
+    /// If the first entry of its term is among the unapplied ones, it is not the controller yet,
+    /// but it prevents the election of another one.
+    fn resign_if_stalled(&self, progress: &mut ApplyProgress, now: Duration) {
+        let status = self.ctx.metadata.quorum().status();
+        let leads = status.leader == Some(self.ctx.metadata.broker());
+        let indexes = (status.applied, status.commit);
+        let is_stalled = progress.observe(leads, indexes, self.ctx.session_timeout(), now);
+        let can_commit = !is_stalled && self.ctx.metadata.has_space();
+        if leads && !can_commit && progress.try_transfer(now) {
+            // Another voter may be able to commit.
+            self.ctx.runtime.mark(match is_stalled {
                 true => "controller.disk-stalled",
                 false => "controller.low-space",
             });
-            progress.next_transfer_at = now + TRANSFER_BACKOFF;
             self.transfer_quorum_leadership();
         }
+    }
+
+    /// Transfers the controller role, if this node has it, so that the cluster need not wait for an
+    /// election timeout. If there is no other voter, waits for all brokers to apply the committed
+    /// metadata, because no node could send it to them later.
+    pub(crate) async fn resign(&self) {
+        let deadline = self.ctx.runtime.mono() + TRANSFER_TIMEOUT;
+        while self.ctx.metadata.is_controller() && self.ctx.runtime.mono() < deadline {
+            if !self.transfer_quorum_leadership() {
+                timeout(
+                    &self.ctx.runtime,
+                    TRANSFER_TIMEOUT,
+                    self.await_propagation(),
+                )
+                .await;
+                return;
+            }
+            timeout(&self.ctx.runtime, 2 * TICK, self.ctx.metadata.next_event()).await;
+        }
+    }
+
+    /// Asks the voter with the most up-to-date log to take over. Returns false if there is no other
+    /// voter.
+    pub(crate) fn transfer_quorum_leadership(&self) -> bool {
+        let status = self.ctx.metadata.quorum().status();
+        let me = self.ctx.metadata.broker();
+        let others = status.members.iter();
+        let others = others.filter(|one| one.is_voter && one.id != me);
+        let successor = others.max_by_key(|one| (one.matched, one.last_contact));
+        successor
+            .map(|successor| self.ctx.metadata.quorum().transfer(successor.id))
+            .is_some()
     }
 
     async fn fence_expired_brokers(&self) {
@@ -179,9 +193,9 @@ impl Broker {
             if !self.expired_brokers().contains(&broker) {
                 continue;
             }
-            self.runtime.mark("broker.fenced");
+            self.ctx.runtime.mark("broker.fenced");
             warn!(
-                self.runtime,
+                self.ctx.runtime,
                 broker = broker.0,
                 "fenced broker {broker}: no heartbeat within the session timeout"
             );
@@ -192,19 +206,13 @@ impl Broker {
     /// Fences `broker`, which moves its partition leaderships to other replicas. It can be unfenced
     /// once it has applied that change.
     async fn fence(&self, broker: BrokerId) {
-        let let_in_at = |index| {
-            let mut sessions = self.broker_sessions();
-            if let Some(session) = sessions.brokers.get_mut(&broker) {
-                session.unfence_index = index;
-            }
-        };
-        // Until the commit index is known, no heartbeat can unfence the broker.
-        let_in_at(u64::MAX);
+        self.sessions.lock().begin_fencing(broker);
         self.mark_unresponsive_brokers();
-        // Fails while no majority is reachable. [`Broker::run_controller`] retries if the session
+        // Fails while no majority is reachable. [`Controller::run`] retries if the session
         // is still expired.
-        let _ = self.metadata.change_broker(broker, true, false).await;
-        let_in_at(self.metadata.applied());
+        let _ = self.ctx.metadata.change_broker(broker, true, false).await;
+        let applied = self.ctx.metadata.applied();
+        self.sessions.lock().end_fencing(broker, applied);
     }
 
     /// Marks brokers that missed a few heartbeats as unresponsive; called before a broker loses its
@@ -212,62 +220,44 @@ impl Broker {
     ///
     /// Those brokers may be down too. They stay in the ISR, but no replica that is known to have
     /// all committed records is dropped on the assumption that they are alive.
-    pub(crate) fn mark_unresponsive_brokers(&self) {
+    fn mark_unresponsive_brokers(&self) {
         let limit =
-            Duration::from_millis(self.settings().heartbeat_interval_ms * MISSED_HEARTBEATS);
-        let (now, me) = (self.runtime.mono(), self.metadata.broker());
-        let mut sessions = self.broker_sessions();
-        for (broker, session) in &mut sessions.brokers {
-            if *broker != me
-                && session.is_responsive
-                && now.saturating_sub(session.last_heartbeat_at) > limit
-            {
-                session.is_responsive = false;
-                self.metadata.mark_unresponsive(*broker);
-            }
+            Duration::from_millis(self.ctx.settings().heartbeat_interval_ms * MISSED_HEARTBEATS);
+        let (now, me) = (self.ctx.runtime.mono(), self.ctx.metadata.broker());
+        let mut sessions = self.sessions.lock();
+        for broker in sessions.mark_silent(me, limit, now) {
+            self.ctx.metadata.mark_unresponsive(broker);
         }
-    }
-
-    /// Whether fencing `broker` is already in progress. Each of its connections triggers an attempt
-    /// when it closes.
-    fn is_being_fenced(&self, broker: BrokerId) -> bool {
-        let sessions = self.broker_sessions();
-        let session = sessions.brokers.get(&broker);
-        session.is_some_and(|session| session.unfence_index == u64::MAX)
     }
 
     /// Initializes the broker sessions if this node has just become the controller. Unfenced
     /// brokers are probed, and one whose port is closed is fenced immediately.
     ///
     /// The previous controller gets only half a session timeout, because its own lease expires that
-    /// long after it last heard from a majority (see [`Broker::lease_expired`]), even if other
+    /// long after it last heard from a majority (see [`Leadership::lease_expired`]), even if other
     /// nodes still receive its messages. If it is healthy, it sends a heartbeat as soon as it
     /// learns of the new controller.
-    pub(crate) fn activate_controller(self: &Arc<Self>) {
-        let term = self.metadata.quorum().status().term;
-        let (state, now) = (self.metadata.state(), self.runtime.mono());
-        let half = Duration::from_millis(self.settings().session_timeout_ms / 2);
-        let me = self.metadata.broker();
-        let mut sessions = self.broker_sessions();
-        if sessions.term == term {
+    fn activate(self: &Arc<Self>) {
+        let term = self.ctx.metadata.quorum().status().term;
+        let (state, now) = (self.ctx.metadata.state(), self.ctx.runtime.mono());
+        let half = Duration::from_millis(self.ctx.settings().session_timeout_ms / 2);
+        let me = self.ctx.metadata.broker();
+        let mut sessions = self.sessions.lock();
+        if sessions.is_active_in(term) {
             return;
         }
         // A broker that bootstraps the cluster has no predecessor.
-        self.runtime
+        self.ctx
+            .runtime
             .mark(match state.brokers().all(|broker| broker.id == me) {
                 true => "controller.first",
                 false => "controller.new",
             });
-        sessions.term = term;
-        sessions.brokers.clear();
+        let brokers = state
+            .brokers()
+            .map(|broker| (broker.id, broker.incarnation));
+        sessions.activate((me, term), brokers, self.ctx.metadata.applied(), half, now);
         for broker in state.brokers() {
-            let was = sessions.previous_controller == Some(broker.id);
-            let session = Session {
-                last_heartbeat_at: now.saturating_sub(if was { half } else { Duration::ZERO }),
-                is_responsive: broker.id == me,
-                ..Session::new(broker.incarnation, now, self.metadata.applied())
-            };
-            sessions.brokers.insert(broker.id, session);
             if !broker.fenced && broker.id != me {
                 self.probe_broker(broker.id, broker.incarnation);
             }
@@ -275,19 +265,14 @@ impl Broker {
     }
 
     fn expired_brokers(&self) -> Vec<BrokerId> {
-        let limit = Duration::from_millis(self.settings().session_timeout_ms);
-        let (state, now) = (self.metadata.state(), self.runtime.mono());
-        let me = self.metadata.broker();
-        let sessions = self.broker_sessions();
-        let silent = |broker: &&Arc<BrokerState>| {
-            let session = sessions.brokers.get(&broker.id);
-            let received = session.map_or(Duration::ZERO, |session| session.last_heartbeat_at);
-            broker.id != me && !broker.fenced && now.saturating_sub(received) > limit
-        };
-        state
-            .brokers()
-            .filter(silent)
+        let limit = self.ctx.session_timeout();
+        let (state, now) = (self.ctx.metadata.state(), self.ctx.runtime.mono());
+        let me = self.ctx.metadata.broker();
+        let sessions = self.sessions.lock();
+        let unfenced = state.brokers().filter(|it| it.id != me && !it.fenced);
+        unfenced
             .map(|broker| broker.id)
+            .filter(|id| sessions.is_expired(*id, limit, now))
             .collect()
     }
 
@@ -295,31 +280,37 @@ impl Broker {
     /// heartbeat from it yet. If its port is closed, it is fenced without waiting for the session
     /// timeout.
     pub(crate) fn probe_broker(self: &Arc<Self>, node: BrokerId, incarnation: u64) {
-        let (Some(peers), true) = (self.cluster.peers.clone(), self.metadata.is_controller())
+        let (Some(peers), true) = (self.ctx.peers.clone(), self.ctx.metadata.is_controller())
         else {
             return;
         };
-        let broker = Arc::clone(self);
-        self.runtime.spawn("look-after", async move {
+        let this = Arc::clone(self);
+        self.ctx.runtime.spawn("look-after", async move {
             if peers.probe(node, PROBE_LIMIT).await != Probe::PortClosed {
                 return;
             }
-            let state = broker.metadata.state();
+            let state = this.ctx.metadata.state();
             let known = state.broker(node);
             let known = known.filter(|known| !known.fenced && known.incarnation == incarnation);
             let leaves = known.is_some_and(|known| known.leaving);
-            if known.is_some() && broker.metadata.is_controller() && !broker.is_being_fenced(node) {
-                broker.runtime.mark("broker.fenced-immediately");
+            // Each connection of the broker triggers a probe when it closes.
+            let is_being_fenced = || this.sessions.lock().is_being_fenced(node);
+            if known.is_some() && this.ctx.metadata.is_controller() && !is_being_fenced() {
+                this.ctx.runtime.mark("broker.fenced-immediately");
                 if leaves {
-                    info!(broker.runtime, broker = node.0, "broker {node} has stopped");
+                    info!(
+                        this.ctx.runtime,
+                        broker = node.0,
+                        "broker {node} has stopped"
+                    );
                 } else {
                     warn!(
-                        broker.runtime,
+                        this.ctx.runtime,
                         broker = node.0,
                         "broker {node} is down (port closed): fenced"
                     );
                 }
-                broker.fence(node).await;
+                this.fence(node).await;
             }
         });
     }
@@ -327,44 +318,32 @@ impl Broker {
     /// Waits until every unfenced broker has applied the metadata committed so far, for at most
     /// [`PROPAGATION_TIMEOUT`]. Clients expect all brokers to know a topic once CreateTopics has
     /// succeeded.
-    pub async fn await_propagation(self: &Arc<Self>) {
-        self.publish_metadata().await;
-        if self.cluster.is_single_node() {
+    pub(crate) async fn await_propagation(&self) {
+        self.publisher.publish().await;
+        if self.ctx.is_single_node() {
             return;
         }
-        let (index, me) = (self.metadata.applied(), self.metadata.broker());
-        let deadline = self.runtime.mono() + PROPAGATION_TIMEOUT;
+        let (index, me) = (self.ctx.metadata.applied(), self.ctx.metadata.broker());
+        let deadline = self.ctx.runtime.mono() + PROPAGATION_TIMEOUT;
         loop {
-            let state = self.metadata.state();
+            let state = self.ctx.metadata.state();
             let update = {
-                let mut sessions = self.broker_sessions();
-                let behind = |broker: &&Arc<BrokerState>| {
-                    let session = sessions.brokers.get(&broker.id);
-                    let acted = session.map_or(0, |session| session.published);
-                    broker.id != me && !broker.fenced && acted < index
-                };
-                if !state.brokers().any(|broker| behind(&broker)) {
+                let sessions = self.sessions.lock();
+                let mut unfenced = state.brokers().filter(|it| it.id != me && !it.fenced);
+                if unfenced.all(|broker| sessions.published(broker.id) >= index) {
                     return;
                 }
                 let (sender, update) = oneshot::channel();
-                sessions.waiters.push(sender);
+                self.propagation_waiters.lock().push(sender);
                 update
             };
-            let left = deadline.saturating_sub(self.runtime.mono());
+            let left = deadline.saturating_sub(self.ctx.runtime.mono());
             // Nothing wakes this task when a lagging broker is fenced, so it also checks every
             // `TICK`.
             if left.is_zero() {
                 return;
             }
-            timeout(&self.runtime, left.min(TICK), update).await;
+            timeout(&self.ctx.runtime, left.min(TICK), update).await;
         }
     }
-}
-
-/// Maps a failed commit to the rejection that the requesting node receives.
-pub(crate) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> Reply {
-    Reply::Rejected(match error {
-        CommitError::NotController(leader) => PeerRejection::NotController(leader),
-        other => PeerRejection::Unavailable(other.to_string()),
-    })
 }

@@ -1,7 +1,6 @@
 //! Quorum membership on the controller: adds learners, promotes them to voters, and rejects
 //! duplicate node ids.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol_peer::{PeerRejection, Reply};
@@ -9,130 +8,128 @@ use highwater_quorum::{Change, ChangeError, Member};
 use highwater_runtime::{info, warn};
 use highwater_types::BrokerId;
 
-use crate::Broker;
-use crate::controller::{PROBE_LIMIT, TEXT_MAX, commit_rejection};
+use crate::context::BrokerContext;
+use crate::controller::requests::commit_rejection;
+use crate::controller::{PROBE_LIMIT, TEXT_MAX};
 use crate::peer::{Caller, Probe};
 
 /// A member that the controller heard from within this time counts as alive.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(5);
 
-impl Broker {
-    /// Returns a rejection if another process with the node id of `from` responds at the known
-    /// address.
-    ///
-    /// `from` was then started with a copy of that node's settings and must not replace it. The
-    /// copy may even contain that node's own address, so comparing addresses is not enough.
-    pub(crate) async fn reject_duplicate_id(&self, from: &Caller) -> Option<Reply> {
-        let peers = self.cluster.peers.as_ref()?;
-        let known = peers.address(from.node)?;
-        if from.node == self.metadata.broker() {
-            return None;
-        }
-        let Probe::Alive { incarnation } = peers.probe(from.node, PROBE_LIMIT).await else {
-            return None;
-        };
-        (incarnation != from.incarnation).then(|| {
-            let why = format!(
-                "node {} is already running at {known}: start this node with a unique node id",
-                from.node
-            );
-            Reply::Rejected(PeerRejection::Impossible(why))
-        })
+/// Returns a rejection if another process with the node id of `from` responds at the known
+/// address.
+///
+/// `from` was then started with a copy of that node's settings and must not replace it. The
+/// copy may even contain that node's own address, so comparing addresses is not enough.
+pub(super) async fn reject_duplicate_id(ctx: &BrokerContext, from: &Caller) -> Option<Reply> {
+    let peers = ctx.peers.as_ref()?;
+    let known = peers.address(from.node)?;
+    if from.node == ctx.metadata.broker() {
+        return None;
     }
+    let Probe::Alive { incarnation } = peers.probe(from.node, PROBE_LIMIT).await else {
+        return None;
+    };
+    (incarnation != from.incarnation).then(|| {
+        let why = format!(
+            "node {} is already running at {known}: start this node with a unique node id",
+            from.node
+        );
+        Reply::Rejected(PeerRejection::Impossible(why))
+    })
+}
 
-    /// Adds `node` to the quorum as a learner unless it is already a member.
-    ///
-    /// A non-member receives no metadata and cannot detect that. It may be missing because a
-    /// membership change was interrupted, or because an operator removed it.
-    ///
-    /// # Errors
-    /// Another membership change is in progress, or this node is no longer the controller. `node`
-    /// is then still not a member.
-    pub(crate) async fn ensure_member(&self, node: BrokerId) -> Result<(), ChangeError> {
-        let quorum = self.metadata.quorum();
-        let members = quorum.status().members;
-        if self.metadata.is_controller() && members.iter().all(|member| member.id != node) {
-            quorum.change(Change::AddLearner(node)).await?;
-        }
-        Ok(())
+/// Adds `node` to the quorum as a learner unless it is already a member.
+///
+/// A non-member receives no metadata and cannot detect that. It may be missing because a
+/// membership change was interrupted, or because an operator removed it.
+///
+/// # Errors
+/// Another membership change is in progress, or this node is no longer the controller. `node`
+/// is then still not a member.
+pub(super) async fn ensure_member(ctx: &BrokerContext, node: BrokerId) -> Result<(), ChangeError> {
+    let quorum = ctx.metadata.quorum();
+    let members = quorum.status().members;
+    if ctx.metadata.is_controller() && members.iter().all(|member| member.id != node) {
+        quorum.change(Change::AddLearner(node)).await?;
     }
+    Ok(())
+}
 
-    /// Handles [`Call::Join`]: adds a node with an empty data directory to the quorum as a learner,
-    /// or promotes a learner to voter (`voter`).
-    ///
-    /// An existing member that joins with an empty data directory, or with an old copy of one, has
-    /// lost its disk. It is removed first, because it may have lost votes and entries that a
-    /// majority relies on.
-    pub(crate) async fn add_member(
-        self: &Arc<Self>,
-        from: &Caller,
-        node: BrokerId,
-        address: &str,
-        voter: bool,
-    ) -> Reply {
-        if !self.metadata.is_controller() {
-            return Reply::Rejected(PeerRejection::NotController(self.metadata.controller()));
+/// Handles [`Call::Join`]: adds a node with an empty data directory to the quorum as a learner,
+/// or promotes a learner to voter (`voter`).
+///
+/// An existing member that joins with an empty data directory, or with an old copy of one, has
+/// lost its disk. It is removed first, because it may have lost votes and entries that a
+/// majority relies on.
+pub(super) async fn add_member(
+    ctx: &BrokerContext,
+    from: &Caller,
+    node: BrokerId,
+    address: &str,
+    voter: bool,
+) -> Reply {
+    if !ctx.metadata.is_controller() {
+        return Reply::Rejected(PeerRejection::NotController(ctx.metadata.controller()));
+    }
+    let Some(peers) = &ctx.peers else {
+        let why = "this is a single-node broker: start it with --internal to let others join";
+        return Reply::Rejected(PeerRejection::Impossible(why.to_owned()));
+    };
+    if node != from.node || address.len() > TEXT_MAX {
+        let why = format!("a node must use its own id and an address of at most {TEXT_MAX} bytes");
+        return Reply::Rejected(PeerRejection::Impossible(why));
+    }
+    if let Some(other) = reject_duplicate_id(ctx, from).await {
+        return other;
+    }
+    peers.set_address(node, address);
+    if !voter && ctx.metadata.state().broker(node).is_some() {
+        // Must be committed before the node can register. Otherwise its replicas might stay in
+        // the ISR or ELR.
+        if let Err(error) = ctx.metadata.record_lost_disk(node, address).await {
+            return commit_rejection(error);
         }
-        let Some(peers) = &self.cluster.peers else {
-            let why = "this is a single-node broker: start it with --internal to let others join";
-            return Reply::Rejected(PeerRejection::Impossible(why.to_owned()));
-        };
-        if node != from.node || address.len() > TEXT_MAX {
-            let why =
-                format!("a node must use its own id and an address of at most {TEXT_MAX} bytes");
-            return Reply::Rejected(PeerRejection::Impossible(why));
+    }
+    let quorum = ctx.metadata.quorum();
+    let members = quorum.status().members;
+    let member = members.iter().find(|member| member.id == node);
+    let changes: &[Change] = match member {
+        None => &[Change::AddLearner(node)],
+        Some(member)
+            if voter && !member.is_voter && may_vote(node, &members, ctx.runtime.mono()) =>
+        {
+            &[Change::AddVoter(node)]
         }
-        if let Some(other) = self.reject_duplicate_id(from).await {
-            return other;
-        }
-        peers.set_address(node, address);
-        if !voter && self.metadata.state().broker(node).is_some() {
-            // Must be committed before the node can register. Otherwise its replicas might stay in
-            // the ISR or ELR.
-            if let Err(error) = self.metadata.record_lost_disk(node, address).await {
-                return commit_rejection(error);
-            }
-        }
-        let quorum = self.metadata.quorum();
-        let members = quorum.status().members;
-        let member = members.iter().find(|member| member.id == node);
-        let changes: &[Change] = match member {
-            None => &[Change::AddLearner(node)],
-            Some(member)
-                if voter && !member.is_voter && may_vote(node, &members, self.runtime.mono()) =>
-            {
-                &[Change::AddVoter(node)]
-            }
-            Some(_) if voter => &[],
-            // Already added, and has replicated nothing yet.
-            Some(member) if !member.is_voter && member.matched.unwrap_or(0) == 0 => &[],
-            Some(_) => {
-                warn!(
-                    self.runtime,
-                    broker = node.0,
-                    "node {node} rejoined after losing its data"
-                );
-                &[Change::Remove(node), Change::AddLearner(node)]
-            }
-        };
-        for change in changes {
-            if let Err(error) = quorum.change(*change).await {
-                return membership_rejection(&error);
-            }
-        }
-        match changes.last() {
-            Some(Change::AddVoter(_)) => {
-                info!(self.runtime, broker = node.0, "node {node} is now a voter")
-            }
-            Some(_) => info!(
-                self.runtime,
+        Some(_) if voter => &[],
+        // Already added, and has replicated nothing yet.
+        Some(member) if !member.is_voter && member.matched.unwrap_or(0) == 0 => &[],
+        Some(_) => {
+            warn!(
+                ctx.runtime,
                 broker = node.0,
-                "node {node} joined the cluster"
-            ),
-            None => {}
+                "node {node} rejoined after losing its data"
+            );
+            &[Change::Remove(node), Change::AddLearner(node)]
         }
-        Reply::Joined
+    };
+    for change in changes {
+        if let Err(error) = quorum.change(*change).await {
+            return membership_rejection(&error);
+        }
     }
+    match changes.last() {
+        Some(Change::AddVoter(_)) => {
+            info!(ctx.runtime, broker = node.0, "node {node} is now a voter")
+        }
+        Some(_) => info!(
+            ctx.runtime,
+            broker = node.0,
+            "node {node} joined the cluster"
+        ),
+        None => {}
+    }
+    Reply::Joined
 }
 
 /// Whether `node` may be promoted to voter.
@@ -149,7 +146,7 @@ fn may_vote(node: BrokerId, members: &[Member], now: Duration) -> bool {
 }
 
 /// Maps a failed membership change to the rejection that the requesting node receives.
-pub(crate) fn membership_rejection(error: &ChangeError) -> Reply {
+pub(super) fn membership_rejection(error: &ChangeError) -> Reply {
     Reply::Rejected(match error {
         ChangeError::NotLeader { leader } => PeerRejection::NotController(*leader),
         other => PeerRejection::Unavailable(other.to_string()),

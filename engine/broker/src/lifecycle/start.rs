@@ -1,32 +1,31 @@
 //! Broker startup: opens the data directory, the metadata and the logs, in that order.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
-use highwater_log::{BlockCache, DataDir, DataDirError, DataDirOptions, RecoveryReport};
+use highwater_log::{DataDir, DataDirError, DataDirOptions};
 use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
-use highwater_partition::TailBudget;
+use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
-use highwater_runtime::{DiskError, Kv, KvError, Lock, LogLimiter, NetError, Runtime, warn};
-use highwater_types::{BrokerId, TopicId, TopicPartition};
+use highwater_runtime::{DiskError, Kv, KvError, NetError, Runtime, warn};
+use highwater_types::BrokerId;
 
-use crate::catalog::Catalog;
+use crate::Broker;
 use crate::cleaner::LogCleaner;
-use crate::cluster::{Cluster, ClusterConfig, QuorumTransport};
-use crate::frontend::{Frontend, Frontends};
-use crate::lifecycle::log_dirs::any_partition_dir;
-use crate::limits::disk_space::DiskSpace;
-use crate::limits::request_memory::RequestMemory;
-use crate::limits::response_memory::ResponseMemory;
-use crate::membership::bootstrap::{BootstrapAction, PeerDispatcher, discover_cluster};
+use crate::config::{BrokerConfig, ClusterConfig};
+use crate::context::BrokerContext;
+use crate::controller::leader_balance::LeaderBalancer;
+use crate::dispatch::PeerDispatcher;
+use crate::frontend::Frontend;
+use crate::logs::dirs::any_partition_dir;
+use crate::logs::start_report::StartReport;
+use crate::membership::bootstrap::{BootstrapAction, discover_cluster};
 use crate::packer::Packer;
 use crate::peer::{Identity, Peers, Secret, serve};
-use crate::publisher::mismatch_log::MismatchLog;
-use crate::publisher::no_effect_log::NoEffectLog;
-use crate::recovery::unclean_recovery::report_log_ends;
-use crate::{Broker, BrokerConfig, BrokerCounters};
+use crate::recovery::unclean_recovery::UncleanRecovery;
+use crate::repair::report_sealed::SealedReporter;
+use crate::repair::scrub::Scrubber;
 
 /// The index store's directory within the data directory.
 pub const KV_DIR: &str = "index";
@@ -71,37 +70,10 @@ pub enum StartError {
     },
 }
 
-/// The findings of startup and recovery, for the operator.
-#[derive(Debug, Default)]
-pub struct StartReport {
-    /// The data directory was created by this startup.
-    pub is_new: bool,
-    /// The previous run shut down cleanly, so nothing was scanned.
-    pub was_clean: bool,
-    /// The number of topics served.
-    pub topics: usize,
-    /// The number of partitions opened.
-    pub partitions: usize,
-    /// Bytes scanned during recovery.
-    pub scanned_bytes: u64,
-    /// Bytes of torn writes that were truncated; none were acknowledged at `durability=fsync`.
-    pub truncated_bytes: u64,
-    /// Partitions that could not be opened for a reason other than a full disk or the open-file
-    /// limit.
-    pub unreadable: Vec<(TopicId, u32)>,
-    /// Partitions whose recovery the operator should know about.
-    pub notable: Vec<(TopicPartition, RecoveryReport)>,
-    /// Partitions that could not be opened, and why.
-    pub offline: Vec<(TopicPartition, String)>,
-    /// The error, if the index store was corrupt or failed to open. Indexes are then rebuilt from
-    /// the log on demand.
-    pub index_rebuilt: Option<String>,
-}
-
 /// A broker whose metadata is open and whose front ends can now be built.
 pub struct Startup {
     broker: Arc<Broker>,
-    gate: Arc<PeerDispatcher>,
+    dispatcher: Arc<PeerDispatcher>,
     cluster: Option<ClusterConfig>,
     report: StartReport,
 }
@@ -120,13 +92,73 @@ impl Startup {
         frontends: &[Arc<dyn Frontend>],
         on_registered: &dyn Fn(),
     ) -> StartReport {
-        self.broker.frontends.attach(frontends);
-        let cluster = self.cluster.as_ref();
-        self.broker
-            .bring_online(&self.gate, cluster, on_registered, &mut self.report)
-            .await;
+        let (broker, report) = (&self.broker, &mut self.report);
+        let ctx = &broker.ctx;
+        ctx.frontends.attach(frontends);
+        // Requests that other brokers forward may apply metadata changes. Holding this guard makes
+        // them wait until the existing topics are open.
+        let mut turn = ctx.metadata.changes().await;
+        ctx.metadata
+            .set_earlier_incarnations(ctx.data_dir.incarnations());
+        self.dispatcher.open(broker);
+        broker.membership.enter_cluster(self.cluster.as_ref()).await;
+        if !ctx.is_single_node() {
+            // Opening the logs may take long. If this node is the controller, it must keep fencing
+            // unresponsive brokers meanwhile, so that their partitions fail over.
+            ctx.runtime
+                .spawn("controller", Arc::clone(&broker.controller).run());
+        }
+        on_registered();
+        // `open_topics` opens the current state, which already contains these commits.
+        while turn.next_commit().is_some() {}
+        // They may also have changed the broker's settings.
+        broker.publisher.publish_initial_settings();
+        let began = ctx.runtime.mono();
+        broker.logs.open_topics(report).await;
+        let recovery = ctx.runtime.mono().saturating_sub(began);
+        ctx.counters.recovery_us.set(recovery.as_micros() as u64);
+        (ctx.counters.recovery_truncated_bytes).set(report.truncated_bytes);
+        if ctx.is_single_node() {
+            broker.isr_updater.advance_metadata_past_logs().await;
+        }
+        broker.logs.log_stray_dirs();
+        ctx.frontends
+            .notify(|frontend| frontend.leadership_changed());
+        drop(turn);
+        broker.loss_reporter.report_data_loss(report).await;
+        let unclean_recovery = UncleanRecovery::new(ctx, &broker.client, &broker.leadership);
+        unclean_recovery.report_log_ends().await;
+        if !ctx.is_single_node() {
+            spawn_cluster_tasks(broker, unclean_recovery);
+        }
+        if let Err(error) = ctx.data_dir.remove_deleted() {
+            warn!(
+                ctx.runtime,
+                "cannot remove files of deleted topics: {error}"
+            );
+        }
+        let runtime = &ctx.runtime;
+        runtime.spawn("scheduler", Arc::clone(&broker.scheduler).run());
+        runtime.spawn("log-cleaner", LogCleaner::run(Arc::clone(ctx)));
+        runtime.spawn("packer", Packer::run(Arc::clone(ctx)));
         self.report
     }
+}
+
+/// Spawns the background tasks of a cluster member.
+fn spawn_cluster_tasks(broker: &Broker, unclean_recovery: UncleanRecovery) {
+    let (ctx, runtime) = (&broker.ctx, broker.runtime());
+    runtime.spawn("heartbeat", Arc::clone(&broker.membership).run_heartbeats());
+    runtime.spawn("follow-metadata", Arc::clone(&broker.publisher).run());
+    runtime.spawn("leader-balancer", LeaderBalancer::new(ctx).run());
+    runtime.spawn("alter-isr", Arc::clone(&broker.isr_updater).run());
+    let sealed_reporter = SealedReporter::new(ctx, &broker.client, &broker.repairer);
+    runtime.spawn("seal", sealed_reporter.run());
+    runtime.spawn("scrub", Scrubber::new(ctx).run());
+    runtime.spawn("repair", Arc::clone(&broker.repairer).run());
+    runtime.spawn("voter", Arc::clone(&broker.membership).run_promotion());
+    runtime.spawn("unclean-recovery", unclean_recovery.run());
+    broker.fetchers.start();
 }
 
 impl Broker {
@@ -158,127 +190,17 @@ impl Broker {
         }
         let kv = open_kv(&runtime, &mut report);
         let opened = open_metadata(&runtime, me, &config, &mut report).await?;
-        let (gate, peers, metadata) = opened;
-        let settings = metadata.broker_settings();
-        let address = config.cluster.as_ref().map_or_else(String::new, |cluster| {
-            let own = cluster.nodes.iter().find(|(node, _)| *node == me);
-            own.map_or(&cluster.internal, |(_, address)| address)
-                .clone()
-        });
-        let broker = Arc::new(Self {
-            frontends: Frontends::default(),
-            cluster: Cluster::new(peers, address),
-            kv,
-            data_dir,
-            metadata,
-            settings: Lock::new(Arc::new(settings)),
-            catalog: Lock::new(Arc::new(Catalog::default())),
-            endpoints: config.endpoints.clone(),
-            tails: TailBudget::new(config.tail_bytes),
-            blocks: BlockCache::for_broker(),
-            response_memory: ResponseMemory::default(),
-            request_memory: RequestMemory::default(),
-            connections: AtomicUsize::new(0),
-            counters: BrokerCounters::default(),
-            max_connections_log: LogLimiter::default(),
-            capacity_log: LogLimiter::default(),
-            address_limits: Arc::default(),
-            no_effect_log: NoEffectLog::default(),
-            mismatch_log: MismatchLog::default(),
-            disk_space: DiskSpace::default(),
-            page_cache: Arc::default(),
-            deleted: Lock::default(),
-            logged_corruptions: Lock::default(),
-            stopping: AtomicBool::new(false),
-            scheduler_busy: AtomicBool::new(false),
-            runtime,
-        });
-        broker.learn_member_addresses();
-        broker.disk_space.check(&broker.runtime);
+        let (dispatcher, peers, metadata) = opened;
+        let ctx = BrokerContext::new(runtime, &config, data_dir, kv, metadata, peers);
+        let broker = Arc::new(Self::new(Arc::clone(&ctx), config.tail_bytes));
+        ctx.learn_member_addresses();
+        ctx.disk_space.check(&ctx.runtime);
         Ok(Startup {
             broker,
-            gate,
+            dispatcher,
             cluster: config.cluster,
             report,
         })
-    }
-
-    /// Joins the cluster, opens the partitions, and starts the background tasks.
-    async fn bring_online(
-        self: &Arc<Self>,
-        gate: &PeerDispatcher,
-        cluster: Option<&ClusterConfig>,
-        on_registered: &dyn Fn(),
-        report: &mut StartReport,
-    ) {
-        // Requests that other brokers forward may apply metadata changes. Holding this guard makes
-        // them wait until the existing topics are open.
-        let mut turn = self.metadata.changes().await;
-        self.metadata
-            .set_earlier_incarnations(self.data_dir.incarnations());
-        gate.open(self);
-        self.enter_cluster(cluster).await;
-        on_registered();
-        // `open_topics` opens the current state, which already contains these commits.
-        while turn.next_commit().is_some() {}
-        // They may also have changed the broker's settings.
-        self.broker_configured();
-        self.learn_member_addresses();
-        self.log_overridden_settings();
-        self.mismatch_log.check(self);
-        self.no_effect_log
-            .log_statics(&self.runtime, self.metadata.statics());
-        let (counters, began) = (&self.counters, self.runtime.mono());
-        self.open_topics(report).await;
-        let recovery = self.runtime.mono().saturating_sub(began);
-        counters.recovery_us.set(recovery.as_micros() as u64);
-        (counters.recovery_truncated_bytes).set(report.truncated_bytes);
-        if self.cluster.is_single_node() {
-            self.advance_metadata_past_logs().await;
-        }
-        self.log_stray_dirs();
-        self.frontends
-            .notify(|frontend| frontend.leadership_changed());
-        drop(turn);
-        self.report_data_loss(report).await;
-        report_log_ends(self).await;
-        self.spawn_cluster_tasks();
-        if let Err(error) = self.data_dir.remove_deleted() {
-            warn!(
-                self.runtime,
-                "cannot remove files of deleted topics: {error}"
-            );
-        }
-        let sweeper = Arc::clone(self);
-        self.runtime
-            .spawn("scheduler", async move { sweeper.run_scheduler().await });
-        self.runtime
-            .spawn("log-cleaner", LogCleaner::run(Arc::clone(self)));
-        self.runtime.spawn("packer", Packer::run(Arc::clone(self)));
-    }
-
-    /// Whether no data was lost since the previous run, including records acknowledged before an
-    /// fsync. If only the process was killed, the page cache still holds the unsynced data.
-    pub(crate) fn lost_no_data(&self) -> bool {
-        self.data_dir.was_fully_synced() || self.data_dir.same_boot()
-    }
-
-    /// Registers this incarnation with the controller. A single-node broker (no `cluster`) is its
-    /// own controller.
-    async fn enter_cluster(self: &Arc<Self>, cluster: Option<&ClusterConfig>) {
-        let kept_everything = self.lost_no_data();
-        match cluster {
-            Some(cluster) => {
-                self.join(cluster).await;
-                let registered_at = self.register(kept_everything).await;
-                self.extend_lease(registered_at);
-                // Opening the logs may take long. If this node is the controller, it must keep
-                // fencing unresponsive brokers meanwhile, so that their partitions fail over.
-                let controller = Arc::clone(self).run_controller();
-                self.runtime.spawn("controller", controller);
-            }
-            None => self.register_single_node(kept_everything).await,
-        }
     }
 }
 
@@ -297,9 +219,9 @@ async fn open_metadata(
     if let (Some(dir), false) = (partition_dir, has_metadata) {
         return Err(StartError::MetadataMissing { dir });
     }
-    let gate = PeerDispatcher::new(me, !has_metadata);
+    let dispatcher = PeerDispatcher::new(me, !has_metadata);
     let peers = match &config.cluster {
-        Some(cluster) => Some(start_peers(runtime, me, cluster, &gate).await?),
+        Some(cluster) => Some(start_peers(runtime, me, cluster, &dispatcher).await?),
         None => None,
     };
     if let (Some(cluster), Some(peers), false) = (&config.cluster, &peers, has_metadata) {
@@ -334,7 +256,16 @@ async fn open_metadata(
         );
         report.truncated_bytes += bytes;
     }
-    Ok((gate, peers, metadata))
+    Ok((dispatcher, peers, metadata))
+}
+
+/// The quorum's transport: sends Raft messages as peer notices.
+struct QuorumTransport(Arc<Peers>);
+
+impl Transport for QuorumTransport {
+    fn send(&self, to: BrokerId, message: Bytes) {
+        self.0.notify(to, Notice::Quorum(message));
+    }
 }
 
 /// The quorum transport of a single-node broker, which has no peers.
@@ -349,14 +280,14 @@ async fn start_peers(
     runtime: &Runtime,
     me: BrokerId,
     config: &ClusterConfig,
-    gate: &Arc<PeerDispatcher>,
+    dispatcher: &Arc<PeerDispatcher>,
 ) -> Result<Arc<Peers>, StartError> {
     let identity = Identity {
         node: me,
         incarnation: runtime.incarnation(),
         secret: Secret::new(&config.secret),
         cluster: Arc::default(),
-        is_expected_member: Arc::clone(&gate.is_expected_member),
+        is_expected_member: dispatcher.expected_member_flag(),
     };
     let address = &config.internal;
     let listening = runtime.net().listen(address).await;
@@ -368,7 +299,7 @@ async fn start_peers(
     for (node, address) in config.nodes.iter().filter(|(node, _)| *node != me) {
         peers.set_address(*node, address);
     }
-    let responses = serve(runtime.clone(), identity, listener, Arc::clone(gate));
+    let responses = serve(runtime.clone(), identity, listener, Arc::clone(dispatcher));
     runtime.spawn("peers", responses);
     Ok(peers)
 }

@@ -1,5 +1,5 @@
-//! This broker as a cluster member: bootstrap, registration, heartbeats and the leadership lease.
+//! This broker as a cluster member: bootstrap, quorum membership, registration and heartbeats.
 
 pub(crate) mod bootstrap;
-pub(crate) mod lease;
+mod quorum_member;
 pub(crate) mod registration;

@@ -11,7 +11,6 @@
 //! in any order.
 
 mod dial;
-pub(crate) mod dispatch;
 mod error;
 mod handshake;
 mod home;

@@ -9,29 +9,29 @@ use highwater_runtime::{info, warn};
 use highwater_sasl::Mechanism;
 use highwater_types::TopicId;
 
-use crate::Broker;
+use crate::publisher::MetadataPublisher;
 
-impl Broker {
+impl MetadataPublisher {
     /// Logs what `record` changes. Called before the change takes effect, while the catalog still
     /// has the name of a deleted topic.
-    pub(crate) fn log_change(&self, record: &MetadataRecord) {
-        if !self.cluster.is_single_node() && !self.metadata.is_controller() {
+    pub(super) fn log_change(&self, record: &MetadataRecord) {
+        if !self.ctx.is_single_node() && !self.ctx.metadata.is_controller() {
             return;
         }
         match record {
             MetadataRecord::TopicCreated { topic } => {
                 let (name, id) = (&topic.name, topic.id.kafka_text());
                 let partitions = partitions(topic.partitions.len());
-                info!(self.runtime, topic = %name, "topic {name} created: {partitions}, id {id}");
+                info!(self.ctx.runtime, topic = %name, "topic {name} created: {partitions}, id {id}");
             }
             MetadataRecord::TopicDeleted { id } => {
-                let catalog = self.catalog();
+                let catalog = self.ctx.catalog();
                 let Some(entry) = catalog.with_id(*id) else {
                     return;
                 };
                 let (name, id) = (&entry.name, id.kafka_text());
                 let partitions = partitions(entry.partitions.len());
-                info!(self.runtime, topic = %name, "topic {name} deleted: {partitions}, id {id}");
+                info!(self.ctx.runtime, topic = %name, "topic {name} deleted: {partitions}, id {id}");
             }
             MetadataRecord::PartitionsAdded {
                 id,
@@ -40,43 +40,46 @@ impl Broker {
             } => {
                 let (name, count) = (self.name_of(*id), *first as usize + added.len());
                 let partitions = partitions(count);
-                info!(self.runtime, topic = %name, "topic {name} expanded to {partitions}");
+                info!(self.ctx.runtime, topic = %name, "topic {name} expanded to {partitions}");
             }
             MetadataRecord::TopicConfigured { id, changes, .. } if !changes.is_empty() => {
                 let (name, what) = (self.name_of(*id), settings(changes));
-                info!(self.runtime, topic = %name, "settings of topic {name} changed: {what}");
+                info!(self.ctx.runtime, topic = %name, "settings of topic {name} changed: {what}");
             }
             MetadataRecord::BrokerConfigured { broker, changes } if !changes.is_empty() => {
                 let whose = broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
                 let what = settings(changes);
-                info!(self.runtime, "settings of {whose} changed: {what}");
+                info!(self.ctx.runtime, "settings of {whose} changed: {what}");
             }
             MetadataRecord::GroupConfigured { group, changes } if !changes.is_empty() => {
                 let what = settings(changes);
-                info!(self.runtime, "settings of group {group:?} changed: {what}");
+                info!(
+                    self.ctx.runtime,
+                    "settings of group {group:?} changed: {what}"
+                );
             }
             MetadataRecord::MappingChanged { mapping } => {
                 let rules = mapping.rules();
-                info!(self.runtime, "active MQTT mapping rules: [{rules}]");
+                info!(self.ctx.runtime, "active MQTT mapping rules: [{rules}]");
             }
             MetadataRecord::AclChanged { acl, is_present } => {
                 let what = if *is_present { "created" } else { "deleted" };
-                info!(self.runtime, "ACL {what}: {acl}");
+                info!(self.ctx.runtime, "ACL {what}: {acl}");
             }
             MetadataRecord::CredentialChanged { change } => {
                 let what = change.credential.as_ref().map_or("deleted", |_| "set");
                 let (mechanism, user) = (Mechanism::Scram(change.hash), &change.user);
                 info!(
-                    self.runtime,
+                    self.ctx.runtime,
                     "{mechanism} credential of user {user:?} {what}"
                 );
             }
             MetadataRecord::QuotasChanged { entity, values } => {
-                info!(self.runtime, "quotas of {entity} changed: {values}");
+                info!(self.ctx.runtime, "quotas of {entity} changed: {values}");
             }
             MetadataRecord::BrokerRemoved { broker } => {
                 info!(
-                    self.runtime,
+                    self.ctx.runtime,
                     broker = broker.0,
                     "broker {broker} was removed from the cluster"
                 );
@@ -92,13 +95,13 @@ impl Broker {
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::SegmentsSealed { .. } => {}
         }
-        self.no_effect_log.log_record(&self.runtime, record);
+        self.no_effect_log.log_record(&self.ctx.runtime, record);
     }
 
     /// Logs the settings from the file and the command line that dynamic settings override.
-    pub(crate) fn log_overridden_settings(&self) {
-        let state = self.metadata.state();
-        let layers = state.layers(self.metadata.broker(), self.metadata.statics());
+    pub(super) fn log_overridden_settings(&self) {
+        let state = self.ctx.metadata.state();
+        let layers = state.layers(self.ctx.metadata.broker(), self.ctx.metadata.statics());
         for one in layers.overridden() {
             let (key, value) = (one.key, &one.value);
             let lockout = match key {
@@ -109,7 +112,7 @@ impl Broker {
                 _ => "",
             };
             warn!(
-                self.runtime,
+                self.ctx.runtime,
                 "the dynamic setting {key}={value} overrides the value that this broker was \
                  started with: run `highwater config set --delete {key}` to remove it{lockout}"
             );
@@ -117,7 +120,7 @@ impl Broker {
     }
 
     fn name_of(&self, id: TopicId) -> String {
-        let state = self.metadata.state();
+        let state = self.ctx.metadata.state();
         let topic = state.topic_by_id(id);
         // The topic has been deleted since the change: only its id is left.
         topic.map_or_else(|| id.kafka_text(), |topic| topic.name.to_string())

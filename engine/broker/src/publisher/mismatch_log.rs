@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use highwater_runtime::{Lock, warn};
 use highwater_types::Endpoint;
 
-use crate::Broker;
+use crate::context::BrokerContext;
 
 /// Logs each mismatch once per process. None of them stops the broker: a start without
 /// authorization is a way to recover from wrong ACLs, and an address may be moving between brokers.
@@ -15,13 +15,13 @@ pub(crate) struct MismatchLog {
 }
 
 impl MismatchLog {
-    /// Compares the settings of `broker` with the current metadata.
-    pub(crate) fn check(&self, broker: &Broker) {
-        let (state, settings) = (broker.metadata.state(), broker.settings());
+    /// Compares the settings of this broker with the current metadata.
+    pub(crate) fn check(&self, ctx: &BrokerContext) {
+        let (state, settings) = (ctx.metadata.state(), ctx.settings());
         let log = |text: String| {
             let mut logged = self.logged.lock();
             if !logged.contains(&text) {
-                warn!(broker.runtime, "{text}");
+                warn!(ctx.runtime, "{text}");
                 logged.insert(text);
             }
         };
@@ -35,10 +35,10 @@ impl MismatchLog {
         if settings.forward_writes {
             return;
         }
-        let me = broker.metadata.broker();
+        let me = ctx.metadata.broker();
         for other in state.brokers().filter(|it| it.id != me) {
             let endpoints = other.endpoints.iter();
-            for shared in endpoints.filter(|it| broker.endpoints.contains(it)) {
+            for shared in endpoints.filter(|it| ctx.endpoints.contains(it)) {
                 let Endpoint {
                     listener,
                     host,

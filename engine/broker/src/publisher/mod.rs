@@ -1,39 +1,109 @@
 //! The metadata publisher: applies committed changes to this broker's partitions, in commit order.
 
-pub(crate) mod change_log;
-pub(crate) mod mismatch_log;
-pub(crate) mod no_effect_log;
-pub(crate) mod topics;
+mod change_log;
+mod mismatch_log;
+mod no_effect_log;
+mod retry_offline;
+mod topics;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_metadata::Commit;
-use highwater_runtime::task::oneshot;
+use highwater_runtime::Lock;
+use highwater_runtime::task::{oneshot, timeout};
 
-use crate::Broker;
+use crate::context::BrokerContext;
+use crate::logs::LogManager;
+use crate::publisher::mismatch_log::MismatchLog;
+use crate::publisher::no_effect_log::NoEffectLog;
+use crate::replication::fetcher::ReplicaFetchers;
+use crate::replication::follower_fetch::FollowerSessions;
 
-impl Broker {
+/// The longest wait between two checks for committed changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Applies the metadata to the local replicas and the catalog.
+pub(crate) struct MetadataPublisher {
+    ctx: Arc<BrokerContext>,
+    logs: Arc<LogManager>,
+    fetchers: Arc<ReplicaFetchers>,
+    follower_sessions: Arc<FollowerSessions>,
+    /// Names of topics that were deleted in this run.
+    deleted: Lock<BTreeSet<Arc<str>>>,
+    no_effect_log: NoEffectLog,
+    mismatch_log: MismatchLog,
+}
+
+impl MetadataPublisher {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        logs: &Arc<LogManager>,
+        fetchers: &Arc<ReplicaFetchers>,
+        follower_sessions: &Arc<FollowerSessions>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            logs: Arc::clone(logs),
+            fetchers: Arc::clone(fetchers),
+            follower_sessions: Arc::clone(follower_sessions),
+            deleted: Lock::default(),
+            no_effect_log: NoEffectLog::default(),
+            mismatch_log: MismatchLog::default(),
+        })
+    }
+
+    /// Applies the settings and addresses in the current metadata, before the logs are opened.
+    pub(crate) fn publish_initial_settings(&self) {
+        let ctx = &self.ctx;
+        self.broker_configured();
+        ctx.learn_member_addresses();
+        self.log_overridden_settings();
+        self.mismatch_log.check(ctx);
+        self.no_effect_log
+            .log_statics(&ctx.runtime, ctx.metadata.statics());
+    }
+
+    /// Applies metadata changes as they are committed, until the broker stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        while !self.ctx.is_stopping() {
+            if self.ctx.metadata.has_waiting_changes() {
+                self.publish().await;
+            } else {
+                // A change that came between the check and this wait is seen after the pause at the
+                // latest.
+                timeout(
+                    &self.ctx.runtime,
+                    POLL_INTERVAL,
+                    self.ctx.metadata.next_event(),
+                )
+                .await;
+            }
+        }
+    }
+
     /// Applies committed metadata changes. Returns when all that were committed before the call
     /// have taken effect.
     ///
     /// The work runs in its own task, so a client disconnect cannot leave a topic half created.
-    pub async fn publish_metadata(self: &Arc<Self>) {
+    pub(crate) async fn publish(self: &Arc<Self>) {
         let (done, acted) = oneshot::channel();
-        let broker = Arc::clone(self);
-        self.runtime.spawn("metadata-changes", async move {
-            let mut changes = broker.metadata.changes().await;
+        let this = Arc::clone(self);
+        self.ctx.runtime.spawn("metadata-changes", async move {
+            let mut changes = this.ctx.metadata.changes().await;
             loop {
                 let commits: Vec<Commit> = std::iter::from_fn(|| changes.next_commit()).collect();
                 if commits.is_empty() {
                     break;
                 }
-                broker.apply(&commits).await;
-                broker.mismatch_log.check(&broker);
+                this.apply(&commits).await;
+                this.mismatch_log.check(&this.ctx);
             }
             drop(changes);
             // Wakes the heartbeat task, which reports the progress. The controller responds to
             // admin requests only after all live brokers have applied the change.
-            broker.metadata.notify_published();
+            this.ctx.metadata.notify_published();
             // The caller may have been cancelled; the changes have taken effect regardless.
             let _ = done.send(());
         });

@@ -2,23 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use highwater_log::{CompactionConfig, LogConfig, PackingConfig, SegmentCompression};
 use highwater_metadata::Commit;
-use highwater_metadata::settings::{Compression, Durability, TopicSettings};
+use highwater_metadata::settings::TopicSettings;
 use highwater_metadata::state::{MetadataRecord, PartitionState, Topic};
-use highwater_partition::{Partition, PartitionConfig};
-use highwater_runtime::{DiskError, error, warn};
-use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition, plant};
+use highwater_partition::Partition;
+use highwater_runtime::error;
+use highwater_types::{BrokerId, ProducerId, TopicId, plant};
 
-use crate::Broker;
-use crate::catalog::{Catalog, HostedPartition, TopicEntry};
+use crate::catalog::{HostedPartition, TopicEntry};
+use crate::logs::partition_name;
+use crate::publisher::MetadataPublisher;
 
 /// Approximate limit on the number of remembered names of deleted topics.
 const DELETED_MAX: usize = 10_000;
 
-impl Broker {
+impl MetadataPublisher {
     /// Applies `commits` by reconciling each affected topic with the current metadata.
     ///
     /// Topics that change together share their disk waits. New partitions are durable when this
@@ -26,7 +25,7 @@ impl Broker {
     ///
     /// A partition that cannot be created (a full disk) is logged and retried every few seconds;
     /// until then requests for it fail with KAFKA_STORAGE_ERROR.
-    pub(crate) async fn apply(self: &Arc<Self>, commits: &[Commit]) {
+    pub(super) async fn apply(&self, commits: &[Commit]) {
         let mut changed: BTreeSet<TopicId> = BTreeSet::new();
         let (mut settings_changed, mut brokers_came) = (false, false);
         for record in commits.iter().flat_map(|commit| commit.records.iter()) {
@@ -40,8 +39,8 @@ impl Broker {
                 MetadataRecord::BrokerConfigured { .. } => settings_changed = true,
                 MetadataRecord::BrokerRegistered { broker } => {
                     // The broker registers its own address, which replaces any that was known.
-                    if let Some(peers) = &self.cluster.peers
-                        && broker.id != self.metadata.broker()
+                    if let Some(peers) = &self.ctx.peers
+                        && broker.id != self.ctx.metadata.broker()
                         && !broker.address.is_empty()
                     {
                         peers.set_address(broker.id, &broker.address);
@@ -69,13 +68,13 @@ impl Broker {
         }
         if commits.iter().any(|commit| commit.is_snapshot) {
             // This node was behind and installed a snapshot: anything may have changed.
-            let state = self.metadata.state();
+            let state = self.ctx.metadata.state();
             changed.extend(state.topics().map(|topic| topic.id));
-            changed.extend(self.catalog().topics().map(|topic| topic.id));
+            changed.extend(self.ctx.catalog().topics().map(|topic| topic.id));
             state
                 .brokers()
                 .for_each(|broker| self.broker_changed(broker.id));
-            self.learn_member_addresses();
+            self.ctx.learn_member_addresses();
             (settings_changed, brokers_came) = (true, true);
         }
         if settings_changed {
@@ -83,7 +82,7 @@ impl Broker {
         }
         let (live, gone) = self.split_live_and_deleted(changed.clone());
         plant!(RecreatedTopicKeepsLog => let gone = {
-            self.change_catalog(|catalog| {
+            self.ctx.change_catalog(|catalog| {
                 for topic in &live {
                     let old = catalog.named(&topic.name).map(|old| old.id);
                     if let Some(old) = old.and_then(|old| catalog.take(old)) {
@@ -96,9 +95,11 @@ impl Broker {
         });
         self.delete_topics(gone).await;
         self.reconcile_topics(live).await;
-        self.start_fetchers();
-        self.reapply_positions(|topic| brokers_came || changed.contains(&topic));
-        self.frontends
+        self.fetchers.start();
+        self.follower_sessions
+            .reapply_positions(|topic| brokers_came || changed.contains(&topic));
+        self.ctx
+            .frontends
             .notify(|frontend| frontend.leadership_changed());
     }
 
@@ -108,7 +109,7 @@ impl Broker {
         &self,
         changed: BTreeSet<TopicId>,
     ) -> (Vec<Arc<Topic>>, BTreeSet<TopicId>) {
-        let (state, catalog) = (self.metadata.state(), self.catalog());
+        let (state, catalog) = (self.ctx.metadata.state(), self.ctx.catalog());
         let (mut live, mut gone) = (Vec::new(), BTreeSet::new());
         for id in changed {
             match state.topic_by_id(id) {
@@ -126,11 +127,11 @@ impl Broker {
     async fn reconcile_topics(&self, topics: Vec<Arc<Topic>>) {
         let (mut changed, mut created, mut moved) = (Vec::new(), Vec::new(), Vec::new());
         for topic in topics {
-            let settings = self.metadata.topic_settings(&topic);
-            if let Some(entry) = self.catalog().with_id(topic.id) {
+            let settings = self.ctx.metadata.topic_settings(&topic);
+            if let Some(entry) = self.ctx.catalog().with_id(topic.id) {
                 self.reconfigure(vec![(Arc::clone(entry), settings.clone())]);
             }
-            let mut entry = match self.catalog().with_id(topic.id) {
+            let mut entry = match self.ctx.catalog().with_id(topic.id) {
                 Some(entry) => TopicEntry::clone(entry),
                 None => TopicEntry {
                     name: Arc::clone(&topic.name),
@@ -146,7 +147,7 @@ impl Broker {
                 .resize(topic.partitions.len(), HostedPartition::None);
             let mut differs = before != entry.partitions.len();
             for (index, state) in topic.partitions.iter().enumerate() {
-                let wanted = state.replicas.contains(&self.metadata.broker());
+                let wanted = state.replicas.contains(&self.ctx.metadata.broker());
                 match (&entry.partitions[index], wanted) {
                     (HostedPartition::Online(partition), true) => {
                         partition.apply_partition_state(state)
@@ -184,9 +185,10 @@ impl Broker {
             partition.sync_now().await;
         }
         if !changed.is_empty() {
-            self.change_catalog(|catalog| changed.into_iter().for_each(|entry| catalog.put(entry)));
+            self.ctx
+                .change_catalog(|catalog| changed.into_iter().for_each(|entry| catalog.put(entry)));
         }
-        self.delete_partition_dirs(&moved).await;
+        self.logs.delete_partition_dirs(&moved).await;
     }
 
     /// Creates this broker's replica of a partition. It is not durable yet.
@@ -196,17 +198,25 @@ impl Broker {
         index: usize,
         state: &PartitionState,
     ) -> HostedPartition {
-        let config = self.partition_config(&entry.settings);
+        let config = self.logs.partition_config(&entry.settings);
         let name = partition_name(&entry.name, index);
-        match self.create_log(&name, entry.id, config.log.clone()).await {
+        match self
+            .logs
+            .create_log(&name, entry.id, config.log.clone())
+            .await
+        {
             Ok((mut log, recovery)) => {
                 let deleted = self.deleted.lock();
                 if deleted.contains(&entry.name) {
-                    let next = self.metadata.state().next_producer_id();
+                    let next = self.ctx.metadata.state().next_producer_id();
                     log.expect_old_producers(ProducerId(next.0 - 1));
                 }
                 drop(deleted);
-                let (runtime, kv, me) = (&self.runtime, self.kv.as_ref(), self.metadata.broker());
+                let (runtime, kv, me) = (
+                    &self.ctx.runtime,
+                    self.ctx.kv.as_ref(),
+                    self.ctx.metadata.broker(),
+                );
                 let partition = Partition::new(me, runtime, kv, log, config);
                 partition.record_loss(&recovery);
                 partition.apply_partition_state(state);
@@ -214,7 +224,7 @@ impl Broker {
             }
             Err(error) => {
                 error!(
-                    self.runtime,
+                    self.ctx.runtime,
                     topic = %name.topic,
                     partition = name.partition,
                     "cannot create partition {name}: {error}"
@@ -227,9 +237,9 @@ impl Broker {
     /// Called when a broker registered, was fenced or unfenced, or was removed. If it is fenced or
     /// removed, partitions drop the follower positions that it reported.
     fn broker_changed(&self, id: BrokerId) {
-        let state = self.metadata.state();
-        if state.broker(id).is_none_or(|broker| broker.fenced) && !self.cluster.is_single_node() {
-            let catalog = self.catalog();
+        let state = self.ctx.metadata.state();
+        if state.broker(id).is_none_or(|broker| broker.fenced) && !self.ctx.is_single_node() {
+            let catalog = self.ctx.catalog();
             catalog
                 .partitions()
                 .for_each(|partition| partition.forget_replica(id));
@@ -239,7 +249,7 @@ impl Broker {
     async fn delete_topics(&self, gone: BTreeSet<TopicId>) {
         let mut taken = Vec::new();
         if !gone.is_empty() {
-            self.change_catalog(|catalog| {
+            self.ctx.change_catalog(|catalog| {
                 taken.extend(gone.iter().filter_map(|id| catalog.take(*id)));
             });
         }
@@ -255,7 +265,8 @@ impl Broker {
             deleted.extend(taken.iter().map(|entry| Arc::clone(&entry.name)));
         }
         for entry in &taken {
-            self.frontends
+            self.ctx
+                .frontends
                 .notify(|frontend| frontend.topic_deleted(entry.id));
             entry
                 .online_partitions()
@@ -269,53 +280,17 @@ impl Broker {
             let here = places.filter(|(_, place)| !matches!(place, HostedPartition::None));
             dirs.extend(here.map(|(index, _)| (partition_name(&entry.name, index), entry.id)));
         }
-        self.delete_partition_dirs(&dirs).await;
-    }
-
-    async fn delete_partition_dirs(&self, dirs: &[(TopicPartition, TopicId)]) {
-        if dirs.is_empty() {
-            return;
-        }
-        for (name, topic) in dirs {
-            if let Some(kv) = &self.kv {
-                // Leftover entries take space but are never used.
-                let _ = highwater_log::delete_partition_index(kv, *topic, name.partition);
-            }
-        }
-        for (name, error) in self.data_dir.delete_partitions(dirs).await {
-            self.log_leftover(&name, &error);
-        }
-        if let Err(error) = self.data_dir.remove_deleted() {
-            warn!(
-                self.runtime,
-                "cannot remove files of deleted topics: {error}"
-            );
-        }
-        // These replicas must be removed from the checkpoint. If one is reassigned back and this
-        // broker crashes, its new log would otherwise appear to have lost the old one's records.
-        self.write_checkpoint().await;
-    }
-
-    /// Logs a directory that could not be removed. It is harmless: no partition of this broker uses
-    /// it.
-    fn log_leftover(&self, name: &TopicPartition, error: &DiskError) {
-        warn!(
-            self.runtime,
-            topic = %name.topic,
-            partition = name.partition,
-            "cannot remove the directory of deleted partition {name} until a restart: {error}"
-        );
+        self.logs.delete_partition_dirs(&dirs).await;
     }
 
     /// Applies changed broker settings, which are the defaults of every topic, too.
-    pub(crate) fn broker_configured(&self) {
-        let settings = self.metadata.broker_settings();
-        *self.settings.lock() = Arc::new(settings);
-        let state = self.metadata.state();
-        let catalog = self.catalog();
+    pub(super) fn broker_configured(&self) {
+        self.ctx.reload_settings();
+        let state = self.ctx.metadata.state();
+        let catalog = self.ctx.catalog();
         let entries = catalog.topics().filter_map(|entry| {
             let topic = state.topic_by_id(entry.id)?;
-            Some((Arc::clone(entry), self.metadata.topic_settings(topic)))
+            Some((Arc::clone(entry), self.ctx.metadata.topic_settings(topic)))
         });
         self.reconfigure(entries.collect());
     }
@@ -326,7 +301,7 @@ impl Broker {
         for (entry, settings) in topics {
             // Done for every topic: some broker settings act on partitions without being topic
             // settings.
-            let config = self.partition_config(&settings);
+            let config = self.logs.partition_config(&settings);
             for partition in entry.online_partitions() {
                 partition.reconfigure(config.clone());
             }
@@ -338,63 +313,8 @@ impl Broker {
             }
         }
         if !changed.is_empty() {
-            self.change_catalog(|catalog| changed.into_iter().for_each(|entry| catalog.put(entry)));
+            self.ctx
+                .change_catalog(|catalog| changed.into_iter().for_each(|entry| catalog.put(entry)));
         }
-    }
-
-    pub(crate) fn partition_config(&self, settings: &TopicSettings) -> PartitionConfig {
-        let compaction = settings.cleanup_policy.compact.then_some(CompactionConfig {
-            delete_retention_ms: settings.delete_retention_ms,
-            lag_ms_min: settings.compaction_lag_ms_min,
-            lag_ms_max: settings.compaction_lag_ms_max,
-            dirty_ppm_min: settings.dirty_ppm_min,
-        });
-        // Only sealed segments are cleaned, so `max.compaction.lag.ms` also rolls them (KIP-354).
-        let lag_ms_max = compaction.and_then(|it| it.lag_ms_max);
-        PartitionConfig {
-            log: LogConfig {
-                segment_bytes: settings.segment_bytes,
-                segment_ms: settings.segment_ms.min(lag_ms_max.unwrap_or(u64::MAX)),
-                retention_ms: settings.retention_ms,
-                retention_bytes: settings.retention_bytes,
-                index_bytes: settings.index_interval_bytes,
-                timestamp_after_max_ms: settings.timestamp_after_max_ms,
-                producer_expiry_ms: self.settings().producer_id_expiration_ms,
-                file_delete_delay_ms: settings.file_delete_delay_ms,
-                compaction,
-                packing: PackingConfig {
-                    compression: match settings.segment_compression {
-                        Compression::Producer => SegmentCompression::Producer,
-                        Compression::Uncompressed => SegmentCompression::None,
-                        _ => SegmentCompression::Zstd,
-                    },
-                    delay_ms: settings.segment_compression_delay_ms,
-                    blocks: self.blocks.clone(),
-                },
-            },
-            fsync: settings.durability == Durability::Fsync,
-            min_in_sync: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),
-            lag_max: Duration::from_millis(self.settings().replica_lag_ms_max),
-            tails: Arc::clone(&self.tails),
-            corruption: Arc::clone(&self.cluster.corruption),
-            disk_full: Arc::clone(&self.disk_space.critical),
-            page_cache: Arc::clone(&self.page_cache),
-            counters: Arc::clone(&self.counters.partitions),
-        }
-    }
-
-    pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) {
-        let mut catalog = self.catalog.lock();
-        let mut changed = Catalog::clone(&catalog);
-        change(&mut changed);
-        *catalog = Arc::new(changed);
-    }
-}
-
-pub(crate) fn partition_name(topic: &Arc<str>, index: usize) -> TopicPartition {
-    let partition = u32::try_from(index).expect("partitions are counted in 32 bits");
-    TopicPartition {
-        topic: Arc::clone(topic),
-        partition,
     }
 }

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::Rate;
 use super::buckets::Buckets;
-use crate::Broker;
+use crate::context::BrokerContext;
 
 /// A connection that exceeds the rate waits for up to this long. One that would wait longer is
 /// closed.
@@ -55,10 +55,10 @@ enum Rejection {
 
 impl AddressLimits {
     /// Admits a new connection from `ip`. On `None` the caller closes the connection.
-    pub(crate) fn admit(self: &Arc<Self>, broker: &Broker, ip: IpAddr) -> Option<Admission> {
-        let (ip, now) = (ip.to_canonical(), broker.runtime().mono());
-        let settings = &broker.settings().quotas;
-        let rate = broker.metadata().state().quotas().connection_rate(ip);
+    pub(crate) fn admit(self: &Arc<Self>, ctx: &BrokerContext, ip: IpAddr) -> Option<Admission> {
+        let (ip, now) = (ip.to_canonical(), ctx.runtime.mono());
+        let settings = &ctx.settings().quotas;
+        let rate = ctx.metadata.state().quotas().connection_rate(ip);
         let rate = rate.map(|rate| Rate::new(rate.as_u64(), settings.burst));
         let opened = self
             .table
@@ -72,7 +72,7 @@ impl AddressLimits {
             Err(rejection) => {
                 if let Some(suppressed) = self.rejection_log.try_log(now, LogLimiter::INTERVAL) {
                     warn!(
-                        broker.runtime(),
+                        ctx.runtime,
                         suppressed = suppressed,
                         "rejected a connection from {ip}: {rejection}"
                     );

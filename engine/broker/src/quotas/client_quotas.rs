@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_metadata::Metadata;
 use highwater_metadata::quotas::{EntityType, QuotaKey, Quotas};
+use highwater_metadata::settings::BrokerSettings;
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::{Lock, Runtime};
 use highwater_types::plant;
@@ -13,7 +14,6 @@ use sha2::{Digest, Sha256};
 
 use super::Rate;
 use super::buckets::{Buckets, SharedBucket};
-use crate::Broker;
 
 /// The names by which quotas apply to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,12 +58,12 @@ struct Table {
 }
 
 impl ClientQuotas {
-    /// Enforces the quotas in the metadata of `broker`, and follows their changes.
-    pub fn new(broker: &Broker) -> Arc<Self> {
+    /// Enforces the quotas in `metadata`, and follows their changes.
+    pub fn new(runtime: &Runtime, metadata: &Metadata, settings: &BrokerSettings) -> Arc<Self> {
         Arc::new(Self {
-            runtime: broker.runtime().clone(),
-            metadata: broker.metadata().clone(),
-            burst: broker.settings().quotas.burst,
+            runtime: runtime.clone(),
+            metadata: metadata.clone(),
+            burst: settings.quotas.burst,
             empty_version: AtomicU64::new(0),
             table: Lock::default(),
             throttled_us: Default::default(),

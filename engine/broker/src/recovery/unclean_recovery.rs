@@ -11,15 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::LeaderlessPartitions;
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::Call;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, info, warn};
 use highwater_types::LogEndReport;
 
-use crate::Broker;
-use crate::controller::commit_rejection;
-use crate::membership::registration::{CALL_LIMIT, RETRY_BACKOFF};
-use crate::peer::Caller;
+use crate::context::BrokerContext;
+use crate::controller_client::{CALL_LIMIT, ControllerClient, RETRY_BACKOFF};
+use crate::leadership::Leadership;
 
 /// The maximum time between two checks. A log can come online without a metadata change.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,8 +27,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LOG_DELAY: Duration = Duration::from_secs(2);
 
 /// The task that handles partitions without a leader.
-#[derive(Default)]
 pub(crate) struct UncleanRecovery {
+    ctx: Arc<BrokerContext>,
+    client: Arc<ControllerClient>,
+    leadership: Arc<Leadership>,
     waiting: LeaderlessPartitions,
     /// When to log `waiting`.
     log_at: Duration,
@@ -38,22 +39,73 @@ pub(crate) struct UncleanRecovery {
 }
 
 impl UncleanRecovery {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        client: &Arc<ControllerClient>,
+        leadership: &Arc<Leadership>,
+    ) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            client: Arc::clone(client),
+            leadership: Arc::clone(leadership),
+            waiting: LeaderlessPartitions::default(),
+            log_at: Duration::ZERO,
+            has_warned: false,
+        }
+    }
+
     /// Runs until the broker stops. Start it after data loss was reported: a replica that is about
     /// to leave the ISR and ELR must not take part in a comparison.
-    pub(crate) async fn run(mut self, broker: Arc<Broker>) {
-        while !broker.is_stopping() {
-            self.log_wait(&broker);
-            if report_log_ends(&broker).await {
-                broker.runtime.sleep(RETRY_BACKOFF).await;
+    pub(crate) async fn run(mut self) {
+        while !self.ctx.is_stopping() {
+            self.log_wait();
+            if self.report_log_ends().await {
+                self.ctx.runtime.sleep(RETRY_BACKOFF).await;
             } else {
-                timeout(&broker.runtime, INTERVAL, broker.metadata.next_event()).await;
+                timeout(&self.ctx.runtime, INTERVAL, self.ctx.metadata.next_event()).await;
             }
         }
     }
 
-    fn log_wait(&mut self, broker: &Broker) {
-        let (runtime, now) = (&broker.runtime, broker.runtime.mono());
-        let waiting = LeaderlessPartitions::of(&broker.metadata.state());
+    /// Sends the log end offsets that the controller needs from this broker. Returns whether there were
+    /// any; the metadata shows whether they arrived.
+    pub(crate) async fn report_log_ends(&self) -> bool {
+        let reports = self.due_reports();
+        if reports.is_empty() {
+            return false;
+        }
+        self.ctx.runtime.mark("replica.log-end-reported");
+        let _ = self
+            .client
+            .call(Call::LogEndOffsets(reports), CALL_LIMIT)
+            .await;
+        true
+    }
+
+    fn due_reports(&self) -> Vec<LogEndReport> {
+        let (state, catalog) = (self.ctx.metadata.state(), self.ctx.catalog());
+        let mut reports = Vec::new();
+        for topic in state.topics() {
+            for (state, partition) in topic.partitions.iter().zip(0..) {
+                if state.awaits_log_end_of(self.ctx.metadata.broker())
+                    && let Some(replica) = catalog.with_key((topic.id, partition))
+                    && let Some(end) = replica.intact_end(state.leader_epoch)
+                {
+                    reports.push(LogEndReport {
+                        topic: topic.id,
+                        partition,
+                        leader_epoch: state.leader_epoch,
+                        end,
+                    });
+                }
+            }
+        }
+        reports
+    }
+
+    fn log_wait(&mut self) {
+        let (runtime, now) = (&self.ctx.runtime, self.ctx.runtime.mono());
+        let waiting = LeaderlessPartitions::of(&self.ctx.metadata.state());
         if waiting != self.waiting {
             (self.waiting, self.log_at) = (waiting, now + LOG_DELAY);
         }
@@ -61,58 +113,10 @@ impl UncleanRecovery {
             if std::mem::take(&mut self.has_warned) {
                 info!(runtime, "all partitions have a leader again");
             }
-        } else if now >= self.log_at && !broker.lease_expired() {
+        } else if now >= self.log_at && !self.leadership.lease_expired() {
             (self.log_at, self.has_warned) = (now + LogLimiter::INTERVAL, true);
             runtime.mark("partition.awaits-replica");
             warn!(runtime, "partitions without a leader: {}", self.waiting);
         }
-    }
-}
-
-/// Sends the log end offsets that the controller needs from `broker`. Returns whether there were
-/// any; the metadata shows whether they arrived.
-pub(crate) async fn report_log_ends(broker: &Arc<Broker>) -> bool {
-    let reports = due_reports(broker);
-    if reports.is_empty() {
-        return false;
-    }
-    broker.runtime.mark("replica.log-end-reported");
-    let _ = broker
-        .call_controller(Call::LogEndOffsets(reports), CALL_LIMIT)
-        .await;
-    true
-}
-
-fn due_reports(broker: &Broker) -> Vec<LogEndReport> {
-    let (state, catalog) = (broker.metadata.state(), broker.catalog());
-    let mut reports = Vec::new();
-    for topic in state.topics() {
-        for (state, partition) in topic.partitions.iter().zip(0..) {
-            if state.awaits_log_end_of(broker.metadata.broker())
-                && let Some(replica) = catalog.with_key((topic.id, partition))
-                && let Some(end) = replica.intact_end(state.leader_epoch)
-            {
-                reports.push(LogEndReport {
-                    topic: topic.id,
-                    partition,
-                    leader_epoch: state.leader_epoch,
-                    end,
-                });
-            }
-        }
-    }
-    reports
-}
-
-/// Handles [`Call::LogEndOffsets`] on the controller.
-pub(crate) async fn handle_log_ends(
-    broker: &Broker,
-    from: &Caller,
-    reports: &[LogEndReport],
-) -> Reply {
-    let sender = (from.node, from.incarnation);
-    match broker.metadata.record_log_ends(sender, reports).await {
-        Ok(index) => Reply::Registered { index },
-        Err(error) => commit_rejection(error),
     }
 }

@@ -8,12 +8,11 @@
 use std::sync::Arc;
 
 use highwater_log::CleanError;
-use highwater_partition::{Partition, PartitionKey};
+use highwater_partition::Partition;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
-use highwater_types::{Offset, SegmentNo};
+use highwater_types::SegmentNo;
 
-use super::{CHUNK_TIMEOUT, CopyError, RECORDS_BYTES};
-use crate::Broker;
+use super::{CHUNK_TIMEOUT, CopyError};
 use crate::peer::Link;
 
 /// Replaces segment `no` with the batches that the replica at `link` has at its offsets.
@@ -60,22 +59,5 @@ pub(super) async fn copy_segment(
     match partition.finish_compacted_repair(new, &sources).await? {
         true => Ok(()),
         false => Err(CopyError::OtherCompaction),
-    }
-}
-
-/// Handles [`Call::CompactedRecords`].
-pub(crate) fn handle_fetch(
-    broker: &Broker,
-    key: PartitionKey,
-    from: Offset,
-    resolve_below: Offset,
-) -> Reply {
-    let Some(partition) = broker.catalog().with_key(key).cloned() else {
-        let why = "there is no such partition".to_owned();
-        return Reply::Rejected(PeerRejection::Impossible(why));
-    };
-    match partition.read_for_compacted_repair(from, resolve_below, RECORDS_BYTES) {
-        Ok((bytes, compaction)) => Reply::CompactedRecords { bytes, compaction },
-        Err(error) => Reply::Rejected(PeerRejection::Unavailable(error.to_string())),
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{Partition, UnreportedSegments};
-use highwater_protocol_peer::{Call, PeerRejection, Reply, SealedSegment};
+use highwater_protocol_peer::{Call, SealedSegment};
 use highwater_types::{SealedReport, SegmentNo};
 
-use crate::Broker;
-use crate::controller::commit_rejection;
-use crate::peer::Caller;
-use crate::peer::dispatch::alter_isr_error_code;
+use crate::context::BrokerContext;
+use crate::controller_client::ControllerClient;
+use crate::repair::Repairer;
+use crate::repair::scrub::verify_segment;
 
 /// How often the partitions are checked for new sealed segments, and how long reports are collected
 /// for one commit.
@@ -23,45 +23,55 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// The maximum number of partitions in one request.
 const REPORTS_MAX: usize = 2_000;
 
-impl Broker {
+/// The task that reports the sealed segments of the partitions that this broker leads.
+pub(crate) struct SealedReporter {
+    ctx: Arc<BrokerContext>,
+    client: Arc<ControllerClient>,
+    repairer: Arc<Repairer>,
+}
+
+impl SealedReporter {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        client: &Arc<ControllerClient>,
+        repairer: &Arc<Repairer>,
+    ) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            client: Arc::clone(client),
+            repairer: Arc::clone(repairer),
+        }
+    }
+
     /// Reports sealed and deleted segments until the broker stops. A lost report is repeated,
     /// because the metadata still lacks it.
-    pub(crate) async fn report_sealed_segments(self: Arc<Self>) {
-        while !self.is_stopping() {
-            self.runtime.sleep(INTERVAL).await;
-            let (mut reports, mut begun) = (Vec::new(), self.runtime.mono());
+    pub(crate) async fn run(self) {
+        while !self.ctx.is_stopping() {
+            self.ctx.runtime.sleep(INTERVAL).await;
+            let (mut reports, mut begun) = (Vec::new(), self.ctx.runtime.mono());
             for (partition, update) in self.unrecorded() {
                 reports.extend(self.build_sealed_report(&partition, &update).await);
-                let now = self.runtime.mono();
+                let now = self.ctx.runtime.mono();
                 if reports.len() == REPORTS_MAX || now >= begun + INTERVAL {
-                    self.send_sealed_reports(std::mem::take(&mut reports)).await;
+                    send_sealed_reports(&self.client, std::mem::take(&mut reports)).await;
                     begun = now;
                 }
-                if self.is_stopping() {
+                if self.ctx.is_stopping() {
                     return;
                 }
             }
-            self.send_sealed_reports(reports).await;
+            send_sealed_reports(&self.client, reports).await;
         }
     }
 
     fn unrecorded(&self) -> Vec<(Arc<Partition>, UnreportedSegments)> {
-        let (state, catalog) = (self.metadata.state(), self.catalog());
+        let (state, catalog) = (self.ctx.metadata.state(), self.ctx.catalog());
         let update = |partition: &Arc<Partition>| {
             let (topic, number) = partition.key();
             let update = partition.unreported_segments(state.sealed(topic, number))?;
             Some((Arc::clone(partition), update))
         };
         catalog.partitions().filter_map(update).collect()
-    }
-
-    /// Sends `reports` to the controller, which accepts each only if its leader epoch is still
-    /// current.
-    pub(crate) async fn send_sealed_reports(self: &Arc<Self>, reports: Vec<SealedReport>) {
-        if !reports.is_empty() {
-            // A lost report is repeated later.
-            let _ = self.call_controller(Call::Sealed(reports), LIMIT).await;
-        }
     }
 
     /// Builds the report for a partition's unreported segments. Corrupt segments are omitted and
@@ -89,13 +99,13 @@ impl Broker {
     }
 
     async fn sealed_segment(&self, partition: &Partition, no: SegmentNo) -> Option<SealedSegment> {
-        if self.is_awaiting_repair(partition.key(), no) {
+        if self.repairer.is_awaiting_repair(partition.key(), no) {
             return None;
         }
         // Every frame is verified, even those that this process wrote: they may have been corrupted
         // on disk since, and a wrong checksum in the metadata would make healthy replicas look
         // corrupt.
-        let Ok(content) = self.verify_segment(partition, no, Duration::ZERO).await? else {
+        let Ok(content) = verify_segment(&self.ctx, partition, no, Duration::ZERO).await? else {
             partition.suspect_segment(no);
             return None;
         };
@@ -108,26 +118,13 @@ impl Broker {
             crc: content.crc,
         })
     }
+}
 
-    /// Handles [`Call::Sealed`] on the controller: commits a leader's reports together.
-    pub(crate) async fn handle_sealed_reports(
-        &self,
-        from: &Caller,
-        reports: Vec<SealedReport>,
-    ) -> Reply {
-        if !self.is_registered(from) {
-            return Reply::Rejected(PeerRejection::StaleIncarnation);
-        }
-        match self.metadata.record_sealed(from.node, &reports).await {
-            Ok(responses) => {
-                let responses = responses.into_iter();
-                Reply::Altered(
-                    responses
-                        .map(|response| response.map_err(alter_isr_error_code))
-                        .collect(),
-                )
-            }
-            Err(error) => commit_rejection(error),
-        }
+/// Sends `reports` to the controller, which accepts each only if its leader epoch is still
+/// current.
+pub(super) async fn send_sealed_reports(client: &ControllerClient, reports: Vec<SealedReport>) {
+    if !reports.is_empty() {
+        // A lost report is repeated later.
+        let _ = client.call(Call::Sealed(reports), LIMIT).await;
     }
 }

@@ -8,7 +8,7 @@ use highwater_log::{Corruption, CorruptionKind, SegmentDigest};
 use highwater_partition::Partition;
 use highwater_types::{Position, SealedSegment, SegmentNo};
 
-use crate::Broker;
+use crate::context::BrokerContext;
 
 /// How often the task checks whether the next round is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -19,43 +19,54 @@ const FIRST_AFTER: Duration = Duration::from_secs(60);
 /// Pause after each MiB, which leaves disk bandwidth to clients.
 const PACE: Duration = Duration::from_millis(50);
 
-impl Broker {
+/// The task that scrubs the local replicas.
+pub(crate) struct Scrubber {
+    ctx: Arc<BrokerContext>,
+}
+
+impl Scrubber {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+        }
+    }
+
     /// Reads all sealed segments once every `log.scrub.interval.seconds`, until the broker stops.
-    /// Corrupt ones are passed to [`Broker::repair`].
-    pub(crate) async fn scrub(self: Arc<Self>) {
-        let started = self.runtime.mono();
+    /// Corrupt ones are passed to the [`super::Repairer`].
+    pub(crate) async fn run(self) {
+        let started = self.ctx.runtime.mono();
         let mut begun = None;
-        while !self.is_stopping() {
-            self.runtime.sleep(TICK).await;
-            let interval = Duration::from_secs(self.settings().scrub_interval_s);
+        while !self.ctx.is_stopping() {
+            self.ctx.runtime.sleep(TICK).await;
+            let interval = Duration::from_secs(self.ctx.settings().scrub_interval_s);
             let first = started + FIRST_AFTER.min(interval);
             let due = begun.map_or(first, |begun| begun + interval);
-            if interval.is_zero() || self.runtime.mono() < due {
+            if interval.is_zero() || self.ctx.runtime.mono() < due {
                 continue;
             }
-            begun = Some(self.runtime.mono());
+            begun = Some(self.ctx.runtime.mono());
             self.scrub_all().await;
-            self.runtime.mark("scrub.round");
+            self.ctx.runtime.mark("scrub.round");
         }
     }
 
     async fn scrub_all(&self) {
-        let catalog = self.catalog();
+        let catalog = self.ctx.catalog();
         let keys: Vec<_> = catalog.partitions().map(|one| one.key()).collect();
         drop(catalog);
         for key in keys {
             // The partition may have been deleted meanwhile.
-            let Some(partition) = self.catalog().with_key(key).cloned() else {
+            let Some(partition) = self.ctx.catalog().with_key(key).cloned() else {
                 continue;
             };
             let sealed = partition.with_log(|log| log.sealed_segments().collect::<Vec<_>>());
             for (no, ..) in sealed {
-                if self.is_stopping() || self.settings().scrub_interval_s == 0 {
+                if self.ctx.is_stopping() || self.ctx.settings().scrub_interval_s == 0 {
                     return;
                 }
-                let is_good = match self.verify_segment(&partition, no, PACE).await {
+                let is_good = match verify_segment(&self.ctx, &partition, no, PACE).await {
                     Some(Ok(content)) => {
-                        let record = self.recorded_segment(&partition, no);
+                        let record = recorded_segment(&self.ctx, &partition, no);
                         record.is_none_or(|record| checksum_mismatch(&content, &record).is_none())
                     }
                     Some(Err(_)) => false,
@@ -66,57 +77,6 @@ impl Broker {
                 }
             }
         }
-    }
-
-    /// Reads a sealed segment from disk and verifies all its frames, sleeping for `pace` after each
-    /// MiB. Returns `None` if the segment no longer exists.
-    pub(crate) async fn verify_segment(
-        &self,
-        partition: &Partition,
-        no: SegmentNo,
-        pace: Duration,
-    ) -> Option<Result<SegmentDigest, Corruption>> {
-        let (from, _) = partition.sealed_range(no)?;
-        let mut reading = match partition.with_log(|log| log.begin_scrub(&self.runtime, no)) {
-            Ok(reading) => reading?,
-            Err(error) => {
-                return Some(Err(Corruption {
-                    from,
-                    at: Position(0),
-                    reason: CorruptionKind::Disk(error),
-                }));
-            }
-        };
-        loop {
-            match reading.step().await {
-                Ok(None) => {
-                    self.runtime.sleep(pace).await;
-                    // Stop if the segment was deleted: an open file keeps its disk space.
-                    partition.sealed_range(no)?;
-                }
-                Ok(Some(content)) => return Some(Ok(content)),
-                // A segment that was deleted in the meantime needs no repair.
-                Err(corruption) => return partition.sealed_range(no).map(|_| Err(corruption)),
-            }
-        }
-    }
-
-    /// The metadata entry for segment `no`. Returns `None` also if the local segment has a
-    /// different number or offset range, or the log is compacted;
-    /// only its frame checksums can then reveal corruption.
-    pub(crate) fn recorded_segment(
-        &self,
-        partition: &Partition,
-        no: SegmentNo,
-    ) -> Option<SealedSegment> {
-        let (start, end) = partition.sealed_range(no)?;
-        if partition.with_log(|log| log.is_compacted()) {
-            return None;
-        }
-        let (topic, number) = partition.key();
-        let state = self.metadata.state();
-        let mut known = state.sealed(topic, number).iter();
-        known.find(|known| known.is(no, start, end)).copied()
     }
 }
 
@@ -135,4 +95,55 @@ pub(crate) fn checksum_mismatch(
             found: content.crc,
         },
     })
+}
+
+/// Reads a sealed segment from disk and verifies all its frames, sleeping for `pace` after each
+/// MiB. Returns `None` if the segment no longer exists.
+pub(super) async fn verify_segment(
+    ctx: &BrokerContext,
+    partition: &Partition,
+    no: SegmentNo,
+    pace: Duration,
+) -> Option<Result<SegmentDigest, Corruption>> {
+    let (from, _) = partition.sealed_range(no)?;
+    let mut reading = match partition.with_log(|log| log.begin_scrub(&ctx.runtime, no)) {
+        Ok(reading) => reading?,
+        Err(error) => {
+            return Some(Err(Corruption {
+                from,
+                at: Position(0),
+                reason: CorruptionKind::Disk(error),
+            }));
+        }
+    };
+    loop {
+        match reading.step().await {
+            Ok(None) => {
+                ctx.runtime.sleep(pace).await;
+                // Stop if the segment was deleted: an open file keeps its disk space.
+                partition.sealed_range(no)?;
+            }
+            Ok(Some(content)) => return Some(Ok(content)),
+            // A segment that was deleted in the meantime needs no repair.
+            Err(corruption) => return partition.sealed_range(no).map(|_| Err(corruption)),
+        }
+    }
+}
+
+/// The metadata entry for segment `no`. Returns `None` also if the local segment has a
+/// different number or offset range, or the log is compacted;
+/// only its frame checksums can then reveal corruption.
+pub(super) fn recorded_segment(
+    ctx: &BrokerContext,
+    partition: &Partition,
+    no: SegmentNo,
+) -> Option<SealedSegment> {
+    let (start, end) = partition.sealed_range(no)?;
+    if partition.with_log(|log| log.is_compacted()) {
+        return None;
+    }
+    let (topic, number) = partition.key();
+    let state = ctx.metadata.state();
+    let mut known = state.sealed(topic, number).iter();
+    known.find(|known| known.is(no, start, end)).copied()
 }

@@ -6,20 +6,22 @@
 //!                     Progress (offsets fsynced while a Fetch is in flight)
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{PartitionKey, ReadySet};
 use highwater_protocol_peer::{Call, Notice, PartitionFetchResponse, ReplicaFetch, Reply};
+use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::{BrokerId, FetchResult, ReplicaPosition};
 
 use super::compression::decompress;
 use super::throttle::is_throttled_follower;
-use crate::Broker;
+use crate::context::BrokerContext;
 use crate::peer::Link;
+use crate::replication::throttle::ReplicationThrottle;
 
 /// The maximum record bytes per fetch, and the lower bound to which that shrinks on a slow link.
 const FETCH_BYTES: u32 = 4 << 20;
@@ -41,22 +43,39 @@ const DIAL_LIMIT: Duration = Duration::from_secs(1);
 /// long.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-impl Broker {
+/// The replica fetchers of one broker.
+pub(crate) struct ReplicaFetchers {
+    ctx: Arc<BrokerContext>,
+    /// The leaders that this broker fetches from, each with the ready set that wakes its fetcher.
+    leaders: Lock<BTreeMap<BrokerId, Arc<ReadySet>>>,
+    /// Enforces `follower.replication.throttled.rate`.
+    throttle: ReplicationThrottle,
+}
+
+impl ReplicaFetchers {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            leaders: Lock::default(),
+            throttle: ReplicationThrottle::default(),
+        })
+    }
+
     /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's
     /// [`ReadySet`] to the partitions that follow that leader.
-    pub(crate) fn start_fetchers(self: &Arc<Self>) {
-        if self.cluster.is_single_node() {
+    pub(crate) fn start(self: &Arc<Self>) {
+        if self.ctx.is_single_node() {
             return;
         }
-        let mut copied = self.cluster.fetchers.lock();
-        for partition in self.catalog().partitions() {
+        let mut leaders = self.leaders.lock();
+        for partition in self.ctx.catalog().partitions() {
             let Some((leader, _)) = partition.followed_leader() else {
                 continue;
             };
-            let ready_set = copied.entry(leader).or_insert_with(|| {
+            let ready_set = leaders.entry(leader).or_insert_with(|| {
                 let ready_set = ReadySet::new();
-                let copy = Arc::clone(self).run_fetcher(leader, Arc::clone(&ready_set));
-                self.runtime.spawn("copy", copy);
+                let fetcher = Arc::clone(self).run_fetcher(leader, Arc::clone(&ready_set));
+                self.ctx.runtime.spawn("copy", fetcher);
                 ready_set
             });
             if partition.subscribe(ready_set) {
@@ -67,18 +86,18 @@ impl Broker {
 
     /// Fetches from `leader` until no local partition follows it.
     async fn run_fetcher(self: Arc<Self>, leader: BrokerId, ready_set: Arc<ReadySet>) {
-        let peers = self.cluster.peers.clone().expect("a cluster has peers");
+        let peers = self.ctx.peers.clone().expect("a cluster has peers");
         let mut bytes_max = FETCH_BYTES;
-        while !self.is_stopping() {
+        while !self.ctx.is_stopping() {
             {
                 // The check and the removal share one lock: a partition that starts to follow
                 // `leader` later either finds this task or starts a new one.
-                let mut copied = self.cluster.fetchers.lock();
-                let catalog = self.catalog();
+                let mut leaders = self.leaders.lock();
+                let catalog = self.ctx.catalog();
                 let mut partitions = catalog.partitions();
                 let follows = |(found, _)| found == leader;
                 if !partitions.any(|partition| partition.followed_leader().is_some_and(follows)) {
-                    copied.remove(&leader);
+                    leaders.remove(&leader);
                     return;
                 }
             }
@@ -88,14 +107,14 @@ impl Broker {
                         .await
                 }
                 // If the leader is down, the metadata soon names a new one.
-                Err(_) => self.runtime.sleep(BACKOFF).await,
+                Err(_) => self.ctx.runtime.sleep(BACKOFF).await,
             }
         }
     }
 
     /// Fetches over one connection until it fails or no partition is left to fetch.
     async fn fetch_over(
-        self: &Arc<Self>,
+        &self,
         leader: BrokerId,
         link: &Link,
         ready_set: &Arc<ReadySet>,
@@ -103,14 +122,14 @@ impl Broker {
     ) {
         let mut followed: BTreeSet<PartitionKey> = BTreeSet::new();
         // The leader has no positions for this connection yet, so all of them are reported.
-        for partition in self.catalog().partitions() {
+        for partition in self.ctx.catalog().partitions() {
             ready_set.notify(partition.key());
         }
         // Positions sent as notices while a fetch is in flight. Notices may be lost, and the leader
         // sends nothing for a position that it does not know, so the next fetch repeats them.
         let mut noticed: BTreeSet<PartitionKey> = BTreeSet::new();
         let mut left: Vec<PartitionKey> = Vec::new();
-        while !self.is_stopping() {
+        while !self.ctx.is_stopping() {
             std::mem::take(&mut noticed)
                 .into_iter()
                 .for_each(|key| ready_set.notify(key));
@@ -133,7 +152,7 @@ impl Broker {
                     Either::First(_) => {
                         // The link may be too slow for responses of this size.
                         *bytes_max = (*bytes_max / 4).max(FETCH_BYTES_MIN);
-                        return self.runtime.sleep(BACKOFF).await;
+                        return self.ctx.runtime.sleep(BACKOFF).await;
                     }
                     Either::Second(()) => {
                         let (positions, forgotten) =
@@ -143,24 +162,27 @@ impl Broker {
                         noticed.extend(&keys);
                         if !keys.is_empty() && !link.notify(Notice::Progress(positions)) {
                             // The send queue is full: report these positions again.
-                            self.runtime.sleep(BACKOFF).await;
+                            self.ctx.runtime.sleep(BACKOFF).await;
                             keys.into_iter().for_each(|key| ready_set.notify(key));
                         }
                     }
                 }
             };
             *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
-            self.apply_fetch_response(decompress(&self.runtime, update).await, ready_set);
+            self.apply_fetch_response(decompress(&self.ctx.runtime, update).await, ready_set);
         }
     }
 
     /// A fetch without partitions. It returns by the time that throttled replicas may fetch again.
     fn fetch_limits(&self, bytes_max: u32) -> ReplicaFetch {
-        let (rate, now) = (self.settings().quotas.follower_rate, self.runtime.mono());
-        let allowance = self.cluster.follower_throttle.allowance(rate, now);
+        let (rate, now) = (
+            self.ctx.settings().quotas.follower_rate,
+            self.ctx.runtime.mono(),
+        );
+        let allowance = self.throttle.allowance(rate, now);
         let wait = FETCH_WAIT.min(allowance.retry_in);
         // Rare case: one batch per response.
-        let is_little = self.runtime.buggify("fetcher.single-batch");
+        let is_little = self.ctx.runtime.buggify("fetcher.single-batch");
         ReplicaFetch {
             bytes_max: if is_little { 1 } else { bytes_max },
             throttled_bytes_max: u32::try_from(allowance.bytes).unwrap_or(u32::MAX),
@@ -177,7 +199,7 @@ impl Broker {
         leader: BrokerId,
         followed: &mut BTreeSet<PartitionKey>,
     ) -> (Vec<ReplicaPosition>, Vec<PartitionKey>) {
-        let catalog = self.catalog();
+        let catalog = self.ctx.catalog();
         let (mut positions, mut forgotten) = (Vec::new(), Vec::new());
         for key in ready_set.take() {
             let partition = catalog.with_key(key);
@@ -201,25 +223,24 @@ impl Broker {
     }
 
     fn apply_fetch_response(&self, update: Vec<PartitionFetchResponse>, ready_set: &Arc<ReadySet>) {
-        let catalog = self.catalog();
+        let catalog = self.ctx.catalog();
         for one in update {
             let key = (one.topic, one.partition);
             let Some(partition) = catalog.with_key(key) else {
                 continue;
             };
             if one.result == FetchResult::Unavailable {
-                let (runtime, ready_set) = (self.runtime.clone(), Arc::clone(ready_set));
-                self.runtime.spawn("fetcher-retry", async move {
+                let (runtime, ready_set) = (self.ctx.runtime.clone(), Arc::clone(ready_set));
+                self.ctx.runtime.spawn("fetcher-retry", async move {
                     runtime.sleep(4 * BACKOFF).await;
                     ready_set.notify(key);
                 });
                 continue;
             }
             if let FetchResult::Records { bytes, .. } = &one.result
-                && is_throttled_follower(self, &catalog, key)
+                && is_throttled_follower(&self.ctx, &catalog, key)
             {
-                let throttle = &self.cluster.follower_throttle;
-                throttle.record(bytes.len(), self.runtime.mono());
+                self.throttle.record(bytes.len(), self.ctx.runtime.mono());
             }
             partition.apply_fetch_result(one.leader_epoch, one.result);
         }

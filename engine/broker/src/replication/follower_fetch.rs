@@ -13,8 +13,9 @@ use highwater_types::{FetchResult, ReplicaPosition, TopicId};
 
 use super::compression::compress;
 use super::throttle::{Budget, Deferred, Throttled};
-use crate::Broker;
+use crate::context::BrokerContext;
 use crate::peer::Caller;
+use crate::replication::throttle::ReplicationThrottle;
 
 /// The minimum remaining space, in bytes, for adding another partition to a response.
 const ROOM_MIN: usize = 1 << 10;
@@ -24,7 +25,7 @@ const ROOM_MIN: usize = 1 << 10;
 const RESEND_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The fetch session of one follower connection.
-pub(crate) struct FollowerSession {
+struct FollowerSession {
     from: Caller,
     /// Larger for a newer connection. Positions are applied in this order, so that those of a
     /// node's newest connection win.
@@ -77,11 +78,30 @@ fn round_robin(rung: &BTreeSet<PartitionKey>, last: Option<PartitionKey>) -> Vec
     [first, second].concat()
 }
 
-impl Broker {
-    fn follower_session(&self, from: &Caller) -> Arc<FollowerSession> {
-        let mut supplies = self.cluster.follower_sessions.lock();
-        let newest = supplies.values().map(|supply| supply.number).max();
-        let supply = supplies.entry(from.connection).or_insert_with(|| {
+/// The fetch sessions of this broker's followers.
+pub(crate) struct FollowerSessions {
+    ctx: Arc<BrokerContext>,
+    /// Notified of partitions whose ISR may have to change now.
+    isr_changes: Arc<ReadySet>,
+    by_connection: Lock<BTreeMap<u64, Arc<FollowerSession>>>,
+    /// Enforces `leader.replication.throttled.rate`.
+    throttle: ReplicationThrottle,
+}
+
+impl FollowerSessions {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>, isr_changes: &Arc<ReadySet>) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            isr_changes: Arc::clone(isr_changes),
+            by_connection: Lock::default(),
+            throttle: ReplicationThrottle::default(),
+        })
+    }
+
+    fn session_of(&self, from: &Caller) -> Arc<FollowerSession> {
+        let mut sessions = self.by_connection.lock();
+        let newest = sessions.values().map(|session| session.number).max();
+        let session = sessions.entry(from.connection).or_insert_with(|| {
             Arc::new(FollowerSession {
                 from: *from,
                 number: newest.map_or(0, |newest| newest + 1),
@@ -89,18 +109,15 @@ impl Broker {
                 positions: Lock::default(),
             })
         });
-        Arc::clone(supply)
+        Arc::clone(session)
     }
 
     /// Drops the session of a closed connection. The positions from the follower's other
     /// connections are applied again, because stale ones from this connection may have overwritten
     /// them.
-    pub(crate) fn close_follower_session(&self, from: &Caller) {
-        {
-            let mut supplies = self.cluster.follower_sessions.lock();
-            supplies.remove(&from.connection);
-        }
-        self.reapply_session_positions(|supply| supply.from.node == from.node, |_| true);
+    pub(crate) fn close(&self, from: &Caller) {
+        self.by_connection.lock().remove(&from.connection);
+        self.reapply_session_positions(|session| session.from.node == from.node, |_| true);
     }
 
     /// Records the positions that a follower reports, and removes the partitions that it no longer
@@ -111,8 +128,8 @@ impl Broker {
         positions: &[ReplicaPosition],
         forgotten: &[(TopicId, u32)],
     ) {
-        let supply = self.follower_session(from);
-        let mut of = supply.positions.lock();
+        let session = self.session_of(from);
+        let mut of = session.positions.lock();
         for key in forgotten {
             of.known.remove(key);
             of.sent.remove(key);
@@ -123,7 +140,7 @@ impl Broker {
             of.sent.remove(&key);
         }
         // Applied under the lock, so that an older position cannot overwrite this one.
-        self.apply_positions(&supply, positions);
+        self.apply_positions(&session, positions);
     }
 
     /// Applies the known follower positions again after a metadata change. A follower may have
@@ -138,19 +155,19 @@ impl Broker {
         of: impl Fn(&FollowerSession) -> bool,
         concerns: impl Fn(TopicId) -> bool,
     ) {
-        let mut supplies: Vec<Arc<FollowerSession>> = {
-            let supplies = self.cluster.follower_sessions.lock();
-            let chosen = supplies.values().filter(|supply| of(supply));
+        let mut sessions: Vec<Arc<FollowerSession>> = {
+            let sessions = self.by_connection.lock();
+            let chosen = sessions.values().filter(|session| of(session));
             chosen.map(Arc::clone).collect()
         };
-        supplies.sort_unstable_by_key(|supply| supply.number);
-        for supply in supplies {
-            let of = supply.positions.lock();
+        sessions.sort_unstable_by_key(|session| session.number);
+        for session in sessions {
+            let of = session.positions.lock();
             let reported = of
                 .known
                 .values()
                 .filter(|reported| concerns(reported.topic));
-            self.apply_positions(&supply, reported);
+            self.apply_positions(&session, reported);
         }
     }
 
@@ -160,59 +177,58 @@ impl Broker {
     /// ignored, and those from a newer one wait until it is registered.
     fn apply_positions<'a>(
         &self,
-        supply: &FollowerSession,
+        session: &FollowerSession,
         positions: impl IntoIterator<Item = &'a ReplicaPosition>,
     ) {
         let Caller {
             node, incarnation, ..
-        } = supply.from;
-        let state = self.metadata.state();
+        } = session.from;
+        let state = self.ctx.metadata.state();
         let current = state.broker(node).map(|broker| broker.incarnation);
         drop(state);
         if current != Some(incarnation) {
             return;
         }
-        let catalog = self.catalog();
+        let catalog = self.ctx.catalog();
         for position in positions {
             let key = (position.topic, position.partition);
             if let Some(partition) = catalog.with_key(key) {
-                partition.subscribe(&supply.ready);
+                partition.subscribe(&session.ready);
                 if partition.update_follower(node, incarnation, position) {
-                    self.cluster.isr_changes.notify(key);
+                    self.isr_changes.notify(key);
                 }
-                supply.ready.notify(key);
+                session.ready.notify(key);
             }
         }
     }
 
     /// Handles [`Call::Fetch`]: responds as soon as any partition has something to return, or when
     /// the fetch's wait time expires.
-    pub(crate) async fn handle_follower_fetch(
-        self: &Arc<Self>,
-        from: &Caller,
-        fetch: &ReplicaFetch,
-    ) -> Reply {
-        let supply = self.follower_session(from);
+    pub(crate) async fn handle_fetch(&self, from: &Caller, fetch: &ReplicaFetch) -> Reply {
+        let session = self.session_of(from);
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
-        let deadline = self.runtime.mono() + wait;
+        let deadline = self.ctx.runtime.mono() + wait;
         let (mut follower, mut is_stale) = (fetch.throttled_bytes_max as usize, false);
         loop {
-            let (rate, now) = (self.settings().quotas.leader_rate, self.runtime.mono());
-            let allowance = self.cluster.leader_throttle.allowance(rate, now);
+            let (rate, now) = (
+                self.ctx.settings().quotas.leader_rate,
+                self.ctx.runtime.mono(),
+            );
+            let allowance = self.throttle.allowance(rate, now);
             let budget = Budget {
                 leader: allowance.bytes,
                 follower,
             };
-            let update = self.read_for_session(&supply, fetch.bytes_max as usize, budget);
-            let left = deadline.saturating_sub(self.runtime.mono());
-            let needs_allowance = is_stale && supply.awaits_follower_allowance();
-            if !update.is_empty() || left.is_zero() || needs_allowance || self.is_stopping() {
-                self.resend_expired(&supply);
-                let setting = self.settings().peer_compression;
-                return Reply::Fetched(compress(&self.runtime, setting, update).await);
+            let update = self.read_for_session(&session, fetch.bytes_max as usize, budget);
+            let left = deadline.saturating_sub(self.ctx.runtime.mono());
+            let needs_allowance = is_stale && session.awaits_follower_allowance();
+            if !update.is_empty() || left.is_zero() || needs_allowance || self.ctx.is_stopping() {
+                self.resend_expired(&session);
+                let setting = self.ctx.settings().peer_compression;
+                return Reply::Fetched(compress(&self.ctx.runtime, setting, update).await);
             }
             let left = left.min(allowance.retry_in);
-            timeout(&self.runtime, left, supply.ready.notified()).await;
+            timeout(&self.ctx.runtime, left, session.ready.notified()).await;
             // A reassignment starts right after its throttle is set, which a waiting fetch does not
             // reflect. So a throttled partition ends an unlimited fetch instead of joining it.
             if fetch.throttled_bytes_max == u32::MAX {
@@ -223,12 +239,12 @@ impl Broker {
 
     /// Makes the next response repeat data that was sent more than [`RESEND_TIMEOUT`] ago to a
     /// follower that has reported no position since.
-    fn resend_expired(&self, supply: &FollowerSession) {
-        let time = self.runtime.mono().saturating_sub(RESEND_TIMEOUT);
-        let old = supply.positions.lock().restore_expired(time);
+    fn resend_expired(&self, session: &FollowerSession) {
+        let time = self.ctx.runtime.mono().saturating_sub(RESEND_TIMEOUT);
+        let old = session.positions.lock().restore_expired(time);
         for key in old {
-            self.runtime.mark("replica.response-resent");
-            supply.ready.notify(key);
+            self.ctx.runtime.mark("replica.response-resent");
+            session.ready.notify(key);
         }
     }
 
@@ -236,16 +252,16 @@ impl Broker {
     /// Throttled partitions come last, and stay within `budget`.
     fn read_for_session(
         &self,
-        supply: &FollowerSession,
+        session: &FollowerSession,
         bytes_max: usize,
         mut budget: Budget,
     ) -> Vec<PartitionFetchResponse> {
-        let (catalog, asker) = (self.catalog(), supply.from.node);
-        let (me, now) = (self.metadata.broker(), self.runtime.mono());
-        let mut of = supply.positions.lock();
-        of.deferred.release(budget, &supply.ready);
+        let (catalog, asker) = (self.ctx.catalog(), session.from.node);
+        let (me, now) = (self.ctx.metadata.broker(), self.ctx.runtime.mono());
+        let mut of = session.positions.lock();
+        of.deferred.release(budget, &session.ready);
         let throttle_of = |key| Throttled::on_leader(&catalog, key, [me, asker]);
-        let mut ready = supply.ready.take();
+        let mut ready = session.ready.take();
         let throttled = ready.extract_if(.., |key| throttle_of(*key).is_some());
         let throttled = round_robin(&throttled.collect(), of.last_throttled);
         let throttled = throttled.into_iter().map(|key| (key, throttle_of(key)));
@@ -261,7 +277,7 @@ impl Broker {
             }
             if room < ROOM_MIN && !all.is_empty() {
                 // The response is full: leave this partition for a later one.
-                supply.ready.notify(key);
+                session.ready.notify(key);
                 continue;
             }
             // While there is nothing to send, or the partition is not open yet, the position stays
@@ -287,7 +303,7 @@ impl Broker {
             of.sent.insert(key, (position, now));
             match throttled {
                 Some(throttled) => {
-                    budget.spend(throttled, len, &self.cluster.leader_throttle, now);
+                    budget.spend(throttled, len, &self.throttle, now);
                     of.last_throttled = Some(key);
                 }
                 None => of.last = Some(key),

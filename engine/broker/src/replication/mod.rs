@@ -1,8 +1,7 @@
-//! Partition replication between brokers: the replica fetcher on followers, and follower fetch
-//! handling and ISR changes (shrink and expand) on leaders.
+//! Partition replication between brokers: the replica fetchers on followers, and the handling of
+//! their fetches on leaders.
 
-pub(crate) mod alter_isr;
 mod compression;
 pub(crate) mod fetcher;
 pub(crate) mod follower_fetch;
-pub(crate) mod throttle;
+mod throttle;

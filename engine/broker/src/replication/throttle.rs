@@ -13,8 +13,9 @@ use highwater_partition::{PartitionKey, ReadySet};
 use highwater_runtime::Lock;
 use highwater_types::BrokerId;
 
+use crate::catalog::Catalog;
+use crate::context::BrokerContext;
 use crate::quotas::{Rate, TokenBucket};
-use crate::{Broker, Catalog};
 
 /// For how long an unused rate accumulates.
 const BURST: Duration = Duration::from_secs(1);
@@ -25,7 +26,7 @@ const CREDIT: Duration = Duration::from_millis(100);
 
 /// One of a broker's two throttles.
 #[derive(Debug, Default)]
-pub(crate) struct ReplicationThrottle {
+pub(super) struct ReplicationThrottle {
     /// `None` while no rate is set.
     bucket: Lock<Option<TokenBucket>>,
 }
@@ -93,11 +94,15 @@ impl Throttled {
     }
 }
 
-/// Whether the records that `broker` has fetched for a partition count against its follower rate.
-pub(super) fn is_throttled_follower(broker: &Broker, catalog: &Catalog, key: PartitionKey) -> bool {
-    let (me, topic) = (broker.metadata.broker(), catalog.with_id(key.0));
+/// Whether the records that this broker has fetched for a partition count against its follower rate.
+pub(super) fn is_throttled_follower(
+    ctx: &BrokerContext,
+    catalog: &Catalog,
+    key: PartitionKey,
+) -> bool {
+    let (me, topic) = (ctx.metadata.broker(), catalog.with_id(key.0));
     topic.is_some_and(|topic| topic.settings.throttled_followers.contains(key.1, me))
-        && (broker.metadata.state().partition_by_id(key))
+        && (ctx.metadata.state().partition_by_id(key))
             .is_some_and(|partition| !partition.in_sync.contains(&me))
 }
 

@@ -4,13 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{AlterIsrOutcome, Partition, PartitionKey, Status};
+use highwater_partition::{AlterIsrOutcome, Partition, PartitionKey, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsrErrorCode, Call, Reply};
 use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, IsrChange, plant};
 
-use crate::Broker;
 use crate::catalog::{HostedPartition, TopicEntry};
+use crate::context::BrokerContext;
+use crate::controller_client::ControllerClient;
+use crate::leadership::Leadership;
+use crate::recovery::report_loss::LossReporter;
 
 /// How often all partitions are checked for ISR changes: a lagging follower triggers no
 /// notification.
@@ -25,20 +28,45 @@ const FULL_PAUSE: Duration = Duration::from_secs(10);
 /// The maximum number of ISR changes in one request.
 const CHANGES_MAX: usize = 10_000;
 
-impl Broker {
+/// Requests ISR changes for the partitions that this broker leads.
+pub(crate) struct IsrUpdater {
+    ctx: Arc<BrokerContext>,
+    client: Arc<ControllerClient>,
+    leadership: Arc<Leadership>,
+    loss_reporter: Arc<LossReporter>,
+    /// Partitions whose ISR may have to change now.
+    isr_changes: Arc<ReadySet>,
+}
+
+impl IsrUpdater {
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        client: &Arc<ControllerClient>,
+        leadership: &Arc<Leadership>,
+        loss_reporter: &Arc<LossReporter>,
+        isr_changes: &Arc<ReadySet>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            client: Arc::clone(client),
+            leadership: Arc::clone(leadership),
+            loss_reporter: Arc::clone(loss_reporter),
+            isr_changes: Arc::clone(isr_changes),
+        })
+    }
+
     /// Sends proposed ISR changes to the controller until the broker stops: immediately when a
     /// follower has caught up, otherwise every [`INTERVAL`].
-    pub(crate) async fn run_alter_isr(self: Arc<Self>) {
-        let ready_set = Arc::clone(&self.cluster.isr_changes);
-        let mut swept = self.runtime.mono();
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut swept = self.ctx.runtime.mono();
         let mut full_at = None;
-        while !self.is_stopping() {
-            let left = (swept + INTERVAL).saturating_sub(self.runtime.mono());
-            timeout(&self.runtime, left, ready_set.notified()).await;
-            let rung = ready_set.take();
-            let catalog = self.catalog();
+        while !self.ctx.is_stopping() {
+            let left = (swept + INTERVAL).saturating_sub(self.ctx.runtime.mono());
+            timeout(&self.ctx.runtime, left, self.isr_changes.notified()).await;
+            let rung = self.isr_changes.take();
+            let catalog = self.ctx.catalog();
             let mut proposals = Vec::new();
-            let state = self.metadata.state();
+            let state = self.ctx.metadata.state();
             // The controller rejects the whole change if it includes a fenced or leaving broker.
             let stays = |id| {
                 let broker = state.broker(id);
@@ -48,9 +76,9 @@ impl Broker {
                 let change = partition.next_isr_change(stays)?;
                 Some((Arc::clone(partition), change))
             };
-            let is_sweep = self.runtime.mono() >= swept + INTERVAL;
+            let is_sweep = self.ctx.runtime.mono() >= swept + INTERVAL;
             if is_sweep {
-                swept = self.runtime.mono();
+                swept = self.ctx.runtime.mono();
                 proposals.extend(
                     catalog
                         .partitions()
@@ -66,12 +94,12 @@ impl Broker {
                 // Other brokers may be full too and hand the leaderships back. The pause keeps them
                 // from bouncing between brokers.
                 let is_due = full_at.is_none_or(|at| swept >= at + FULL_PAUSE);
-                let is_full = self.disk_is_full() && is_due;
+                let is_full = self.ctx.disk_space.is_low() && is_due;
                 if is_full {
                     full_at = Some(swept);
                 }
                 self.resign_from_unwritable(is_full).await;
-                self.report_incomplete_replicas().await;
+                self.loss_reporter.report_incomplete_replicas().await;
             }
             if !proposals.is_empty() {
                 self.submit_isr_changes(proposals).await;
@@ -83,17 +111,17 @@ impl Broker {
     /// the logs contain. After a restore, a single-node broker's metadata can be older than its
     /// logs.
     pub(crate) async fn advance_metadata_past_logs(&self) {
-        let catalog = self.catalog();
-        let end = self.metadata.producer_ids_end();
+        let catalog = self.ctx.catalog();
+        let end = self.ctx.metadata.producer_ids_end();
         let newest =
             |partition: &Arc<Partition>| partition.with_log(|log| log.newest_producer(end));
         if let Some(newest) = catalog.partitions().filter_map(newest).max() {
             // If this commit fails, the disk accepts no records either.
-            let _ = self.metadata.skip_producer_ids(newest).await;
+            let _ = self.ctx.metadata.skip_producer_ids(newest).await;
         }
         drop(catalog);
         loop {
-            let catalog = self.catalog();
+            let catalog = self.ctx.catalog();
             let behind = catalog.partitions();
             let behind: Vec<_> = behind
                 .filter_map(|partition| {
@@ -104,11 +132,14 @@ impl Broker {
                 .iter()
                 .map(|(_, change)| IsrChange::clone(change))
                 .collect();
-            let altered = self.metadata.alter_isr(self.metadata.broker(), &changes);
+            let altered = self
+                .ctx
+                .metadata
+                .alter_isr(self.ctx.metadata.broker(), &changes);
             if behind.is_empty() || altered.await.is_err() {
                 return;
             }
-            let state = self.metadata.state();
+            let state = self.ctx.metadata.state();
             for (partition, _) in behind {
                 if let Some(wanted) = state.partition(partition.name()) {
                     partition.apply_partition_state(wanted);
@@ -118,10 +149,10 @@ impl Broker {
     }
 
     /// Resigns from partitions that this broker leads but cannot write to.
-    async fn resign_from_unwritable(self: &Arc<Self>, is_full: bool) {
+    async fn resign_from_unwritable(&self, is_full: bool) {
         let changes = self.unwritable_resignations(is_full);
         if !changes.is_empty() {
-            self.runtime.mark("partition.unwritable-resigned");
+            self.ctx.runtime.mark("partition.unwritable-resigned");
             // The metadata shows the result. If nothing changed, the next periodic check retries.
             let _ = self.send_alter_isr(changes).await;
         }
@@ -130,10 +161,10 @@ impl Broker {
     /// Returns resignations for partitions that another live replica can lead: those that could not
     /// be opened, and with `is_full` all of them.
     fn unwritable_resignations(&self, is_full: bool) -> Vec<IsrChange> {
-        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
         let is_there =
             |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
-        let catalog = self.catalog();
+        let catalog = self.ctx.catalog();
         let lacks_any =
             |entry: &&Arc<TopicEntry>| entry.partitions.iter().any(HostedPartition::is_offline);
         // A partition that resigned on its own may have lost records with its disk.
@@ -170,13 +201,13 @@ impl Broker {
 
     /// Confirms with the controller that this broker still leads the partition. Sends a no-op ISR
     /// change, which the controller accepts only from the current leader.
-    pub async fn confirm_leadership(self: &Arc<Self>, key: PartitionKey) -> bool {
+    pub(crate) async fn confirm_leadership(&self, key: PartitionKey) -> bool {
         // No other broker can lead it. The controller would reject the change for good if a disk
         // error has kept this incarnation out of the metadata.
-        if self.is_alone() {
+        if self.ctx.is_single_node() {
             return true;
         }
-        let state = self.metadata.state();
+        let state = self.ctx.metadata.state();
         let topic = state.topic_by_id(key.0);
         let Some(known) = topic.and_then(|topic| topic.partitions.get(key.1 as usize)) else {
             return false;
@@ -195,10 +226,10 @@ impl Broker {
     /// Sends `changes` to the controller and returns the result of each, or `None` if no response
     /// arrived in time.
     async fn send_alter_isr(
-        self: &Arc<Self>,
+        &self,
         changes: Vec<IsrChange>,
     ) -> Option<Vec<Result<(), AlterIsrErrorCode>>> {
-        let requested = self.call_controller(Call::AlterIsr(changes.clone()), LIMIT);
+        let requested = self.client.call(Call::AlterIsr(changes.clone()), LIMIT);
         let responses = match requested.await {
             Ok(Reply::Altered(responses)) if responses.len() == changes.len() => responses,
             _ => return None,
@@ -206,31 +237,32 @@ impl Broker {
         let agreed = changes.iter().zip(&responses);
         // `Fenced`: the leadership has already ended, but that response was lost.
         let is_over = |response| matches!(response, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));
-        let me = self.metadata.broker();
+        let me = self.ctx.metadata.broker();
         let agreed = agreed.filter(|(change, response)| change.resigns(me) && is_over(response));
-        self.record_resignations(agreed.map(|(change, _)| change));
+        self.leadership
+            .record_resignations(agreed.map(|(change, _)| change));
         Some(responses)
     }
 
-    async fn submit_isr_changes(self: &Arc<Self>, proposals: Vec<(Arc<Partition>, IsrChange)>) {
+    async fn submit_isr_changes(&self, proposals: Vec<(Arc<Partition>, IsrChange)>) {
         let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
         plant!(IncarnationReadLate => let changes = {
-            let (state, mut changes) = (self.metadata.state(), changes);
+            let (state, mut changes) = (self.ctx.metadata.state(), changes);
             for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
                 *start = state.broker(*id).map_or(*start, |now| now.incarnation);
             }
             changes
         });
         let Some(responses) = self.send_alter_isr(changes).await else {
-            self.runtime.mark("isr.no-response");
+            self.ctx.runtime.mark("isr.no-response");
             for (partition, change) in proposals {
                 partition.on_alter_isr_outcome(change.leader_epoch, AlterIsrOutcome::NoResponse);
             }
             return;
         };
-        if self.runtime.buggify("isr.response-delayed") {
+        if self.ctx.runtime.buggify("isr.response-delayed") {
             // Rare case: the metadata changes again before the response is processed.
-            self.runtime.sleep(2 * INTERVAL).await;
+            self.ctx.runtime.sleep(2 * INTERVAL).await;
         }
         for ((partition, change), response) in proposals.into_iter().zip(responses) {
             let response = match response {
@@ -245,7 +277,7 @@ impl Broker {
                 ) => AlterIsrOutcome::AwaitMetadata,
             };
             if response == AlterIsrOutcome::Rejected {
-                self.runtime.mark("isr.rejected");
+                self.ctx.runtime.mark("isr.rejected");
             }
             partition.on_alter_isr_outcome(change.leader_epoch, response);
         }

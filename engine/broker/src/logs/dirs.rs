@@ -4,10 +4,10 @@ use highwater_log::{Log, LogConfig, LogError, OpenOptions, RecoveryReport};
 use highwater_runtime::{DirEntry, DiskError, DiskErrorKind, Runtime, warn};
 use highwater_types::{TopicId, TopicPartition};
 
-use crate::Broker;
 use crate::catalog::HostedPartition;
+use crate::logs::LogManager;
 
-impl Broker {
+impl LogManager {
     /// Creates the log of a partition that exists in the metadata but not on disk. Returns the log
     /// and its recovery report, which names any lost fsynced records.
     ///
@@ -25,7 +25,11 @@ impl Broker {
         topic_id: TopicId,
         config: LogConfig,
     ) -> Result<(Log, RecoveryReport), LogError> {
-        let (runtime, kv, now_ms) = (&self.runtime, self.kv.as_ref(), self.runtime.wall_ms());
+        let (runtime, kv, now_ms) = (
+            &self.ctx.runtime,
+            self.ctx.kv.as_ref(),
+            self.ctx.runtime.wall_ms(),
+        );
         let create = || {
             let log = Log::create(runtime, kv, name, topic_id, config.clone(), now_ms);
             log.map(|log| (log, RecoveryReport::default()))
@@ -39,7 +43,7 @@ impl Broker {
             config: config.clone(),
             clean: false,
             // Still valid: the log has not been written since.
-            checkpoint: self.data_dir.checkpoint_of(topic_id, name.partition),
+            checkpoint: self.ctx.data_dir.checkpoint_of(topic_id, name.partition),
             page_cache_trusted: false,
         };
         match Log::open(runtime, kv, name, options, now_ms) {
@@ -51,10 +55,10 @@ impl Broker {
             })),
             Ok(opened) => Ok(opened),
             Err(LogError::OtherTopic { found, .. }) if !self.topic_id_exists(found) => {
-                if self.cluster.is_single_node() {
-                    let kept = self.data_dir.rename_stray(name, found).await?;
+                if self.ctx.is_single_node() {
+                    let kept = self.ctx.data_dir.rename_stray(name, found).await?;
                     warn!(
-                        self.runtime,
+                        self.ctx.runtime,
                         topic = %name.topic,
                         partition = name.partition,
                         "directory {name} belongs to an earlier topic of that name and was renamed \
@@ -62,9 +66,9 @@ impl Broker {
                     );
                     return create();
                 }
-                self.data_dir.delete_partition(name, found).await?;
+                self.ctx.data_dir.delete_partition(name, found).await?;
                 // Files that cannot be removed now are removed at the next startup at the latest.
-                let _ = self.data_dir.remove_deleted();
+                let _ = self.ctx.data_dir.remove_deleted();
                 create()
             }
             Err(error) => Err(error),
@@ -72,7 +76,34 @@ impl Broker {
     }
 
     fn topic_id_exists(&self, topic: TopicId) -> bool {
-        self.metadata.state().topic_by_id(topic).is_some()
+        self.ctx.metadata.state().topic_by_id(topic).is_some()
+    }
+
+    /// Logs stray directories, which belong to no partition of this broker: their topic was deleted
+    /// or reassigned while it was down. They are kept, because the metadata may be an old copy that
+    /// lacks their topic.
+    pub(crate) fn log_stray_dirs(&self) {
+        let Ok(entries) = self.ctx.runtime.disk().list("") else {
+            return;
+        };
+        let catalog = self.ctx.catalog();
+        let is_known = |(topic, number): (&str, u32)| {
+            let partitions = catalog.named(topic).map(|entry| &entry.partitions);
+            let place = partitions.and_then(|all| all.get(number as usize));
+            place.is_some_and(|place| !matches!(place, HostedPartition::None))
+        };
+        let strays = entries.iter().filter(|entry| !entry.name.starts_with('~'));
+        let strays = strays.filter(|entry| partition_of(entry).is_some_and(|one| !is_known(one)));
+        let names: Vec<&str> = strays.map(|entry| entry.name.as_str()).collect();
+        if let Some(first) = names.first() {
+            warn!(
+                self.ctx.runtime,
+                "{} directories belong to no partition of this broker, such as {first:?}: their \
+                 topics were deleted or reassigned while it was down. To reclaim the space, stop \
+                 the broker and remove them",
+                names.len()
+            );
+        }
     }
 }
 
@@ -93,33 +124,4 @@ fn partition_of(entry: &DirEntry) -> Option<(&str, u32)> {
     let (topic, number) = entry.name.rsplit_once('-')?;
     let number = number.parse().ok()?;
     entry.is_dir.then_some((topic, number))
-}
-
-impl Broker {
-    /// Logs stray directories, which belong to no partition of this broker: their topic was deleted
-    /// or reassigned while it was down. They are kept, because the metadata may be an old copy that
-    /// lacks their topic.
-    pub(crate) fn log_stray_dirs(&self) {
-        let Ok(entries) = self.runtime.disk().list("") else {
-            return;
-        };
-        let catalog = self.catalog();
-        let is_known = |(topic, number): (&str, u32)| {
-            let partitions = catalog.named(topic).map(|entry| &entry.partitions);
-            let place = partitions.and_then(|all| all.get(number as usize));
-            place.is_some_and(|place| !matches!(place, HostedPartition::None))
-        };
-        let strays = entries.iter().filter(|entry| !entry.name.starts_with('~'));
-        let strays = strays.filter(|entry| partition_of(entry).is_some_and(|one| !is_known(one)));
-        let names: Vec<&str> = strays.map(|entry| entry.name.as_str()).collect();
-        if let Some(first) = names.first() {
-            warn!(
-                self.runtime,
-                "{} directories belong to no partition of this broker, such as {first:?}: their \
-                 topics were deleted or reassigned while it was down. To reclaim the space, stop \
-                 the broker and remove them",
-                names.len()
-            );
-        }
-    }
 }

@@ -10,9 +10,9 @@ use highwater_partition::{Partition, Status};
 use highwater_runtime::{DiskErrorKind, Lock};
 use highwater_types::{LeaderEpoch, ProducerId, TopicPartition, plant};
 
-use crate::Broker;
 use crate::catalog::{Catalog, HostedPartition, TopicEntry};
-use crate::lifecycle::start::StartReport;
+use crate::logs::start_report::StartReport;
+use crate::logs::{LogManager, partition_name};
 
 /// How many recovered logs are fsynced concurrently: half of the disk's sync threads.
 const RECOVERY_SYNCS: usize = 4;
@@ -22,15 +22,15 @@ const RECOVERY_SYNCS: usize = 4;
 const OPEN_LIMIT: Duration = Duration::from_millis(50);
 const YIELD_TIME: Duration = Duration::from_millis(1);
 
-impl Broker {
+impl LogManager {
     /// Opens every partition of which this broker has a replica.
     pub(crate) async fn open_topics(&self, report: &mut StartReport) {
-        let mut rested = self.runtime.mono();
-        let state = self.metadata.state();
+        let mut rested = self.ctx.runtime.mono();
+        let state = self.ctx.metadata.state();
         let mut catalog = Catalog::default();
         let mut created = Vec::new();
         for topic in state.topics() {
-            let settings = self.metadata.topic_settings(topic);
+            let settings = self.ctx.metadata.topic_settings(topic);
             let mut entry = TopicEntry {
                 name: Arc::clone(&topic.name),
                 id: topic.id,
@@ -39,15 +39,15 @@ impl Broker {
                 partitions: Vec::with_capacity(topic.partitions.len()),
             };
             for (index, state) in topic.partitions.iter().enumerate() {
-                if !state.replicas.contains(&self.metadata.broker()) {
+                if !state.replicas.contains(&self.ctx.metadata.broker()) {
                     entry.partitions.push(HostedPartition::None);
                     continue;
                 }
                 let partition = self.open_partition(topic, &entry, index, report).await;
-                if self.runtime.mono() >= rested + OPEN_LIMIT {
+                if self.ctx.runtime.mono() >= rested + OPEN_LIMIT {
                     // The quorum runs on this core, too, and must not starve.
-                    self.runtime.sleep(YIELD_TIME).await;
-                    rested = self.runtime.mono();
+                    self.ctx.runtime.sleep(YIELD_TIME).await;
+                    rested = self.ctx.runtime.mono();
                 }
                 created.extend(partition.clone());
                 entry
@@ -60,9 +60,9 @@ impl Broker {
         report.partitions = created.len();
         let is_whole = |partition: &Arc<Partition>| partition.status() == Status::Online;
         if report.offline.is_empty() && created.iter().all(is_whole) {
-            self.page_cache.mark_trusted(self.runtime.disk());
+            self.page_cache.mark_trusted(self.ctx.runtime.disk());
         }
-        *self.catalog.lock() = Arc::new(catalog);
+        self.ctx.change_catalog(|empty| *empty = catalog);
         self.sync_recovered(created);
     }
 
@@ -74,7 +74,7 @@ impl Broker {
         for _ in 0..RECOVERY_SYNCS {
             let waiting = Arc::clone(&waiting);
             let next = move || waiting.lock().next();
-            self.runtime.spawn("recovery-sync", async move {
+            self.ctx.runtime.spawn("recovery-sync", async move {
                 while let Some(partition) = next() {
                     partition.sync_now().await;
                 }
@@ -89,23 +89,20 @@ impl Broker {
         index: usize,
         report: &mut StartReport,
     ) -> Option<Arc<Partition>> {
-        let number = u32::try_from(index).expect("partitions are counted in 32 bits");
-        let name = TopicPartition {
-            topic: Arc::clone(&topic.name),
-            partition: number,
-        };
+        let name = partition_name(&topic.name, index);
+        let number = name.partition;
         let config = self.partition_config(&entry.settings);
         let options = OpenOptions {
             topic_id: topic.id,
             config: config.log.clone(),
-            clean: self.data_dir.was_clean(),
-            checkpoint: self.data_dir.checkpoint_of(topic.id, number),
-            page_cache_trusted: self.data_dir.trusts_page_cache()
+            clean: self.ctx.data_dir.was_clean(),
+            checkpoint: self.ctx.data_dir.checkpoint_of(topic.id, number),
+            page_cache_trusted: self.ctx.data_dir.trusts_page_cache()
                 && self.page_cache.no_sync_failed(),
         };
         match self.open_log(&name, options, report).await {
             Ok((mut log, found)) => {
-                let forgot = !config.fsync && !self.lost_no_data();
+                let forgot = !config.fsync && !self.ctx.lost_no_data();
                 let is_only_replica = topic.partitions[index].replicas.len() == 1;
                 if topic.partitions[index].unclean > LeaderEpoch(0) || forgot && is_only_replica {
                     // Producers whose records were lost in an unclean election, or with the page
@@ -113,9 +110,9 @@ impl Broker {
                     // rule 77).
                     log.expect_old_producers(ProducerId(i64::MAX));
                 }
-                log.set_next_producer_id(self.metadata.state().next_producer_id());
-                let me = self.metadata.broker();
-                let (runtime, kv) = (&self.runtime, self.kv.as_ref());
+                log.set_next_producer_id(self.ctx.metadata.state().next_producer_id());
+                let me = self.ctx.metadata.broker();
+                let (runtime, kv) = (&self.ctx.runtime, self.ctx.kv.as_ref());
                 let partition = Partition::new(me, runtime, kv, log, config);
                 if found.no_space {
                     partition.await_space();
@@ -137,9 +134,7 @@ impl Broker {
             }
         }
     }
-}
 
-impl Broker {
     /// Opens the log of the partition `name`, or creates it if its directory is missing or belongs
     /// to another topic. Also returns the recovery report, which is empty for a new log.
     async fn open_log(
@@ -148,7 +143,7 @@ impl Broker {
         options: OpenOptions,
         report: &mut StartReport,
     ) -> Result<(Log, RecoveryReport), LogError> {
-        let (runtime, kv) = (&self.runtime, self.kv.as_ref());
+        let (runtime, kv) = (&self.ctx.runtime, self.ctx.kv.as_ref());
         let now_ms = runtime.wall_ms();
         match Log::open(runtime, kv, name, options.clone(), now_ms) {
             Ok((log, recovery)) => {
@@ -157,11 +152,12 @@ impl Broker {
                 // The log may have lost fsynced records: the corruption was not caused by a power
                 // loss, or the checkpoint does not show how far the log was synced.
                 let is_damaged = recovery.truncated_at.is_some() || recovery.truncated_segments > 0;
-                if recovery.truncated_bytes > 0 && self.data_dir.checkpoint_was_corrupt()
-                    || is_damaged && self.data_dir.same_boot()
+                if recovery.truncated_bytes > 0 && self.ctx.data_dir.checkpoint_was_corrupt()
+                    || is_damaged && self.ctx.data_dir.same_boot()
                     || recovery.missing.is_some()
                 {
-                    self.data_dir
+                    self.ctx
+                        .data_dir
                         .record_possible_loss(options.topic_id, name.partition)
                         .await;
                 }
@@ -195,7 +191,7 @@ impl Broker {
             Err(LogError::OtherTopic { .. }) if !had_records(&options) => {
                 let created = self.create_log(name, options.topic_id, options.config);
                 created.await.map(|(mut log, _)| {
-                    let next = self.metadata.state().next_producer_id();
+                    let next = self.ctx.metadata.state().next_producer_id();
                     log.expect_old_producers(ProducerId(next.0 - 1));
                     (log, RecoveryReport::default())
                 })
@@ -215,11 +211,11 @@ impl Broker {
         if !had_records(&options) {
             return None;
         }
-        let disk = self.runtime.disk();
+        let disk = self.ctx.runtime.disk();
         Some(match disk.create_dir(&name.to_string()) {
             Ok(()) => {
-                let (kv, now_ms) = (self.kv.as_ref(), self.runtime.wall_ms());
-                Log::open(&self.runtime, kv, name, options, now_ms)
+                let (kv, now_ms) = (self.ctx.kv.as_ref(), self.ctx.runtime.wall_ms());
+                Log::open(&self.ctx.runtime, kv, name, options, now_ms)
             }
             Err(error) => Err(error.into()),
         })

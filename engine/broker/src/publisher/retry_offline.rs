@@ -2,30 +2,29 @@
 //! a read error.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use highwater_metadata::state::Topic;
 use highwater_runtime::{info, warn};
 
-use crate::Broker;
 use crate::catalog::{HostedPartition, TopicEntry};
-use crate::lifecycle::start::StartReport;
-use crate::publisher::topics::partition_name;
+use crate::logs::partition_name;
+use crate::logs::start_report::StartReport;
+use crate::publisher::MetadataPublisher;
 
-impl Broker {
+impl MetadataPublisher {
     /// Tries to open every assigned replica that is offline.
-    pub(crate) async fn retry_offline_partitions(self: &Arc<Self>) {
+    pub(crate) async fn retry_offline_partitions(&self) {
         let result =
             |entry: &Arc<TopicEntry>| entry.partitions.iter().any(HostedPartition::is_offline);
-        if self.disk_is_full() || !self.catalog().topics().any(result) {
+        if self.ctx.disk_space.is_low() || !self.ctx.catalog().topics().any(result) {
             return;
         }
         // Blocks topic creation and deletion in the meantime.
-        let _turn = self.metadata.changes().await;
-        if self.stopping.load(Ordering::Acquire) {
+        let _turn = self.ctx.metadata.changes().await;
+        if self.ctx.is_stopping() {
             return;
         }
-        let (state, catalog) = (self.metadata.state(), self.catalog());
+        let (state, catalog) = (self.ctx.metadata.state(), self.ctx.catalog());
         for entry in catalog.topics().filter(|entry| result(entry)) {
             let Some(topic) = state.topic_by_id(entry.id) else {
                 continue;
@@ -38,44 +37,51 @@ impl Broker {
                 // One report for each partition: a read error of one must not count for another one
                 // that only lacks space.
                 let mut report = StartReport::default();
-                let mut opened = self.open_partition(topic, entry, index, &mut report).await;
+                let mut opened = self
+                    .logs
+                    .open_partition(topic, entry, index, &mut report)
+                    .await;
                 if !report.unreadable.is_empty() && self.may_discard_replica(topic, index) {
                     let name = partition_name(&topic.name, index);
                     warn!(
-                        self.runtime,
+                        self.ctx.runtime,
                         topic = %name.topic,
                         partition = name.partition,
                         "partition {name} cannot be read: replicating it again from another broker"
                     );
-                    self.runtime.mark("replica.unreadable-replaced");
+                    self.ctx.runtime.mark("replica.unreadable-replaced");
                     // Moves the old files out of the way. They stay on disk until deleted
                     // partitions are removed.
                     let dir = (name, topic.id);
-                    self.data_dir.delete_partitions(&[dir]).await;
+                    self.ctx.data_dir.delete_partitions(&[dir]).await;
                     // Otherwise, after a crash, recovery would expect the old log's records in the
                     // new one.
-                    self.write_checkpoint().await;
-                    opened = self.open_partition(topic, entry, index, &mut report).await;
+                    self.logs.write_checkpoint().await;
+                    opened = self
+                        .logs
+                        .open_partition(topic, entry, index, &mut report)
+                        .await;
                 }
                 if let Some(partition) = opened {
                     partition.sync_now().await;
                     info!(
-                        self.runtime,
+                        self.ctx.runtime,
                         topic = %topic.name,
                         partition = partition.name().partition,
                         "partition {} is now online",
                         partition.name()
                     );
-                    self.runtime.mark("partition.reopened");
+                    self.ctx.runtime.mark("partition.reopened");
                     filled.partitions[index] = HostedPartition::Online(partition);
                 }
             }
-            self.change_catalog(|catalog| catalog.put(filled));
+            self.ctx.change_catalog(|catalog| catalog.put(filled));
         }
-        self.start_fetchers();
+        self.fetchers.start();
         // Followers may have reported their positions before the partition was open.
-        self.reapply_positions(|_| true);
-        self.frontends
+        self.follower_sessions.reapply_positions(|_| true);
+        self.ctx
+            .frontends
             .notify(|frontend| frontend.leadership_changed());
     }
 
@@ -84,9 +90,9 @@ impl Broker {
     /// Another broker must be the leader, and this replica must be in neither the ISR nor the ELR:
     /// the controller removed it when the read error was reported. The rest of the disk must work.
     fn may_discard_replica(&self, topic: &Topic, index: usize) -> bool {
-        let (state, me) = (&topic.partitions[index], self.metadata.broker());
+        let (state, me) = (&topic.partitions[index], self.ctx.metadata.broker());
         let mut counted = state.in_sync.iter().chain(&state.eligible);
         let is_led = state.leader.is_some_and(|leader| leader != me);
-        is_led && counted.all(|one| *one != me) && self.data_dir.is_readable()
+        is_led && counted.all(|one| *one != me) && self.ctx.data_dir.is_readable()
     }
 }

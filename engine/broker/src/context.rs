@@ -1,0 +1,164 @@
+//! The handles and snapshots that every service of a broker uses.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use highwater_log::DataDir;
+use highwater_metadata::Metadata;
+use highwater_metadata::settings::BrokerSettings;
+use highwater_runtime::{Kv, Lock, Runtime};
+use highwater_types::{Endpoint, TopicId};
+
+use crate::catalog::Catalog;
+use crate::config::BrokerConfig;
+use crate::counters::BrokerCounters;
+use crate::frontend::Frontends;
+use crate::limits::disk_space::DiskSpace;
+use crate::peer::{Caller, Peers};
+
+/// What the services of one broker share. It refers to no service, so there are no reference
+/// cycles, and the data directory is released when the last service is dropped.
+pub(crate) struct BrokerContext {
+    pub(crate) runtime: Runtime,
+    /// The index store; `None` if it could not be opened.
+    pub(crate) kv: Option<Kv>,
+    pub(crate) data_dir: DataDir,
+    pub(crate) metadata: Metadata,
+    settings: Lock<Arc<BrokerSettings>>,
+    catalog: Lock<Arc<Catalog>>,
+    pub(crate) frontends: Frontends,
+    /// Connections to the other nodes; `None` for a single-node broker.
+    pub(crate) peers: Option<Arc<Peers>>,
+    /// This node's peer address; empty for a single-node broker.
+    pub(crate) address: String,
+    /// The advertised address of each Kafka listener.
+    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) counters: BrokerCounters,
+    pub(crate) disk_space: DiskSpace,
+    stopping: AtomicBool,
+}
+
+impl BrokerContext {
+    pub(crate) fn new(
+        runtime: Runtime,
+        config: &BrokerConfig,
+        data_dir: DataDir,
+        kv: Option<Kv>,
+        metadata: Metadata,
+        peers: Option<Arc<Peers>>,
+    ) -> Arc<Self> {
+        let address = config.cluster.as_ref().map_or_else(String::new, |cluster| {
+            let own = cluster
+                .nodes
+                .iter()
+                .find(|(node, _)| *node == metadata.broker());
+            own.map_or(&cluster.internal, |(_, address)| address)
+                .clone()
+        });
+        Arc::new(Self {
+            settings: Lock::new(Arc::new(metadata.broker_settings())),
+            runtime,
+            kv,
+            data_dir,
+            metadata,
+            catalog: Lock::default(),
+            frontends: Frontends::default(),
+            peers,
+            address,
+            endpoints: config.endpoints.clone(),
+            counters: BrokerCounters::default(),
+            disk_space: DiskSpace::default(),
+            stopping: AtomicBool::new(false),
+        })
+    }
+
+    /// A snapshot of this broker's effective settings.
+    pub(crate) fn settings(&self) -> Arc<BrokerSettings> {
+        Arc::clone(&self.settings.lock())
+    }
+
+    /// Replaces the snapshot of the settings with those in the current metadata.
+    pub(crate) fn reload_settings(&self) {
+        let settings = self.metadata.broker_settings();
+        *self.settings.lock() = Arc::new(settings);
+    }
+
+    /// The value of `broker.session.timeout.ms`.
+    pub(crate) fn session_timeout(&self) -> Duration {
+        Duration::from_millis(self.settings().session_timeout_ms)
+    }
+
+    /// A snapshot of the topics that this broker serves.
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.catalog.lock())
+    }
+
+    /// Replaces the catalog with a changed copy.
+    pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) {
+        let mut catalog = self.catalog.lock();
+        let mut changed = Catalog::clone(&catalog);
+        change(&mut changed);
+        *catalog = Arc::new(changed);
+    }
+
+    /// Whether this is a single-node broker. It cannot join a cluster without a restart.
+    pub(crate) fn is_single_node(&self) -> bool {
+        self.peers.is_none()
+    }
+
+    /// Whether the background tasks must end. Sequentially consistent, for the handshake with the
+    /// scheduler's busy flag.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::SeqCst)
+    }
+
+    /// Makes the background tasks end.
+    pub(crate) fn begin_stop(&self) {
+        self.stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// The [`Caller`] for requests that this node sends to itself.
+    pub(crate) fn local_caller(&self) -> Caller {
+        Caller {
+            node: self.metadata.broker(),
+            incarnation: self.runtime.incarnation(),
+            connection: 0,
+        }
+    }
+
+    /// Whether the caller is the currently registered incarnation of its broker.
+    pub(crate) fn is_registered(&self, from: &Caller) -> bool {
+        let state = self.metadata.state();
+        let current = state.broker(from.node).map(|broker| broker.incarnation);
+        current == Some(from.incarnation)
+    }
+
+    /// Learns the addresses of other nodes from the metadata, because the configured list lacks
+    /// nodes that joined later. If the list has a different address for a node, both are tried:
+    /// either may be the newer one.
+    pub(crate) fn learn_member_addresses(&self) {
+        let Some(peers) = &self.peers else {
+            return;
+        };
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let others = state.brokers().filter(|broker| broker.id != me);
+        for broker in others.filter(|broker| !broker.address.is_empty()) {
+            peers.add_address(broker.id, &broker.address);
+        }
+    }
+
+    /// Whether another replica is in the ISR or ELR. If this replica is the only one, the partition
+    /// stays offline until its disk works again.
+    pub(crate) fn has_other_eligible_replica(&self, place: &(TopicId, u32)) -> bool {
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let known = state.partition_by_id(*place);
+        known.is_some_and(|known| known.isr_and_elr().any(|one| one != me))
+    }
+
+    /// Whether no data was lost since the previous run, including records acknowledged before an
+    /// fsync. If only the process was killed, the page cache still holds the unsynced data.
+    pub(crate) fn lost_no_data(&self) -> bool {
+        self.data_dir.was_fully_synced() || self.data_dir.same_boot()
+    }
+}

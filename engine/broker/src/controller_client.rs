@@ -1,0 +1,277 @@
+//! Sends requests to the controller, whichever node that is. Kafka: NodeToControllerChannelManager.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_runtime::task::{Either, select_biased, timeout};
+use highwater_runtime::{DiskError, LogLimiter, error};
+use highwater_types::BrokerId;
+
+use crate::context::BrokerContext;
+use crate::controller::Controller;
+use crate::peer::PeerError;
+
+/// Backoff between attempts to find the controller.
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// How long [`ControllerClient::call`] relies on the controller known to the local quorum state
+/// before it asks other nodes. An election takes less.
+const DISCOVER_AFTER: Duration = Duration::from_secs(1);
+
+/// Timeout for each of those discovery requests.
+pub(crate) const DISCOVER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A request fails after this long without any known controller, so that the caller can react in
+/// time.
+const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout for one request to the controller.
+pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
+
+/// A controller that has sent nothing for longer than this may be down.
+const SILENT_MAX: Duration = Duration::from_secs(3);
+
+/// Why a request to the controller got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum ControllerCallError {
+    /// No controller was found in time; the request was not executed.
+    #[error("no controller is known: a majority of the cluster's nodes must be up")]
+    NoController,
+    /// This node is the controller and cannot reach a majority; the request may still take effect
+    /// later.
+    #[error("this controller cannot reach a majority of the cluster's nodes")]
+    NoMajority,
+    /// The connection closed or the request timed out; it may have been executed.
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+}
+
+/// Finds the controller and calls it.
+pub(crate) struct ControllerClient {
+    ctx: Arc<BrokerContext>,
+    /// Handles the calls while this node is the controller.
+    controller: Arc<Controller>,
+}
+
+impl ControllerClient {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>, controller: &Arc<Controller>) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            controller: Arc::clone(controller),
+        })
+    }
+
+    /// Sends `call` to the controller, which may be this node, searching for it for at most
+    /// `limit`. An idempotent `call` is resent as soon as there is a new controller.
+    ///
+    /// # Errors
+    /// [`ControllerCallError`]; after [`ControllerCallError::Peer`] the request may have been
+    /// executed.
+    pub(crate) async fn call(
+        &self,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Reply, ControllerCallError> {
+        let deadline = self.ctx.runtime.mono() + limit;
+        let me = self.ctx.metadata.broker();
+        let (mut look_at, mut found) = (self.ctx.runtime.mono() + DISCOVER_AFTER, None);
+        let (mut led_at, mut believed_then) =
+            (self.ctx.runtime.mono(), self.ctx.metadata.controller());
+        loop {
+            let now = self.ctx.runtime.mono();
+            let left = deadline.saturating_sub(now);
+            if left.is_zero() || now >= led_at + NO_CONTROLLER_TIMEOUT {
+                return Err(ControllerCallError::NoController);
+            }
+            if now >= look_at {
+                found = self.discover_controller().await;
+                look_at = self.ctx.runtime.mono() + DISCOVER_AFTER;
+            }
+            // A controller named by other nodes takes precedence over the locally known one, which
+            // may be down, until the local quorum state names a different one.
+            let believed = self.ctx.metadata.controller();
+            if believed != believed_then && believed.is_some() {
+                (found, believed_then) = (None, believed);
+            }
+            let known = found.or(believed);
+            if known.is_some() {
+                led_at = now;
+            }
+            let reply = match (known, &self.ctx.peers) {
+                (Some(controller), _) if controller == me => {
+                    // A controller that has lost its majority may wait long for a commit.
+                    let response = self.call_local(call.clone());
+                    let response = timeout(&self.ctx.runtime, left, response).await;
+                    Some(response.ok_or(ControllerCallError::NoMajority)?)
+                }
+                (Some(controller), Some(peers)) => {
+                    let response = peers.call(controller, call.clone(), left);
+                    let responded = match is_idempotent(&call) {
+                        true => select_biased(response, self.await_new_controller(believed)).await,
+                        false => Either::First(response.await),
+                    };
+                    match responded {
+                        Either::First(Ok(reply)) => Some(reply),
+                        Either::First(Err(error)) if error.may_have_executed() => {
+                            return Err(error.into());
+                        }
+                        Either::First(Err(_)) => None,
+                        Either::Second(()) => {
+                            found = None;
+                            continue;
+                        }
+                    }
+                }
+                _ => None,
+            };
+            found = match reply {
+                None => None,
+                Some(Reply::Rejected(PeerRejection::NotController(next))) => {
+                    next.filter(|next| *next != me && self.knows_address(*next))
+                }
+                Some(reply) => return Ok(reply),
+            };
+            // A new controller ends this wait at once. The wait is short, because one may have been
+            // elected just before it.
+            timeout(
+                &self.ctx.runtime,
+                RETRY_BACKOFF,
+                self.ctx.metadata.next_event(),
+            )
+            .await;
+        }
+    }
+
+    async fn call_local(&self, call: Call) -> Reply {
+        match call {
+            Call::Forward { .. } => self.ctx.frontends.handle_call(call).await,
+            _ => {
+                self.controller
+                    .handle_call(&self.ctx.local_caller(), call)
+                    .await
+            }
+        }
+    }
+
+    /// Whether the address of `node` is known.
+    fn knows_address(&self, node: BrokerId) -> bool {
+        let peers = self.ctx.peers.as_ref();
+        peers.is_some_and(|peers| peers.address(node).is_some())
+    }
+
+    /// Waits until the quorum has a leader other than `believed`.
+    async fn await_new_controller(&self, believed: Option<BrokerId>) {
+        while self
+            .ctx
+            .metadata
+            .controller()
+            .is_none_or(|now| Some(now) == believed)
+        {
+            timeout(
+                &self.ctx.runtime,
+                RETRY_BACKOFF,
+                self.ctx.metadata.next_event(),
+            )
+            .await;
+        }
+    }
+
+    /// Asks the other nodes for the quorum leader and its address.
+    ///
+    /// Normally the leader's own messages identify it. They do not arrive if the leader or this
+    /// node has joined or changed its address, and the other one does not know that address yet.
+    async fn discover_controller(&self) -> Option<BrokerId> {
+        let peers = self.ctx.peers.as_ref()?;
+        for node in peers.known() {
+            let seen = peers.call(node, Call::Discover, DISCOVER_TIMEOUT).await;
+            let Ok(Reply::Discovered { leader, .. }) = seen else {
+                continue;
+            };
+            match leader {
+                Some((leader, address)) if leader != self.ctx.metadata.broker() => {
+                    peers.set_address(leader, &address);
+                    return Some(leader);
+                }
+                Some(_) => {}
+                None => {
+                    // That node may have to vote for this one without knowing its address: see
+                    // `Controller::learn_peer_address`.
+                    let call = Call::Join {
+                        node: self.ctx.metadata.broker(),
+                        address: self.ctx.address.clone(),
+                        voter: true,
+                    };
+                    let _ = peers.call(node, call, DISCOVER_TIMEOUT).await;
+                }
+            }
+        }
+        None
+    }
+
+    /// Retries a write to the data directory until it succeeds; for writes without which startup
+    /// must not continue.
+    pub(crate) async fn retry_disk_write<F>(&self, change: impl Fn() -> F)
+    where
+        F: Future<Output = Result<(), DiskError>>,
+    {
+        let wait_log = LogLimiter::default();
+        while let Err(error) = change().await {
+            if wait_log.allows(self.ctx.runtime.mono()) {
+                error!(self.ctx.runtime, "waiting for the disk: {error}");
+            }
+            self.back_off().await;
+        }
+    }
+
+    /// Backs off before a request to the controller is retried during startup.
+    ///
+    /// If this node is the controller and has no disk space to commit, it transfers quorum
+    /// leadership here, because the task that normally does so may not be running yet.
+    pub(crate) async fn back_off(&self) {
+        if self.ctx.metadata.is_controller() && !self.ctx.metadata.has_space() {
+            self.controller.transfer_quorum_leadership();
+        }
+        self.ctx.runtime.sleep(RETRY_BACKOFF).await;
+    }
+
+    /// The controller, if this node has heard from it recently. Metadata alone is not enough: on a
+    /// learner it names the last controller even when that is down.
+    pub(crate) fn live_controller(&self) -> Option<BrokerId> {
+        let controller = self.ctx.metadata.controller()?;
+        if self.ctx.metadata.is_controller() {
+            return Some(controller);
+        }
+        let now = self.ctx.runtime.mono();
+        let members = self.ctx.metadata.quorum().status().members;
+        let known = members.iter().find(|member| member.id == controller)?;
+        let received = known
+            .last_contact
+            .is_some_and(|received| now <= received + SILENT_MAX);
+        received.then_some(controller)
+    }
+}
+
+/// Whether it is safe for two successive controllers to both execute `call`.
+fn is_idempotent(call: &Call) -> bool {
+    matches!(
+        call,
+        Call::Register(_)
+            | Call::Heartbeat(_)
+            | Call::AlterIsr(_)
+            | Call::Sealed(_)
+            | Call::Lost(_)
+            | Call::Unreadable(_)
+            | Call::LogEndOffsets(_)
+    )
+}
+
+/// Formats a controller's rejection for a log line.
+pub(crate) fn rejection_reason(reply: &Reply) -> String {
+    match reply {
+        Reply::Rejected(PeerRejection::Unavailable(why) | PeerRejection::Impossible(why)) => {
+            why.clone()
+        }
+        other => format!("{other:?}"),
+    }
+}

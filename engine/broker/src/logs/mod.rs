@@ -1,0 +1,196 @@
+//! The log manager: opens, creates, configures, checkpoints and deletes the local logs. Kafka:
+//! LogManager.
+
+pub(crate) mod dirs;
+mod open;
+pub(crate) mod start_report;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_log::{
+    BlockCache, CompactionConfig, LogCheckpoint, LogConfig, PackingConfig, PageCacheTrust,
+    SegmentCompression,
+};
+use highwater_metadata::settings::{Compression, Durability, TopicSettings};
+use highwater_partition::{Partition, PartitionConfig, ReadySet, TailBudget};
+use highwater_runtime::{DiskError, warn};
+use highwater_types::{TopicId, TopicPartition};
+
+use crate::catalog::Catalog;
+use crate::context::BrokerContext;
+
+/// The resources that all logs of a broker share.
+pub(crate) struct LogManager {
+    ctx: Arc<BrokerContext>,
+    tails: Arc<TailBudget>,
+    blocks: BlockCache,
+    page_cache: Arc<PageCacheTrust>,
+    /// Notified by partitions with a sealed segment that may be corrupt.
+    corruption: Arc<ReadySet>,
+}
+
+impl LogManager {
+    /// `tail_bytes` is the size of the tail cache, over all partitions.
+    pub(crate) fn new(
+        ctx: &Arc<BrokerContext>,
+        tail_bytes: usize,
+        corruption: &Arc<ReadySet>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            tails: TailBudget::new(tail_bytes),
+            blocks: BlockCache::for_broker(),
+            page_cache: Arc::default(),
+            corruption: Arc::clone(corruption),
+        })
+    }
+
+    pub(crate) fn has_tail_cache(&self) -> bool {
+        self.tails.is_enabled()
+    }
+
+    /// Releases the cached tails and blocks that were not used since the previous call.
+    pub(crate) fn release_idle(&self) {
+        for partition in self.ctx.catalog().partitions() {
+            partition.release_tail();
+        }
+        self.blocks.release_idle();
+    }
+
+    pub(crate) fn partition_config(&self, settings: &TopicSettings) -> PartitionConfig {
+        let compaction = settings.cleanup_policy.compact.then_some(CompactionConfig {
+            delete_retention_ms: settings.delete_retention_ms,
+            lag_ms_min: settings.compaction_lag_ms_min,
+            lag_ms_max: settings.compaction_lag_ms_max,
+            dirty_ppm_min: settings.dirty_ppm_min,
+        });
+        // Only sealed segments are cleaned, so `max.compaction.lag.ms` also rolls them (KIP-354).
+        let lag_ms_max = compaction.and_then(|it| it.lag_ms_max);
+        PartitionConfig {
+            log: LogConfig {
+                segment_bytes: settings.segment_bytes,
+                segment_ms: settings.segment_ms.min(lag_ms_max.unwrap_or(u64::MAX)),
+                retention_ms: settings.retention_ms,
+                retention_bytes: settings.retention_bytes,
+                index_bytes: settings.index_interval_bytes,
+                timestamp_after_max_ms: settings.timestamp_after_max_ms,
+                producer_expiry_ms: self.ctx.settings().producer_id_expiration_ms,
+                file_delete_delay_ms: settings.file_delete_delay_ms,
+                compaction,
+                packing: PackingConfig {
+                    compression: match settings.segment_compression {
+                        Compression::Producer => SegmentCompression::Producer,
+                        Compression::Uncompressed => SegmentCompression::None,
+                        _ => SegmentCompression::Zstd,
+                    },
+                    delay_ms: settings.segment_compression_delay_ms,
+                    blocks: self.blocks.clone(),
+                },
+            },
+            fsync: settings.durability == Durability::Fsync,
+            min_in_sync: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),
+            lag_max: Duration::from_millis(self.ctx.settings().replica_lag_ms_max),
+            tails: Arc::clone(&self.tails),
+            corruption: Arc::clone(&self.corruption),
+            disk_full: Arc::clone(&self.ctx.disk_space.critical),
+            page_cache: Arc::clone(&self.page_cache),
+            counters: Arc::clone(&self.ctx.counters.partitions),
+        }
+    }
+
+    /// Removes the files and index entries of replicas that are closed.
+    pub(crate) async fn delete_partition_dirs(&self, dirs: &[(TopicPartition, TopicId)]) {
+        if dirs.is_empty() {
+            return;
+        }
+        for (name, topic) in dirs {
+            if let Some(kv) = &self.ctx.kv {
+                // Leftover entries take space but are never used.
+                let _ = highwater_log::delete_partition_index(kv, *topic, name.partition);
+            }
+        }
+        for (name, error) in self.ctx.data_dir.delete_partitions(dirs).await {
+            self.log_leftover(&name, &error);
+        }
+        if let Err(error) = self.ctx.data_dir.remove_deleted() {
+            warn!(
+                self.ctx.runtime,
+                "cannot remove files of deleted topics: {error}"
+            );
+        }
+        // These replicas must be removed from the checkpoint. If one is reassigned back and this
+        // broker crashes, its new log would otherwise appear to have lost the old one's records.
+        self.write_checkpoint().await;
+    }
+
+    /// Logs a directory that could not be removed. It is harmless: no partition of this broker uses
+    /// it.
+    fn log_leftover(&self, name: &TopicPartition, error: &DiskError) {
+        warn!(
+            self.ctx.runtime,
+            topic = %name.topic,
+            partition = name.partition,
+            "cannot remove the directory of deleted partition {name} until a restart: {error}"
+        );
+    }
+
+    /// Checkpoints the durable end of every log, so that recovery scans only later data.
+    pub(crate) async fn write_checkpoint(&self) {
+        if self.ctx.runtime.buggify("checkpoint.skipped") {
+            // Simulates a stale checkpoint at the next startup.
+            return;
+        }
+        let catalog = self.ctx.catalog();
+        let mut checkpoints = self.offline_checkpoints(&catalog);
+        checkpoints.extend(catalog.partitions().map(|partition| {
+            let checkpoint = partition.with_log(|log| log.checkpoint());
+            (partition.topic_id(), partition.name().partition, checkpoint)
+        }));
+        if let Err(error) = self.ctx.data_dir.publish_checkpoint(checkpoints).await {
+            warn!(
+                self.ctx.runtime,
+                "cannot write the checkpoint, so recovery will take longer: {error}"
+            );
+        }
+    }
+
+    /// Fsyncs and closes every log, and returns their final checkpoints.
+    pub(crate) async fn close(&self) -> Vec<(TopicId, u32, LogCheckpoint)> {
+        let catalog = self.ctx.catalog();
+        catalog.partitions().for_each(Partition::flush);
+        let mut checkpoints = self.offline_checkpoints(&catalog);
+        for partition in catalog.partitions() {
+            let checkpoint = partition.close().await;
+            checkpoints.push((partition.topic_id(), partition.name().partition, checkpoint));
+        }
+        if let Some(kv) = &self.ctx.kv {
+            // If the sync fails, the index store is rebuilt from the log.
+            let _ = kv.sync().await;
+        }
+        checkpoints
+    }
+
+    /// The previous run's checkpoints for the logs that this run could not open.
+    fn offline_checkpoints(&self, catalog: &Catalog) -> Vec<(TopicId, u32, LogCheckpoint)> {
+        let missing = catalog.topics().flat_map(|topic| {
+            let numbers = (0..).zip(&topic.partitions);
+            numbers
+                .filter(|(_, place)| place.is_offline())
+                .map(|(number, _)| (topic.id, number))
+        });
+        missing
+            .filter_map(|(id, number)| {
+                Some((id, number, self.ctx.data_dir.checkpoint_of(id, number)?))
+            })
+            .collect()
+    }
+}
+
+pub(crate) fn partition_name(topic: &Arc<str>, index: usize) -> TopicPartition {
+    let partition = u32::try_from(index).expect("partitions are counted in 32 bits");
+    TopicPartition {
+        topic: Arc::clone(topic),
+        partition,
+    }
+}

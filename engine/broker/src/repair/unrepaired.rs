@@ -1,0 +1,104 @@
+//! The corrupt segments that could not be repaired yet, and when each is retried.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_partition::PartitionKey;
+use highwater_types::{BrokerId, SegmentNo};
+
+/// Initial and maximum backoff before a failed repair is retried.
+const BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
+
+/// A sealed segment of a local replica.
+type Segment = (PartitionKey, SegmentNo);
+
+/// The segments whose last repair failed.
+#[derive(Default)]
+pub(super) struct Unrepaired {
+    retries: BTreeMap<Segment, RepairRetry>,
+}
+
+/// Retry state of a segment that could not be repaired.
+struct RepairRetry {
+    retry_at: Duration,
+    backoff: Duration,
+    /// The other ISR members at the last attempt. A new member is tried immediately: it may have
+    /// the only intact copy, and not for long.
+    sources: Vec<BrokerId>,
+}
+
+impl Unrepaired {
+    pub(super) fn contains(&self, segment: Segment) -> bool {
+        self.retries.contains_key(&segment)
+    }
+
+    pub(super) fn segments(&self) -> Vec<Segment> {
+        self.retries.keys().copied().collect()
+    }
+
+    /// The segments whose backoff is over, or for which `sources_of` names a new source.
+    pub(super) fn due(
+        &self,
+        sources_of: impl Fn(PartitionKey) -> Vec<BrokerId>,
+        now: Duration,
+    ) -> Vec<Segment> {
+        let due = self.retries.iter().filter(|((key, _), retry)| {
+            let is_new = |source: &BrokerId| !retry.sources.contains(source);
+            retry.retry_at <= now || sources_of(*key).iter().any(is_new)
+        });
+        due.map(|(segment, _)| *segment).collect()
+    }
+
+    /// Records that `segment` is intact or no longer exists.
+    pub(super) fn remove(&mut self, segment: Segment) {
+        self.retries.remove(&segment);
+    }
+
+    /// Records that none of `sources` had an intact copy of `segment`.
+    pub(super) fn record_failure(
+        &mut self,
+        segment: Segment,
+        sources: Vec<BrokerId>,
+        now: Duration,
+    ) {
+        let before = self.retries.get(&segment).map(|retry| retry.backoff);
+        let backoff = before.map_or(BACKOFF, |before| (before * 2).min(BACKOFF_MAX));
+        let retry = RepairRetry {
+            retry_at: now + backoff,
+            backoff,
+            sources,
+        };
+        self.retries.insert(segment, retry);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::TopicId;
+
+    use super::*;
+
+    const SEGMENT: Segment = ((TopicId([7; 16]), 0), SegmentNo(1));
+
+    #[test]
+    fn each_failure_doubles_the_backoff() {
+        let (mut unrepaired, s) = (Unrepaired::default(), Duration::from_secs);
+        for (failed_at, retry_at) in [(0, 5), (5, 15), (15, 35)] {
+            unrepaired.record_failure(SEGMENT, Vec::new(), s(failed_at));
+            assert_eq!(unrepaired.due(|_| Vec::new(), s(retry_at - 1)), []);
+            assert_eq!(unrepaired.due(|_| Vec::new(), s(retry_at)), [SEGMENT]);
+        }
+    }
+
+    #[test]
+    fn a_new_isr_member_ends_the_backoff() {
+        let (mut unrepaired, now) = (Unrepaired::default(), Duration::ZERO);
+        unrepaired.record_failure(SEGMENT, vec![BrokerId(2)], now);
+        assert_eq!(unrepaired.due(|_| vec![BrokerId(2)], now), []);
+        assert_eq!(
+            unrepaired.due(|_| vec![BrokerId(2), BrokerId(3)], now),
+            [SEGMENT]
+        );
+    }
+}
