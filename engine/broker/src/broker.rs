@@ -232,13 +232,14 @@ impl Broker {
     /// The advertised host and port of `listener` on `broker`; `None` if the broker is not
     /// registered or has no such listener.
     pub fn endpoint(&self, broker: BrokerId, listener: &str) -> Option<(String, u16)> {
-        let state = self.ctx.metadata.state();
-        let endpoints = match broker == self.ctx.metadata.broker() {
-            true => &self.ctx.endpoints,
+        let ctx = &self.ctx;
+        let state = ctx.metadata.state();
+        let endpoints = match broker == ctx.metadata.broker() {
+            true => &ctx.endpoints,
             false => &state.broker(broker)?.endpoints,
         };
         let found = endpoints.iter().find(|it| it.listener == listener);
-        plant!(FirstListenerAdvertised => let found = match broker == self.ctx.metadata.broker() {
+        plant!(FirstListenerAdvertised => let found = match broker == ctx.metadata.broker() {
             true => found,
             false => endpoints.first(),
         });
@@ -288,16 +289,12 @@ impl Broker {
     /// The metadata normally delivers that epoch soon. If not, either this broker is isolated
     /// ([`Broker::lease_expired`]), or the epoch belongs to an earlier topic of the same name.
     pub async fn catch_up(&self, is_behind: impl Fn() -> bool) {
-        let session = self.ctx.session_timeout();
-        let deadline = self.ctx.runtime.mono() + session;
-        while !self.ctx.is_single_node() && is_behind() && self.ctx.runtime.mono() < deadline {
-            self.ctx.runtime.mark("epoch.awaited");
-            timeout(
-                &self.ctx.runtime,
-                RETRY_BACKOFF,
-                self.ctx.metadata.next_event(),
-            )
-            .await;
+        let ctx = &self.ctx;
+        let session = ctx.session_timeout();
+        let deadline = ctx.runtime.mono() + session;
+        while !ctx.is_single_node() && is_behind() && ctx.runtime.mono() < deadline {
+            ctx.runtime.mark("epoch.awaited");
+            timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
         }
     }
 

@@ -73,24 +73,24 @@ impl ControllerClient {
         call: Call,
         limit: Duration,
     ) -> Result<Reply, ControllerCallError> {
-        let deadline = self.ctx.runtime.mono() + limit;
-        let me = self.ctx.metadata.broker();
-        let (mut look_at, mut found) = (self.ctx.runtime.mono() + DISCOVER_AFTER, None);
-        let (mut led_at, mut believed_then) =
-            (self.ctx.runtime.mono(), self.ctx.metadata.controller());
+        let ctx = &self.ctx;
+        let deadline = ctx.runtime.mono() + limit;
+        let me = ctx.metadata.broker();
+        let (mut look_at, mut found) = (ctx.runtime.mono() + DISCOVER_AFTER, None);
+        let (mut led_at, mut believed_then) = (ctx.runtime.mono(), ctx.metadata.controller());
         loop {
-            let now = self.ctx.runtime.mono();
+            let now = ctx.runtime.mono();
             let left = deadline.saturating_sub(now);
             if left.is_zero() || now >= led_at + NO_CONTROLLER_TIMEOUT {
                 return Err(ControllerCallError::NoController);
             }
             if now >= look_at {
                 found = self.discover_controller().await;
-                look_at = self.ctx.runtime.mono() + DISCOVER_AFTER;
+                look_at = ctx.runtime.mono() + DISCOVER_AFTER;
             }
             // A controller named by other nodes takes precedence over the locally known one, which
             // may be down, until the local quorum state names a different one.
-            let believed = self.ctx.metadata.controller();
+            let believed = ctx.metadata.controller();
             if believed != believed_then && believed.is_some() {
                 (found, believed_then) = (None, believed);
             }
@@ -98,11 +98,11 @@ impl ControllerClient {
             if known.is_some() {
                 led_at = now;
             }
-            let reply = match (known, &self.ctx.peers) {
+            let reply = match (known, &ctx.peers) {
                 (Some(controller), _) if controller == me => {
                     // A controller that has lost its majority may wait long for a commit.
                     let response = self.call_local(call.clone());
-                    let response = timeout(&self.ctx.runtime, left, response).await;
+                    let response = timeout(&ctx.runtime, left, response).await;
                     Some(response.ok_or(ControllerCallError::NoMajority)?)
                 }
                 (Some(controller), Some(peers)) => {
@@ -134,12 +134,7 @@ impl ControllerClient {
             };
             // A new controller ends this wait at once. The wait is short, because one may have been
             // elected just before it.
-            timeout(
-                &self.ctx.runtime,
-                RETRY_BACKOFF,
-                self.ctx.metadata.next_event(),
-            )
-            .await;
+            timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
         }
     }
 
@@ -162,18 +157,13 @@ impl ControllerClient {
 
     /// Waits until the quorum has a leader other than `believed`.
     async fn await_new_controller(&self, believed: Option<BrokerId>) {
-        while self
-            .ctx
+        let ctx = &self.ctx;
+        while ctx
             .metadata
             .controller()
             .is_none_or(|now| Some(now) == believed)
         {
-            timeout(
-                &self.ctx.runtime,
-                RETRY_BACKOFF,
-                self.ctx.metadata.next_event(),
-            )
-            .await;
+            timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
         }
     }
 
@@ -182,14 +172,15 @@ impl ControllerClient {
     /// Normally the leader's own messages identify it. They do not arrive if the leader or this
     /// node has joined or changed its address, and the other one does not know that address yet.
     async fn discover_controller(&self) -> Option<BrokerId> {
-        let peers = self.ctx.peers.as_ref()?;
+        let ctx = &self.ctx;
+        let peers = ctx.peers.as_ref()?;
         for node in peers.known() {
             let seen = peers.call(node, Call::Discover, DISCOVER_TIMEOUT).await;
             let Ok(Reply::Discovered { leader, .. }) = seen else {
                 continue;
             };
             match leader {
-                Some((leader, address)) if leader != self.ctx.metadata.broker() => {
+                Some((leader, address)) if leader != ctx.metadata.broker() => {
                     peers.set_address(leader, &address);
                     return Some(leader);
                 }
@@ -198,8 +189,8 @@ impl ControllerClient {
                     // That node may have to vote for this one without knowing its address: see
                     // `Controller::learn_peer_address`.
                     let call = Call::Join {
-                        node: self.ctx.metadata.broker(),
-                        address: self.ctx.address.clone(),
+                        node: ctx.metadata.broker(),
+                        address: ctx.address.clone(),
                         voter: true,
                     };
                     let _ = peers.call(node, call, DISCOVER_TIMEOUT).await;
@@ -238,12 +229,13 @@ impl ControllerClient {
     /// The controller, if this node has heard from it recently. Metadata alone is not enough: on a
     /// learner it names the last controller even when that is down.
     pub(crate) fn live_controller(&self) -> Option<BrokerId> {
-        let controller = self.ctx.metadata.controller()?;
-        if self.ctx.metadata.is_controller() {
+        let ctx = &self.ctx;
+        let controller = ctx.metadata.controller()?;
+        if ctx.metadata.is_controller() {
             return Some(controller);
         }
-        let now = self.ctx.runtime.mono();
-        let members = self.ctx.metadata.quorum().status().members;
+        let now = ctx.runtime.mono();
+        let members = ctx.metadata.quorum().status().members;
         let known = members.iter().find(|member| member.id == controller)?;
         let received = known
             .last_contact

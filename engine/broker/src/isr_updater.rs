@@ -58,15 +58,16 @@ impl IsrUpdater {
     /// Sends proposed ISR changes to the controller until the broker stops: immediately when a
     /// follower has caught up, otherwise every [`INTERVAL`].
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut swept = self.ctx.runtime.mono();
+        let ctx = &self.ctx;
+        let mut swept = ctx.runtime.mono();
         let mut full_at = None;
-        while !self.ctx.is_stopping() {
-            let left = (swept + INTERVAL).saturating_sub(self.ctx.runtime.mono());
-            timeout(&self.ctx.runtime, left, self.isr_changes.notified()).await;
+        while !ctx.is_stopping() {
+            let left = (swept + INTERVAL).saturating_sub(ctx.runtime.mono());
+            timeout(&ctx.runtime, left, self.isr_changes.notified()).await;
             let rung = self.isr_changes.take();
-            let catalog = self.ctx.catalog();
+            let catalog = ctx.catalog();
             let mut proposals = Vec::new();
-            let state = self.ctx.metadata.state();
+            let state = ctx.metadata.state();
             // The controller rejects the whole change if it includes a fenced or leaving broker.
             let stays = |id| {
                 let broker = state.broker(id);
@@ -76,9 +77,9 @@ impl IsrUpdater {
                 let change = partition.next_isr_change(stays)?;
                 Some((Arc::clone(partition), change))
             };
-            let is_sweep = self.ctx.runtime.mono() >= swept + INTERVAL;
+            let is_sweep = ctx.runtime.mono() >= swept + INTERVAL;
             if is_sweep {
-                swept = self.ctx.runtime.mono();
+                swept = ctx.runtime.mono();
                 proposals.extend(
                     catalog
                         .partitions()
@@ -94,7 +95,7 @@ impl IsrUpdater {
                 // Other brokers may be full too and hand the leaderships back. The pause keeps them
                 // from bouncing between brokers.
                 let is_due = full_at.is_none_or(|at| swept >= at + FULL_PAUSE);
-                let is_full = self.ctx.disk_space.is_low() && is_due;
+                let is_full = ctx.disk_space.is_low() && is_due;
                 if is_full {
                     full_at = Some(swept);
                 }
@@ -111,17 +112,18 @@ impl IsrUpdater {
     /// the logs contain. After a restore, a single-node broker's metadata can be older than its
     /// logs.
     pub(crate) async fn advance_metadata_past_logs(&self) {
-        let catalog = self.ctx.catalog();
-        let end = self.ctx.metadata.producer_ids_end();
+        let ctx = &self.ctx;
+        let catalog = ctx.catalog();
+        let end = ctx.metadata.producer_ids_end();
         let newest =
             |partition: &Arc<Partition>| partition.with_log(|log| log.newest_producer(end));
         if let Some(newest) = catalog.partitions().filter_map(newest).max() {
             // If this commit fails, the disk accepts no records either.
-            let _ = self.ctx.metadata.skip_producer_ids(newest).await;
+            let _ = ctx.metadata.skip_producer_ids(newest).await;
         }
         drop(catalog);
         loop {
-            let catalog = self.ctx.catalog();
+            let catalog = ctx.catalog();
             let behind = catalog.partitions();
             let behind: Vec<_> = behind
                 .filter_map(|partition| {
@@ -132,14 +134,11 @@ impl IsrUpdater {
                 .iter()
                 .map(|(_, change)| IsrChange::clone(change))
                 .collect();
-            let altered = self
-                .ctx
-                .metadata
-                .alter_isr(self.ctx.metadata.broker(), &changes);
+            let altered = ctx.metadata.alter_isr(ctx.metadata.broker(), &changes);
             if behind.is_empty() || altered.await.is_err() {
                 return;
             }
-            let state = self.ctx.metadata.state();
+            let state = ctx.metadata.state();
             for (partition, _) in behind {
                 if let Some(wanted) = state.partition(partition.name()) {
                     partition.apply_partition_state(wanted);
@@ -245,24 +244,25 @@ impl IsrUpdater {
     }
 
     async fn submit_isr_changes(&self, proposals: Vec<(Arc<Partition>, IsrChange)>) {
+        let ctx = &self.ctx;
         let changes: Vec<IsrChange> = proposals.iter().map(|(_, change)| change.clone()).collect();
         plant!(IncarnationReadLate => let changes = {
-            let (state, mut changes) = (self.ctx.metadata.state(), changes);
+            let (state, mut changes) = (ctx.metadata.state(), changes);
             for (id, start) in changes.iter_mut().flat_map(|change| &mut change.in_sync) {
                 *start = state.broker(*id).map_or(*start, |now| now.incarnation);
             }
             changes
         });
         let Some(responses) = self.send_alter_isr(changes).await else {
-            self.ctx.runtime.mark("isr.no-response");
+            ctx.runtime.mark("isr.no-response");
             for (partition, change) in proposals {
                 partition.on_alter_isr_outcome(change.leader_epoch, AlterIsrOutcome::NoResponse);
             }
             return;
         };
-        if self.ctx.runtime.buggify("isr.response-delayed") {
+        if ctx.runtime.buggify("isr.response-delayed") {
             // Rare case: the metadata changes again before the response is processed.
-            self.ctx.runtime.sleep(2 * INTERVAL).await;
+            ctx.runtime.sleep(2 * INTERVAL).await;
         }
         for ((partition, change), response) in proposals.into_iter().zip(responses) {
             let response = match response {
@@ -277,7 +277,7 @@ impl IsrUpdater {
                 ) => AlterIsrOutcome::AwaitMetadata,
             };
             if response == AlterIsrOutcome::Rejected {
-                self.ctx.runtime.mark("isr.rejected");
+                ctx.runtime.mark("isr.rejected");
             }
             partition.on_alter_isr_outcome(change.leader_epoch, response);
         }

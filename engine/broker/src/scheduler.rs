@@ -70,8 +70,9 @@ impl Scheduler {
 
     /// Runs the scheduler until the broker stops.
     pub(crate) async fn run(self: Arc<Self>) {
-        let start = self.ctx.runtime.mono();
-        let delay_ms = self.ctx.settings().initial_task_delay_ms;
+        let ctx = &self.ctx;
+        let start = ctx.runtime.mono();
+        let delay_ms = ctx.settings().initial_task_delay_ms;
         let mut done = LastRun {
             tick: start,
             first_retention: delay_ms.map(|ms| start.saturating_add(Duration::from_millis(ms))),
@@ -84,15 +85,15 @@ impl Scheduler {
             index: start,
         };
         loop {
-            self.ctx.runtime.sleep(TICK).await;
+            ctx.runtime.sleep(TICK).await;
             // This task sets its busy flag and then reads `stopping`. `stop` does the reverse, so
             // one of them sees the other.
             self.is_busy.store(true, Ordering::SeqCst);
-            if !self.ctx.is_stopping() {
+            if !ctx.is_stopping() {
                 self.run_due_jobs(&mut done).await;
             }
             self.is_busy.store(false, Ordering::SeqCst);
-            if self.ctx.is_stopping() {
+            if ctx.is_stopping() {
                 return;
             }
         }
@@ -107,14 +108,15 @@ impl Scheduler {
     }
 
     async fn run_due_jobs(&self, done: &mut LastRun) {
-        let replica_count = self.ctx.catalog().partitions().count();
-        self.ctx.disk_space.set_replica_count(replica_count);
-        self.ctx.disk_space.check(&self.ctx.runtime);
-        if self.ctx.metadata.has_waiting_changes() {
+        let ctx = &self.ctx;
+        let replica_count = ctx.catalog().partitions().count();
+        ctx.disk_space.set_replica_count(replica_count);
+        ctx.disk_space.check(&ctx.runtime);
+        if ctx.metadata.has_waiting_changes() {
             self.publisher.publish().await;
         }
-        let settings = self.ctx.settings();
-        let now = self.ctx.runtime.mono();
+        let settings = ctx.settings();
+        let now = ctx.runtime.mono();
         let due = |last: &mut Duration, interval: Duration| {
             let due = now.saturating_sub(*last) >= interval;
             if due {
@@ -123,12 +125,12 @@ impl Scheduler {
             due
         };
         let retention = Duration::from_millis(settings.retention_check_interval_ms);
-        let now_ms = self.ctx.runtime.wall_ms();
+        let now_ms = ctx.runtime.wall_ms();
         // Retention waits for its interval even if timestamps are old, so that a user who copies an
         // old topic into this one can read the copy first. The interval is shorter while the disk
         // is full.
-        let full = self.ctx.disk_space.is_low();
-        let may_roll = self.ctx.disk_space.allows_idle_rolls();
+        let full = ctx.disk_space.is_low();
+        let may_roll = ctx.disk_space.allows_idle_rolls();
         plant!(IdleLogNeverRolls => let may_roll = false);
         let retention = match done.first_retention {
             _ if full => retention.min(ROLL_INTERVAL),
@@ -137,31 +139,28 @@ impl Scheduler {
         };
         if due(&mut done.retention, retention) {
             done.first_retention = None;
-            for partition in self.ctx.catalog().partitions() {
+            for partition in ctx.catalog().partitions() {
                 partition.apply_retention(
                     now_ms,
                     may_roll,
-                    self.ctx.frontends.retention_limit(partition.key()),
+                    ctx.frontends.retention_limit(partition.key()),
                 );
             }
         }
         if due(&mut done.roll, ROLL_INTERVAL) {
-            self.ctx
-                .catalog()
+            ctx.catalog()
                 .partitions()
                 .for_each(|partition| partition.roll_by_time(now_ms, may_roll));
         }
         if due(&mut done.idle, IDLE_INTERVAL) {
             self.logs.release_idle();
-            self.ctx
-                .frontends
-                .notify(|frontend| frontend.release_idle());
+            ctx.frontends.notify(|frontend| frontend.release_idle());
         }
         if due(
             &mut done.flush,
             Duration::from_millis(settings.flush_interval_ms),
         ) {
-            self.ctx.catalog().partitions().for_each(Partition::flush);
+            ctx.catalog().partitions().for_each(Partition::flush);
         }
         self.flush_topics(std::mem::replace(&mut done.tick, now), now);
         if due(
@@ -170,7 +169,7 @@ impl Scheduler {
         ) {
             self.logs.write_checkpoint().await;
         }
-        if let Some(kv) = &self.ctx.kv
+        if let Some(kv) = &ctx.kv
             && due(&mut done.index, INDEX_INTERVAL)
         {
             // An error is ignored: lost index entries are rebuilt.

@@ -18,6 +18,7 @@ use crate::peer::Caller;
 impl Controller {
     /// Handles [`Call::Register`]. The broker stays fenced until it has caught up.
     pub(super) async fn handle_registration(&self, from: &Caller, asked: Registration) -> Reply {
+        let ctx = &self.ctx;
         if asked.node != from.node || asked.incarnation != from.incarnation {
             let why = "a node can only register itself".to_owned();
             return Reply::Rejected(PeerRejection::Impossible(why));
@@ -35,25 +36,23 @@ impl Controller {
             );
             return Reply::Rejected(PeerRejection::Impossible(why));
         }
-        if asked.node != self.ctx.metadata.broker()
-            && !self.ctx.is_registered(&self.ctx.local_caller())
-        {
+        if asked.node != ctx.metadata.broker() && !ctx.is_registered(&ctx.local_caller()) {
             // This controller has not registered its own incarnation yet. The metadata still shows
             // its replicas as of the previous incarnation, but its logs may have lost records
             // since.
             return Reply::Rejected(PeerRejection::NotController(None));
         }
-        if let Some(other) = reject_duplicate_id(&self.ctx, from).await {
+        if let Some(other) = reject_duplicate_id(ctx, from).await {
             return other;
         }
-        let (timeout, now) = (self.ctx.session_timeout(), self.ctx.runtime.mono());
+        let (timeout, now) = (ctx.session_timeout(), ctx.runtime.mono());
         if self.sessions.lock().is_superseded(&asked, timeout, now) {
             let why = "another incarnation of this node has an active session".to_owned();
             return Reply::Rejected(PeerRejection::Unavailable(why));
         }
-        if let Some(peers) = &self.ctx.peers
+        if let Some(peers) = &ctx.peers
             && !asked.address.is_empty()
-            && asked.node != self.ctx.metadata.broker()
+            && asked.node != ctx.metadata.broker()
         {
             peers.set_address(asked.node, &asked.address);
         }
@@ -72,12 +71,12 @@ impl Controller {
             earlier_incarnations: asked.after,
         };
         // A registered broker that is not a quorum member would never receive metadata.
-        if let Err(error) = ensure_member(&self.ctx, asked.node).await {
+        if let Err(error) = ensure_member(ctx, asked.node).await {
             return membership_rejection(&error);
         }
-        match self.ctx.metadata.register(&registration).await {
+        match ctx.metadata.register(&registration).await {
             Ok(index) => {
-                let now = self.ctx.runtime.mono();
+                let now = ctx.runtime.mono();
                 self.sessions
                     .lock()
                     .register(asked.node, asked.incarnation, index, now);
@@ -91,7 +90,8 @@ impl Controller {
     /// changes. The response reports whether the lease is renewed and whether the broker may shut
     /// down.
     pub(super) async fn handle_heartbeat(self: &Arc<Self>, heartbeat: Heartbeat) -> Reply {
-        let state = self.ctx.metadata.state();
+        let ctx = &self.ctx;
+        let state = ctx.metadata.state();
         let known = state.broker(heartbeat.node).cloned();
         let Some(known) = known.filter(|known| known.incarnation == heartbeat.incarnation) else {
             return Reply::Rejected(PeerRejection::StaleIncarnation);
@@ -100,15 +100,15 @@ impl Controller {
         self.activate();
         let noted = self.record_heartbeat(heartbeat);
         // If this fails, the next heartbeat retries it.
-        let _ = ensure_member(&self.ctx, heartbeat.node).await;
-        let update = self.ctx.metadata.mark_responsive(heartbeat.node) || noted.first_time;
+        let _ = ensure_member(ctx, heartbeat.node).await;
+        let update = ctx.metadata.mark_responsive(heartbeat.node) || noted.first_time;
         // While the broker is being fenced, its heartbeats neither unfence it nor renew its lease.
         let fenced = (known.fenced || noted.is_being_fenced) && !noted.caught_up;
         let (is_given_up, hangs) = self.stalled_disk_actions(noted.stalled_for);
         if hangs && !known.leaving {
-            self.ctx.runtime.mark("broker.disk-stalled");
+            ctx.runtime.mark("broker.disk-stalled");
             warn!(
-                self.ctx.runtime,
+                ctx.runtime,
                 broker = heartbeat.node.0,
                 "the disk of broker {} has written no metadata for {} s: moving its leaderships \
                  away until it recovers",
@@ -122,7 +122,7 @@ impl Controller {
         }
         let log_status = |what| {
             info!(
-                self.ctx.runtime,
+                ctx.runtime,
                 broker = heartbeat.node.0,
                 "broker {} {what}",
                 heartbeat.node
@@ -134,13 +134,12 @@ impl Controller {
             log_status("is unfenced");
         }
         let changed = if known.fenced != fenced || known.leaving != leaving {
-            self.ctx
-                .metadata
+            ctx.metadata
                 .change_broker(heartbeat.node, fenced, leaving)
                 .await
         } else if update {
             // Elections may have waited until this broker was known to be alive.
-            self.ctx.metadata.reconcile_partitions().await
+            ctx.metadata.reconcile_partitions().await
         } else {
             Ok(())
         };
@@ -152,15 +151,15 @@ impl Controller {
         }
         // A new controller may have fenced this broker already, so this one must not renew its
         // lease. The controller's own lease needs contact with a majority anyway.
-        let is_own = heartbeat.node == self.ctx.metadata.broker();
-        if (!is_own || heartbeat.leaving) && !self.ctx.metadata.is_still_controller().await {
+        let is_own = heartbeat.node == ctx.metadata.broker();
+        if (!is_own || heartbeat.leaving) && !ctx.metadata.is_still_controller().await {
             return Reply::Rejected(PeerRejection::NotController(None));
         }
         // A broker that has not applied the loss of a leadership still acts as that leader.
-        let is_stale = (self.ctx.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
+        let is_stale = (ctx.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
         Reply::HeartbeatAck {
             fenced: fenced || is_given_up || is_stale,
-            may_leave: heartbeat.leaving && !self.ctx.metadata.has_movable_leaders(heartbeat.node),
+            may_leave: heartbeat.leaving && !ctx.metadata.has_movable_leaders(heartbeat.node),
         }
     }
 

@@ -29,18 +29,19 @@ impl LeaderBalancer {
 
     /// Runs until the broker stops; does nothing while this node is not the controller.
     pub(crate) async fn run(self) {
-        let mut balanced = self.ctx.runtime.mono();
-        while !self.ctx.is_stopping() {
-            self.ctx.runtime.sleep(INTERNAL_INTERVAL).await;
-            if !self.ctx.metadata.is_controller() {
-                balanced = self.ctx.runtime.mono();
+        let ctx = &self.ctx;
+        let mut balanced = ctx.runtime.mono();
+        while !ctx.is_stopping() {
+            ctx.runtime.sleep(INTERNAL_INTERVAL).await;
+            if !ctx.metadata.is_controller() {
+                balanced = ctx.runtime.mono();
                 continue;
             }
             self.expand_internal_topics().await;
-            let settings = self.ctx.settings();
+            let settings = ctx.settings();
             let interval = Duration::from_secs(settings.leader_check_interval_s);
-            if settings.leader_rebalance && self.ctx.runtime.mono() >= balanced + interval {
-                balanced = self.ctx.runtime.mono();
+            if settings.leader_rebalance && ctx.runtime.mono() >= balanced + interval {
+                balanced = ctx.runtime.mono();
                 self.elect_preferred_leaders().await;
             }
         }
@@ -49,16 +50,17 @@ impl LeaderBalancer {
     /// Raises the replication factor of internal topics to the configured value, as far as live
     /// brokers allow.
     async fn expand_internal_topics(&self) {
-        let state = self.ctx.metadata.state();
+        let ctx = &self.ctx;
+        let state = ctx.metadata.state();
         let live: Vec<BrokerId> = state
             .brokers()
-            .filter(|broker| self.ctx.metadata.broker_status(broker.id) == BrokerStatus::Live)
+            .filter(|broker| ctx.metadata.broker_status(broker.id) == BrokerStatus::Live)
             .map(|broker| broker.id)
             .collect();
         if live.is_empty() {
             return;
         }
-        let settings = self.ctx.settings();
+        let settings = ctx.settings();
         let mut moves: Vec<(TopicId, u32, Option<Vec<i32>>)> = Vec::new();
         for topic in state.topics().filter(|topic| topic.internal) {
             let wanted = match &*topic.name {
@@ -70,8 +72,7 @@ impl LeaderBalancer {
             for (partition, number) in topic.partitions.iter().zip(0u32..) {
                 // A replica that is being added may never catch up if its broker is down, so
                 // another one is chosen.
-                let is_gone =
-                    |id: &BrokerId| self.ctx.metadata.broker_status(*id) == BrokerStatus::Gone;
+                let is_gone = |id: &BrokerId| ctx.metadata.broker_status(*id) == BrokerStatus::Gone;
                 let waits = partition.removing.is_empty() && partition.adding.iter().any(is_gone);
                 let moving = !(partition.adding.is_empty() && partition.removing.is_empty());
                 let enough = partition.replicas.len() >= wanted;
@@ -92,23 +93,24 @@ impl LeaderBalancer {
         }
         moves.truncate(CHANGES_MAX);
         if !moves.is_empty() {
-            self.ctx.runtime.mark("internal-topic.replicas-added");
+            ctx.runtime.mark("internal-topic.replicas-added");
             // Rejected reassignments are retried in the next round.
-            let _ = self.ctx.metadata.reassign(&moves).await;
+            let _ = ctx.metadata.reassign(&moves).await;
         }
     }
 
     /// Elects the preferred replica wherever it is live and in the ISR. Kafka:
     /// `auto.leader.rebalance.enable`.
     async fn elect_preferred_leaders(&self) {
-        let state = self.ctx.metadata.state();
+        let ctx = &self.ctx;
+        let state = ctx.metadata.state();
         let mut elections = Vec::new();
         for topic in state.topics() {
             for (partition, number) in topic.partitions.iter().zip(0u32..) {
                 let home = partition.replicas[0];
                 let can = partition.leader != Some(home)
                     && partition.in_sync.contains(&home)
-                    && self.ctx.metadata.broker_status(home) == BrokerStatus::Live;
+                    && ctx.metadata.broker_status(home) == BrokerStatus::Live;
                 if can {
                     elections.push((topic.id, number, Election::Preferred));
                 }
@@ -116,8 +118,8 @@ impl LeaderBalancer {
         }
         elections.truncate(CHANGES_MAX);
         if !elections.is_empty() {
-            self.ctx.runtime.mark("leader.preferred-election");
-            let _ = self.ctx.metadata.elect(&elections).await;
+            ctx.runtime.mark("leader.preferred-election");
+            let _ = ctx.metadata.elect(&elections).await;
         }
     }
 }

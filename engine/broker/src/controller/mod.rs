@@ -86,17 +86,17 @@ impl Controller {
     /// expired, and transfers quorum leadership if this node leads the quorum and cannot write to
     /// its disk.
     pub(crate) async fn run(self: Arc<Self>) {
+        let ctx = &self.ctx;
         let mut fail_produces_at = Duration::ZERO;
         let mut progress = ApplyProgress::default();
         let mut presence = ControllerPresence::default();
         let mut is_isolated = false;
-        while !self.ctx.is_stopping() {
-            let slept_at = self.ctx.runtime.mono();
-            self.ctx.runtime.sleep(TICK).await;
+        while !ctx.is_stopping() {
+            let slept_at = ctx.runtime.mono();
+            ctx.runtime.sleep(TICK).await;
             if self.leadership.lease_expired() != is_isolated {
                 is_isolated = !is_isolated;
-                self.ctx
-                    .frontends
+                ctx.frontends
                     .notify(|frontend| frontend.lease_changed(is_isolated));
             }
             if is_isolated && slept_at >= fail_produces_at {
@@ -105,15 +105,15 @@ impl Controller {
             }
             self.log_presence(&mut presence, slept_at);
             self.resign_if_stalled(&mut progress, slept_at);
-            if !self.ctx.metadata.is_controller() {
-                let controller = self.ctx.metadata.controller();
+            if !ctx.metadata.is_controller() {
+                let controller = ctx.metadata.controller();
                 self.sessions.lock().deactivate(controller);
                 continue;
             }
             self.activate();
-            let now = self.ctx.runtime.mono();
+            let now = ctx.runtime.mono();
             if now - slept_at >= PAUSE_THRESHOLD {
-                self.ctx.runtime.mark("controller.paused");
+                ctx.runtime.mark("controller.paused");
                 self.sessions.lock().discount_pause(now - slept_at, now);
             }
             self.fence_expired_brokers().await;
@@ -140,14 +140,15 @@ impl Controller {
     /// If the first entry of its term is among the unapplied ones, it is not the controller yet,
     /// but it prevents the election of another one.
     fn resign_if_stalled(&self, progress: &mut ApplyProgress, now: Duration) {
-        let status = self.ctx.metadata.quorum().status();
-        let leads = status.leader == Some(self.ctx.metadata.broker());
+        let ctx = &self.ctx;
+        let status = ctx.metadata.quorum().status();
+        let leads = status.leader == Some(ctx.metadata.broker());
         let indexes = (status.applied, status.commit);
-        let is_stalled = progress.observe(leads, indexes, self.ctx.session_timeout(), now);
-        let can_commit = !is_stalled && self.ctx.metadata.has_space();
+        let is_stalled = progress.observe(leads, indexes, ctx.session_timeout(), now);
+        let can_commit = !is_stalled && ctx.metadata.has_space();
         if leads && !can_commit && progress.try_transfer(now) {
             // Another voter may be able to commit.
-            self.ctx.runtime.mark(match is_stalled {
+            ctx.runtime.mark(match is_stalled {
                 true => "controller.disk-stalled",
                 false => "controller.low-space",
             });
@@ -159,18 +160,14 @@ impl Controller {
     /// election timeout. If there is no other voter, waits for all brokers to apply the committed
     /// metadata, because no node could send it to them later.
     pub(crate) async fn resign(&self) {
-        let deadline = self.ctx.runtime.mono() + TRANSFER_TIMEOUT;
-        while self.ctx.metadata.is_controller() && self.ctx.runtime.mono() < deadline {
+        let ctx = &self.ctx;
+        let deadline = ctx.runtime.mono() + TRANSFER_TIMEOUT;
+        while ctx.metadata.is_controller() && ctx.runtime.mono() < deadline {
             if !self.transfer_quorum_leadership() {
-                timeout(
-                    &self.ctx.runtime,
-                    TRANSFER_TIMEOUT,
-                    self.await_propagation(),
-                )
-                .await;
+                timeout(&ctx.runtime, TRANSFER_TIMEOUT, self.await_propagation()).await;
                 return;
             }
-            timeout(&self.ctx.runtime, 2 * TICK, self.ctx.metadata.next_event()).await;
+            timeout(&ctx.runtime, 2 * TICK, ctx.metadata.next_event()).await;
         }
     }
 
@@ -221,12 +218,12 @@ impl Controller {
     /// Those brokers may be down too. They stay in the ISR, but no replica that is known to have
     /// all committed records is dropped on the assumption that they are alive.
     fn mark_unresponsive_brokers(&self) {
-        let limit =
-            Duration::from_millis(self.ctx.settings().heartbeat_interval_ms * MISSED_HEARTBEATS);
-        let (now, me) = (self.ctx.runtime.mono(), self.ctx.metadata.broker());
+        let ctx = &self.ctx;
+        let limit = Duration::from_millis(ctx.settings().heartbeat_interval_ms * MISSED_HEARTBEATS);
+        let (now, me) = (ctx.runtime.mono(), ctx.metadata.broker());
         let mut sessions = self.sessions.lock();
         for broker in sessions.mark_silent(me, limit, now) {
-            self.ctx.metadata.mark_unresponsive(broker);
+            ctx.metadata.mark_unresponsive(broker);
         }
     }
 
@@ -238,17 +235,17 @@ impl Controller {
     /// nodes still receive its messages. If it is healthy, it sends a heartbeat as soon as it
     /// learns of the new controller.
     fn activate(self: &Arc<Self>) {
-        let term = self.ctx.metadata.quorum().status().term;
-        let (state, now) = (self.ctx.metadata.state(), self.ctx.runtime.mono());
-        let half = Duration::from_millis(self.ctx.settings().session_timeout_ms / 2);
-        let me = self.ctx.metadata.broker();
+        let ctx = &self.ctx;
+        let term = ctx.metadata.quorum().status().term;
+        let (state, now) = (ctx.metadata.state(), ctx.runtime.mono());
+        let half = Duration::from_millis(ctx.settings().session_timeout_ms / 2);
+        let me = ctx.metadata.broker();
         let mut sessions = self.sessions.lock();
         if sessions.is_active_in(term) {
             return;
         }
         // A broker that bootstraps the cluster has no predecessor.
-        self.ctx
-            .runtime
+        ctx.runtime
             .mark(match state.brokers().all(|broker| broker.id == me) {
                 true => "controller.first",
                 false => "controller.new",
@@ -256,7 +253,7 @@ impl Controller {
         let brokers = state
             .brokers()
             .map(|broker| (broker.id, broker.incarnation));
-        sessions.activate((me, term), brokers, self.ctx.metadata.applied(), half, now);
+        sessions.activate((me, term), brokers, ctx.metadata.applied(), half, now);
         for broker in state.brokers() {
             if !broker.fenced && broker.id != me {
                 self.probe_broker(broker.id, broker.incarnation);
@@ -265,9 +262,10 @@ impl Controller {
     }
 
     fn expired_brokers(&self) -> Vec<BrokerId> {
-        let limit = self.ctx.session_timeout();
-        let (state, now) = (self.ctx.metadata.state(), self.ctx.runtime.mono());
-        let me = self.ctx.metadata.broker();
+        let ctx = &self.ctx;
+        let limit = ctx.session_timeout();
+        let (state, now) = (ctx.metadata.state(), ctx.runtime.mono());
+        let me = ctx.metadata.broker();
         let sessions = self.sessions.lock();
         let unfenced = state.brokers().filter(|it| it.id != me && !it.fenced);
         unfenced
@@ -319,14 +317,15 @@ impl Controller {
     /// [`PROPAGATION_TIMEOUT`]. Clients expect all brokers to know a topic once CreateTopics has
     /// succeeded.
     pub(crate) async fn await_propagation(&self) {
+        let ctx = &self.ctx;
         self.publisher.publish().await;
-        if self.ctx.is_single_node() {
+        if ctx.is_single_node() {
             return;
         }
-        let (index, me) = (self.ctx.metadata.applied(), self.ctx.metadata.broker());
-        let deadline = self.ctx.runtime.mono() + PROPAGATION_TIMEOUT;
+        let (index, me) = (ctx.metadata.applied(), ctx.metadata.broker());
+        let deadline = ctx.runtime.mono() + PROPAGATION_TIMEOUT;
         loop {
-            let state = self.ctx.metadata.state();
+            let state = ctx.metadata.state();
             let update = {
                 let sessions = self.sessions.lock();
                 let mut unfenced = state.brokers().filter(|it| it.id != me && !it.fenced);
@@ -337,13 +336,13 @@ impl Controller {
                 self.propagation_waiters.lock().push(sender);
                 update
             };
-            let left = deadline.saturating_sub(self.ctx.runtime.mono());
+            let left = deadline.saturating_sub(ctx.runtime.mono());
             // Nothing wakes this task when a lagging broker is fenced, so it also checks every
             // `TICK`.
             if left.is_zero() {
                 return;
             }
-            timeout(&self.ctx.runtime, left.min(TICK), update).await;
+            timeout(&ctx.runtime, left.min(TICK), update).await;
         }
     }
 }

@@ -72,20 +72,19 @@ impl Controller {
         }
     }
 
-    /// Handles [`Call::Lost`] and [`Call::Unreadable`]: commits the loss that
-    /// `from` reports.
+    /// Handles [`Call::Lost`] and [`Call::Unreadable`]: commits the loss that `from` reports.
     async fn handle_data_loss(
         &self,
         from: &Caller,
         lost: Vec<(TopicId, u32)>,
         loss: Loss,
     ) -> Reply {
-        if !self.ctx.is_registered(from) {
+        let ctx = &self.ctx;
+        if !ctx.is_registered(from) {
             return Reply::Rejected(PeerRejection::StaleIncarnation);
         }
         let lost: BTreeSet<(TopicId, u32)> = lost.into_iter().collect();
-        match self
-            .ctx
+        match ctx
             .metadata
             .record_lost_records(from.node, &lost, loss)
             .await
@@ -95,7 +94,7 @@ impl Controller {
         }
     }
 
-    /// Handles [`Call::LogEndOffsets`] .
+    /// Handles [`Call::LogEndOffsets`].
     async fn handle_log_ends(&self, from: &Caller, reports: &[LogEndReport]) -> Reply {
         let sender = (from.node, from.incarnation);
         match self.ctx.metadata.record_log_ends(sender, reports).await {

@@ -100,11 +100,12 @@ impl Leadership {
     /// Records resignations that the controller accepted. From now on this broker serves no reads
     /// from these partitions and coordinates no groups on them.
     pub(crate) fn record_resignations<'a>(&self, changes: impl Iterator<Item = &'a IsrChange>) {
+        let ctx = &self.ctx;
         let changes: Vec<&IsrChange> = changes.collect();
         if changes.is_empty() {
             return;
         }
-        let (state, catalog) = (self.ctx.metadata.state(), self.ctx.catalog());
+        let (state, catalog) = (ctx.metadata.state(), ctx.catalog());
         for change in &changes {
             if let Some(partition) = catalog.with_key((change.topic, change.partition)) {
                 partition.resign_from(change.leader_epoch);
@@ -121,8 +122,7 @@ impl Leadership {
             known.is_some_and(|known| known.leader_epoch == *epoch)
         });
         drop(resigned);
-        self.ctx
-            .frontends
+        ctx.frontends
             .notify(|frontend| frontend.leadership_changed());
     }
 

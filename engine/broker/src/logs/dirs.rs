@@ -25,11 +25,8 @@ impl LogManager {
         topic_id: TopicId,
         config: LogConfig,
     ) -> Result<(Log, RecoveryReport), LogError> {
-        let (runtime, kv, now_ms) = (
-            &self.ctx.runtime,
-            self.ctx.kv.as_ref(),
-            self.ctx.runtime.wall_ms(),
-        );
+        let ctx = &self.ctx;
+        let (runtime, kv, now_ms) = (&ctx.runtime, ctx.kv.as_ref(), ctx.runtime.wall_ms());
         let create = || {
             let log = Log::create(runtime, kv, name, topic_id, config.clone(), now_ms);
             log.map(|log| (log, RecoveryReport::default()))
@@ -43,7 +40,7 @@ impl LogManager {
             config: config.clone(),
             clean: false,
             // Still valid: the log has not been written since.
-            checkpoint: self.ctx.data_dir.checkpoint_of(topic_id, name.partition),
+            checkpoint: ctx.data_dir.checkpoint_of(topic_id, name.partition),
             page_cache_trusted: false,
         };
         match Log::open(runtime, kv, name, options, now_ms) {
@@ -55,10 +52,10 @@ impl LogManager {
             })),
             Ok(opened) => Ok(opened),
             Err(LogError::OtherTopic { found, .. }) if !self.topic_id_exists(found) => {
-                if self.ctx.is_single_node() {
-                    let kept = self.ctx.data_dir.rename_stray(name, found).await?;
+                if ctx.is_single_node() {
+                    let kept = ctx.data_dir.rename_stray(name, found).await?;
                     warn!(
-                        self.ctx.runtime,
+                        ctx.runtime,
                         topic = %name.topic,
                         partition = name.partition,
                         "directory {name} belongs to an earlier topic of that name and was renamed \
@@ -66,9 +63,9 @@ impl LogManager {
                     );
                     return create();
                 }
-                self.ctx.data_dir.delete_partition(name, found).await?;
+                ctx.data_dir.delete_partition(name, found).await?;
                 // Files that cannot be removed now are removed at the next startup at the latest.
-                let _ = self.ctx.data_dir.remove_deleted();
+                let _ = ctx.data_dir.remove_deleted();
                 create()
             }
             Err(error) => Err(error),

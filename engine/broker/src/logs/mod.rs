@@ -59,6 +59,7 @@ impl LogManager {
     }
 
     pub(crate) fn partition_config(&self, settings: &TopicSettings) -> PartitionConfig {
+        let ctx = &self.ctx;
         let compaction = settings.cleanup_policy.compact.then_some(CompactionConfig {
             delete_retention_ms: settings.delete_retention_ms,
             lag_ms_min: settings.compaction_lag_ms_min,
@@ -75,7 +76,7 @@ impl LogManager {
                 retention_bytes: settings.retention_bytes,
                 index_bytes: settings.index_interval_bytes,
                 timestamp_after_max_ms: settings.timestamp_after_max_ms,
-                producer_expiry_ms: self.ctx.settings().producer_id_expiration_ms,
+                producer_expiry_ms: ctx.settings().producer_id_expiration_ms,
                 file_delete_delay_ms: settings.file_delete_delay_ms,
                 compaction,
                 packing: PackingConfig {
@@ -90,32 +91,33 @@ impl LogManager {
             },
             fsync: settings.durability == Durability::Fsync,
             min_in_sync: usize::try_from(settings.min_insync_replicas).unwrap_or(usize::MAX),
-            lag_max: Duration::from_millis(self.ctx.settings().replica_lag_ms_max),
+            lag_max: Duration::from_millis(ctx.settings().replica_lag_ms_max),
             tails: Arc::clone(&self.tails),
             corruption: Arc::clone(&self.corruption),
-            disk_full: Arc::clone(&self.ctx.disk_space.critical),
+            disk_full: Arc::clone(&ctx.disk_space.critical),
             page_cache: Arc::clone(&self.page_cache),
-            counters: Arc::clone(&self.ctx.counters.partitions),
+            counters: Arc::clone(&ctx.counters.partitions),
         }
     }
 
     /// Removes the files and index entries of replicas that are closed.
     pub(crate) async fn delete_partition_dirs(&self, dirs: &[(TopicPartition, TopicId)]) {
+        let ctx = &self.ctx;
         if dirs.is_empty() {
             return;
         }
         for (name, topic) in dirs {
-            if let Some(kv) = &self.ctx.kv {
+            if let Some(kv) = &ctx.kv {
                 // Leftover entries take space but are never used.
                 let _ = highwater_log::delete_partition_index(kv, *topic, name.partition);
             }
         }
-        for (name, error) in self.ctx.data_dir.delete_partitions(dirs).await {
+        for (name, error) in ctx.data_dir.delete_partitions(dirs).await {
             self.log_leftover(&name, &error);
         }
-        if let Err(error) = self.ctx.data_dir.remove_deleted() {
+        if let Err(error) = ctx.data_dir.remove_deleted() {
             warn!(
-                self.ctx.runtime,
+                ctx.runtime,
                 "cannot remove files of deleted topics: {error}"
             );
         }
@@ -137,19 +139,20 @@ impl LogManager {
 
     /// Checkpoints the durable end of every log, so that recovery scans only later data.
     pub(crate) async fn write_checkpoint(&self) {
-        if self.ctx.runtime.buggify("checkpoint.skipped") {
+        let ctx = &self.ctx;
+        if ctx.runtime.buggify("checkpoint.skipped") {
             // Simulates a stale checkpoint at the next startup.
             return;
         }
-        let catalog = self.ctx.catalog();
+        let catalog = ctx.catalog();
         let mut checkpoints = self.offline_checkpoints(&catalog);
         checkpoints.extend(catalog.partitions().map(|partition| {
             let checkpoint = partition.with_log(|log| log.checkpoint());
             (partition.topic_id(), partition.name().partition, checkpoint)
         }));
-        if let Err(error) = self.ctx.data_dir.publish_checkpoint(checkpoints).await {
+        if let Err(error) = ctx.data_dir.publish_checkpoint(checkpoints).await {
             warn!(
-                self.ctx.runtime,
+                ctx.runtime,
                 "cannot write the checkpoint, so recovery will take longer: {error}"
             );
         }

@@ -25,12 +25,13 @@ const YIELD_TIME: Duration = Duration::from_millis(1);
 impl LogManager {
     /// Opens every partition of which this broker has a replica.
     pub(crate) async fn open_topics(&self, report: &mut StartReport) {
-        let mut rested = self.ctx.runtime.mono();
-        let state = self.ctx.metadata.state();
+        let ctx = &self.ctx;
+        let mut rested = ctx.runtime.mono();
+        let state = ctx.metadata.state();
         let mut catalog = Catalog::default();
         let mut created = Vec::new();
         for topic in state.topics() {
-            let settings = self.ctx.metadata.topic_settings(topic);
+            let settings = ctx.metadata.topic_settings(topic);
             let mut entry = TopicEntry {
                 name: Arc::clone(&topic.name),
                 id: topic.id,
@@ -39,15 +40,15 @@ impl LogManager {
                 partitions: Vec::with_capacity(topic.partitions.len()),
             };
             for (index, state) in topic.partitions.iter().enumerate() {
-                if !state.replicas.contains(&self.ctx.metadata.broker()) {
+                if !state.replicas.contains(&ctx.metadata.broker()) {
                     entry.partitions.push(HostedPartition::None);
                     continue;
                 }
                 let partition = self.open_partition(topic, &entry, index, report).await;
-                if self.ctx.runtime.mono() >= rested + OPEN_LIMIT {
+                if ctx.runtime.mono() >= rested + OPEN_LIMIT {
                     // The quorum runs on this core, too, and must not starve.
-                    self.ctx.runtime.sleep(YIELD_TIME).await;
-                    rested = self.ctx.runtime.mono();
+                    ctx.runtime.sleep(YIELD_TIME).await;
+                    rested = ctx.runtime.mono();
                 }
                 created.extend(partition.clone());
                 entry
@@ -60,9 +61,9 @@ impl LogManager {
         report.partitions = created.len();
         let is_whole = |partition: &Arc<Partition>| partition.status() == Status::Online;
         if report.offline.is_empty() && created.iter().all(is_whole) {
-            self.page_cache.mark_trusted(self.ctx.runtime.disk());
+            self.page_cache.mark_trusted(ctx.runtime.disk());
         }
-        self.ctx.change_catalog(|empty| *empty = catalog);
+        ctx.change_catalog(|empty| *empty = catalog);
         self.sync_recovered(created);
     }
 
@@ -89,20 +90,21 @@ impl LogManager {
         index: usize,
         report: &mut StartReport,
     ) -> Option<Arc<Partition>> {
+        let ctx = &self.ctx;
         let name = partition_name(&topic.name, index);
         let number = name.partition;
         let config = self.partition_config(&entry.settings);
         let options = OpenOptions {
             topic_id: topic.id,
             config: config.log.clone(),
-            clean: self.ctx.data_dir.was_clean(),
-            checkpoint: self.ctx.data_dir.checkpoint_of(topic.id, number),
-            page_cache_trusted: self.ctx.data_dir.trusts_page_cache()
+            clean: ctx.data_dir.was_clean(),
+            checkpoint: ctx.data_dir.checkpoint_of(topic.id, number),
+            page_cache_trusted: ctx.data_dir.trusts_page_cache()
                 && self.page_cache.no_sync_failed(),
         };
         match self.open_log(&name, options, report).await {
             Ok((mut log, found)) => {
-                let forgot = !config.fsync && !self.ctx.lost_no_data();
+                let forgot = !config.fsync && !ctx.lost_no_data();
                 let is_only_replica = topic.partitions[index].replicas.len() == 1;
                 if topic.partitions[index].unclean > LeaderEpoch(0) || forgot && is_only_replica {
                     // Producers whose records were lost in an unclean election, or with the page
@@ -110,9 +112,9 @@ impl LogManager {
                     // rule 77).
                     log.expect_old_producers(ProducerId(i64::MAX));
                 }
-                log.set_next_producer_id(self.ctx.metadata.state().next_producer_id());
-                let me = self.ctx.metadata.broker();
-                let (runtime, kv) = (&self.ctx.runtime, self.ctx.kv.as_ref());
+                log.set_next_producer_id(ctx.metadata.state().next_producer_id());
+                let me = ctx.metadata.broker();
+                let (runtime, kv) = (&ctx.runtime, ctx.kv.as_ref());
                 let partition = Partition::new(me, runtime, kv, log, config);
                 if found.no_space {
                     partition.await_space();
@@ -143,7 +145,8 @@ impl LogManager {
         options: OpenOptions,
         report: &mut StartReport,
     ) -> Result<(Log, RecoveryReport), LogError> {
-        let (runtime, kv) = (&self.ctx.runtime, self.ctx.kv.as_ref());
+        let ctx = &self.ctx;
+        let (runtime, kv) = (&ctx.runtime, ctx.kv.as_ref());
         let now_ms = runtime.wall_ms();
         match Log::open(runtime, kv, name, options.clone(), now_ms) {
             Ok((log, recovery)) => {
@@ -152,12 +155,11 @@ impl LogManager {
                 // The log may have lost fsynced records: the corruption was not caused by a power
                 // loss, or the checkpoint does not show how far the log was synced.
                 let is_damaged = recovery.truncated_at.is_some() || recovery.truncated_segments > 0;
-                if recovery.truncated_bytes > 0 && self.ctx.data_dir.checkpoint_was_corrupt()
-                    || is_damaged && self.ctx.data_dir.same_boot()
+                if recovery.truncated_bytes > 0 && ctx.data_dir.checkpoint_was_corrupt()
+                    || is_damaged && ctx.data_dir.same_boot()
                     || recovery.missing.is_some()
                 {
-                    self.ctx
-                        .data_dir
+                    ctx.data_dir
                         .record_possible_loss(options.topic_id, name.partition)
                         .await;
                 }
@@ -191,7 +193,7 @@ impl LogManager {
             Err(LogError::OtherTopic { .. }) if !had_records(&options) => {
                 let created = self.create_log(name, options.topic_id, options.config);
                 created.await.map(|(mut log, _)| {
-                    let next = self.ctx.metadata.state().next_producer_id();
+                    let next = ctx.metadata.state().next_producer_id();
                     log.expect_old_producers(ProducerId(next.0 - 1));
                     (log, RecoveryReport::default())
                 })
@@ -208,14 +210,15 @@ impl LogManager {
         name: &TopicPartition,
         options: OpenOptions,
     ) -> Option<Result<(Log, RecoveryReport), LogError>> {
+        let ctx = &self.ctx;
         if !had_records(&options) {
             return None;
         }
-        let disk = self.ctx.runtime.disk();
+        let disk = ctx.runtime.disk();
         Some(match disk.create_dir(&name.to_string()) {
             Ok(()) => {
-                let (kv, now_ms) = (self.ctx.kv.as_ref(), self.ctx.runtime.wall_ms());
-                Log::open(&self.ctx.runtime, kv, name, options, now_ms)
+                let (kv, now_ms) = (ctx.kv.as_ref(), ctx.runtime.wall_ms());
+                Log::open(&ctx.runtime, kv, name, options, now_ms)
             }
             Err(error) => Err(error.into()),
         })

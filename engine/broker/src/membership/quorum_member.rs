@@ -44,26 +44,27 @@ impl QuorumMember {
 
     /// Asks the quorum leader to add this node, until this node has the cluster's metadata.
     pub(super) async fn join(&self, config: &ClusterConfig) {
-        let me = self.ctx.metadata.broker();
-        let peers = self.ctx.peers.as_ref().expect("a cluster has peers");
+        let ctx = &self.ctx;
+        let me = ctx.metadata.broker();
+        let peers = ctx.peers.as_ref().expect("a cluster has peers");
         let mut addresses: Vec<String> = config
             .nodes
             .iter()
             .filter(|(node, _)| *node != me)
             .map(|(_, address)| address.clone())
             .collect();
-        let (began, unreachable_log) = (self.ctx.runtime.mono(), LogLimiter::default());
+        let (began, unreachable_log) = (ctx.runtime.mono(), LogLimiter::default());
         let mut wait_logs: BTreeMap<String, LogLimiter> = BTreeMap::new();
-        while !self.ctx.metadata.state().has_cluster_id() {
+        while !ctx.metadata.state().has_cluster_id() {
             // Nodes that start together are added one at a time, so a short wait is not logged.
-            let is_late = self.ctx.runtime.mono() >= began + STARTUP_GRACE;
+            let is_late = ctx.runtime.mono() >= began + STARTUP_GRACE;
             let mut next = None;
             for address in &addresses {
                 let wait_log = &*wait_logs.entry(address.clone()).or_default();
-                let may_log = || is_late && wait_log.allows(self.ctx.runtime.mono());
+                let may_log = || is_late && wait_log.allows(ctx.runtime.mono());
                 let call = Call::Join {
                     node: me,
-                    address: self.ctx.address.clone(),
+                    address: ctx.address.clone(),
                     voter: false,
                 };
                 match peers.call_at(address, call, DISCOVER_TIMEOUT * 5).await {
@@ -71,14 +72,14 @@ impl QuorumMember {
                         // If this node retried too soon, the controller would conclude that it had
                         // lost its disk again.
                         let received =
-                            timeout(&self.ctx.runtime, JOIN_TIMEOUT, self.await_cluster_id()).await;
-                        if received.is_none() && unreachable_log.allows(self.ctx.runtime.mono()) {
+                            timeout(&ctx.runtime, JOIN_TIMEOUT, self.await_cluster_id()).await;
+                        if received.is_none() && unreachable_log.allows(ctx.runtime.mono()) {
                             error!(
-                                self.ctx.runtime,
+                                ctx.runtime,
                                 "{address} added this node to the quorum, but no node reaches it \
                                  at {}: check that this is its address in cluster.nodes and that \
                                  the other nodes can connect to it",
-                                self.ctx.address
+                                ctx.address
                             );
                         }
                         break;
@@ -103,21 +104,18 @@ impl QuorumMember {
                                 Some(_) => HAS_DUPLICATE_ID,
                                 None => HAS_NO_CONTROLLER,
                             };
-                            warn!(
-                                self.ctx.runtime,
-                                "waiting to join the cluster: {address} {why}"
-                            );
+                            warn!(ctx.runtime, "waiting to join the cluster: {address} {why}");
                         }
                     }
                     Ok(other) if may_log() => {
                         warn!(
-                            self.ctx.runtime,
+                            ctx.runtime,
                             "{address} rejected this node's join request: {}",
                             rejection_reason(&other)
                         );
                     }
                     Err(error) if may_log() => {
-                        warn!(self.ctx.runtime, "waiting to join the cluster: {error}");
+                        warn!(ctx.runtime, "waiting to join the cluster: {error}");
                     }
                     Ok(_) | Err(_) => {}
                 }
@@ -125,9 +123,9 @@ impl QuorumMember {
             if let Some(leader) = next.filter(|leader| !addresses.contains(leader)) {
                 addresses.insert(0, leader);
             }
-            self.ctx.runtime.sleep(BACKOFF).await;
+            ctx.runtime.sleep(BACKOFF).await;
         }
-        peers.set_cluster_id(self.ctx.metadata.state().cluster_id());
+        peers.set_cluster_id(ctx.metadata.state().cluster_id());
     }
 
     /// Rejoins the quorum after the data directory was restored from an old copy, which lacks votes
@@ -136,27 +134,28 @@ impl QuorumMember {
     /// This node is removed from the quorum and added again as if the directory were empty, but it
     /// keeps its data.
     pub(super) async fn rejoin(&self) {
-        self.ctx.runtime.mark("quorum.rejoining");
+        let ctx = &self.ctx;
+        ctx.runtime.mark("quorum.rejoining");
         self.lost_vote.store(true, Ordering::Relaxed);
         warn!(
-            self.ctx.runtime,
+            ctx.runtime,
             "the data directory is an old copy: rejoining the quorum and replicating the missing \
              data"
         );
         let call = Call::Join {
-            node: self.ctx.metadata.broker(),
-            address: self.ctx.address.clone(),
+            node: ctx.metadata.broker(),
+            address: ctx.address.clone(),
             voter: false,
         };
         if let Ok(Reply::Joined) = self.client.call(call, DISCOVER_TIMEOUT * 5).await {
             // If this node retried too soon, the controller would conclude that it had lost its
             // disk again.
             let remembers = async {
-                while self.ctx.metadata.quorum().status().lost_entries {
-                    timeout(&self.ctx.runtime, BACKOFF, self.ctx.metadata.next_event()).await;
+                while ctx.metadata.quorum().status().lost_entries {
+                    timeout(&ctx.runtime, BACKOFF, ctx.metadata.next_event()).await;
                 }
             };
-            timeout(&self.ctx.runtime, JOIN_TIMEOUT, remembers).await;
+            timeout(&ctx.runtime, JOIN_TIMEOUT, remembers).await;
         }
     }
 
@@ -183,10 +182,11 @@ impl QuorumMember {
     /// If an operator demotes the node, it asks again only after a restart. In a quorum of two it
     /// keeps asking, and is promoted once there is a third node.
     pub(super) async fn become_voter(&self) {
-        let me = self.ctx.metadata.broker();
+        let ctx = &self.ctx;
+        let me = ctx.metadata.broker();
         let mut asks = true;
-        while !self.ctx.is_stopping() {
-            let members = self.ctx.metadata.quorum().status().members;
+        while !ctx.is_stopping() {
+            let members = ctx.metadata.quorum().status().members;
             let mine = members.iter().find(|one| one.id == me);
             let votes = mine.is_some_and(|one| one.is_voter);
             let lost = !votes && self.lost_vote.swap(false, Ordering::Relaxed);
@@ -194,13 +194,13 @@ impl QuorumMember {
             if asks {
                 let call = Call::Join {
                     node: me,
-                    address: self.ctx.address.clone(),
+                    address: ctx.address.clone(),
                     voter: true,
                 };
                 // The quorum's status shows the result.
                 let _ = self.client.call(call, DISCOVER_TIMEOUT * 5).await;
             }
-            self.ctx.runtime.sleep(VOTER_PAUSE).await;
+            ctx.runtime.sleep(VOTER_PAUSE).await;
         }
     }
 }

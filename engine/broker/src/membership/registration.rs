@@ -78,6 +78,7 @@ impl Membership {
     /// If the write fails, the broker keeps its leader epochs. This is safe: such a disk accepts no
     /// records either, and no other broker can have been the leader in the meantime.
     async fn register_single_node(&self, clean: bool) {
+        let ctx = &self.ctx;
         let registration = Registered {
             broker: self.registered_as(false),
             clean,
@@ -88,29 +89,30 @@ impl Membership {
         };
         let start = registration.broker.incarnation;
         // If the broker rejoins a cluster, its next incarnation must name this one.
-        let was_in_cluster = !self.ctx.data_dir.incarnations().is_empty();
+        let was_in_cluster = !ctx.data_dir.incarnations().is_empty();
         if was_in_cluster {
             self.client
-                .retry_disk_write(|| self.ctx.data_dir.add_incarnation(start))
+                .retry_disk_write(|| ctx.data_dir.add_incarnation(start))
                 .await;
         }
-        match self.ctx.metadata.register(&registration).await {
-            Ok(_) if was_in_cluster => self.ctx.data_dir.confirm_incarnation(start).await,
+        match ctx.metadata.register(&registration).await {
+            Ok(_) if was_in_cluster => ctx.data_dir.confirm_incarnation(start).await,
             Ok(_) => {}
             Err(error) => error!(
-                self.ctx.runtime,
+                ctx.runtime,
                 "cannot record this incarnation in the metadata: {error}"
             ),
         }
     }
 
     fn registered_as(&self, fenced: bool) -> BrokerState {
+        let ctx = &self.ctx;
         BrokerState {
-            id: self.ctx.metadata.broker(),
-            incarnation: self.ctx.runtime.incarnation(),
-            endpoints: self.ctx.endpoints.clone(),
-            address: self.ctx.address.clone(),
-            rack: self.ctx.settings().rack.clone(),
+            id: ctx.metadata.broker(),
+            incarnation: ctx.runtime.incarnation(),
+            endpoints: ctx.endpoints.clone(),
+            address: ctx.address.clone(),
+            rack: ctx.settings().rack.clone(),
             fenced,
             leaving: false,
         }
@@ -122,6 +124,7 @@ impl Membership {
     /// Returns when the successful request was sent. A lease may start at that time only once the
     /// broker has given up the leaderships that it had before.
     async fn register(&self, clean: bool) -> Duration {
+        let ctx = &self.ctx;
         let state = self.registered_as(true);
         let registration = Registration {
             node: state.id,
@@ -130,48 +133,41 @@ impl Membership {
             address: state.address,
             rack: state.rack,
             clean,
-            is_unverified: !clean || !self.ctx.data_dir.was_fully_synced(),
-            after: self.ctx.data_dir.incarnations().to_vec(),
+            is_unverified: !clean || !ctx.data_dir.was_fully_synced(),
+            after: ctx.data_dir.incarnations().to_vec(),
         };
         self.client
-            .retry_disk_write(|| self.ctx.data_dir.add_incarnation(registration.incarnation))
+            .retry_disk_write(|| ctx.data_dir.add_incarnation(registration.incarnation))
             .await;
         let wait_log = LogLimiter::default();
-        let may_log = || wait_log.allows(self.ctx.runtime.mono());
+        let may_log = || wait_log.allows(ctx.runtime.mono());
         loop {
             let call = Call::Register(registration.clone());
-            let asked_at = self.ctx.runtime.mono();
+            let asked_at = ctx.runtime.mono();
             match self.client.call(call, CALL_LIMIT).await {
                 Ok(Reply::Registered { index }) => {
-                    while self.ctx.metadata.applied() < index {
-                        if self.ctx.metadata.quorum().status().lost_entries {
+                    while ctx.metadata.applied() < index {
+                        if ctx.metadata.quorum().status().lost_entries {
                             self.quorum_member.rejoin().await;
                         }
-                        if self.ctx.runtime.mono() >= asked_at + NO_METADATA_LOG_DELAY && may_log()
-                        {
+                        if ctx.runtime.mono() >= asked_at + NO_METADATA_LOG_DELAY && may_log() {
                             error!(
-                                self.ctx.runtime,
+                                ctx.runtime,
                                 "this node is registered but receives no metadata: check that the \
                                  other nodes can reach it at {}",
-                                self.ctx.address
+                                ctx.address
                             );
                         }
-                        timeout(
-                            &self.ctx.runtime,
-                            RETRY_BACKOFF,
-                            self.ctx.metadata.next_event(),
-                        )
-                        .await;
+                        timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
                     }
-                    self.ctx
-                        .data_dir
+                    ctx.data_dir
                         .confirm_incarnation(registration.incarnation)
                         .await;
                     return asked_at;
                 }
                 Ok(other) if may_log() => {
                     warn!(
-                        self.ctx.runtime,
+                        ctx.runtime,
                         "the controller rejected this node's registration: {}",
                         rejection_reason(&other)
                     );
@@ -179,7 +175,7 @@ impl Membership {
                 Ok(_) => {}
                 Err(error) if may_log() => {
                     let silent = self.unreachable_nodes().await;
-                    warn!(self.ctx.runtime, "waiting for the cluster: {error}{silent}");
+                    warn!(ctx.runtime, "waiting for the cluster: {error}{silent}");
                 }
                 Err(_) => {}
             }
@@ -211,14 +207,15 @@ impl Membership {
     /// Sends heartbeats until the broker stops: periodically, and immediately after metadata has
     /// been applied locally or the controller has changed.
     pub(crate) async fn run_heartbeats(self: Arc<Self>) {
+        let ctx = &self.ctx;
         let mut acted = 0;
-        while !self.ctx.is_stopping() {
-            if self.ctx.metadata.quorum().status().lost_entries {
+        while !ctx.is_stopping() {
+            if ctx.metadata.quorum().status().lost_entries {
                 self.quorum_member.rejoin().await;
             }
-            acted = self.ctx.metadata.published().unwrap_or(acted);
-            let (asked_at, controls) = (self.ctx.runtime.mono(), self.ctx.metadata.is_controller());
-            let controller = self.ctx.metadata.controller();
+            acted = ctx.metadata.published().unwrap_or(acted);
+            let (asked_at, controls) = (ctx.runtime.mono(), ctx.metadata.is_controller());
+            let controller = ctx.metadata.controller();
             match self.send_heartbeat(acted).await {
                 // The controller's own lease replaces what an earlier controller granted.
                 Ok(Reply::HeartbeatAck { fenced: false, .. }) if controls => {
@@ -237,20 +234,20 @@ impl Membership {
                 Ok(_) | Err(_) => {}
             }
             // If the search for the controller took long, the next heartbeat follows sooner.
-            let took = self.ctx.runtime.mono().saturating_sub(asked_at);
-            let interval = Duration::from_millis(self.ctx.settings().heartbeat_interval_ms);
+            let took = ctx.runtime.mono().saturating_sub(asked_at);
+            let interval = Duration::from_millis(ctx.settings().heartbeat_interval_ms);
             let interval = interval.saturating_sub(took);
             // A new controller has no heartbeat from this broker yet.
             let is_as_told = || {
-                self.ctx.metadata.published().is_none_or(|now| now == acted)
-                    && self.ctx.metadata.controller() == controller
+                ctx.metadata.published().is_none_or(|now| now == acted)
+                    && ctx.metadata.controller() == controller
             };
             let followed = async {
                 while is_as_told() {
-                    self.ctx.metadata.next_event().await;
+                    ctx.metadata.next_event().await;
                 }
             };
-            select_biased(followed, self.ctx.runtime.sleep(interval)).await;
+            select_biased(followed, ctx.runtime.sleep(interval)).await;
         }
     }
 
@@ -268,14 +265,15 @@ impl Membership {
     /// Controlled shutdown: hands over every partition leadership that another replica can take,
     /// and then the controller role.
     pub(crate) async fn controlled_shutdown(&self) {
-        if self.ctx.is_single_node() {
+        let ctx = &self.ctx;
+        if ctx.is_single_node() {
             return;
         }
         self.leadership.leave();
-        let deadline = self.ctx.runtime.mono() + SHUTDOWN_TIMEOUT;
-        while self.ctx.runtime.mono() < deadline {
-            let acted = self.ctx.metadata.published().unwrap_or(0);
-            let asked_at = self.ctx.runtime.mono();
+        let deadline = ctx.runtime.mono() + SHUTDOWN_TIMEOUT;
+        while ctx.runtime.mono() < deadline {
+            let acted = ctx.metadata.published().unwrap_or(0);
+            let asked_at = ctx.runtime.mono();
             let beat = self.send_heartbeat(acted).await;
             if let Ok(Reply::HeartbeatAck { fenced: false, .. }) = beat {
                 self.leadership.renew_lease(asked_at);
@@ -285,7 +283,7 @@ impl Membership {
                     may_leave: true, ..
                 })
                 | Err(_) => break,
-                Ok(_) => self.ctx.runtime.sleep(RETRY_BACKOFF).await,
+                Ok(_) => ctx.runtime.sleep(RETRY_BACKOFF).await,
             }
         }
         self.controller.resign().await;

@@ -15,23 +15,24 @@ impl MetadataPublisher {
     /// Logs what `record` changes. Called before the change takes effect, while the catalog still
     /// has the name of a deleted topic.
     pub(super) fn log_change(&self, record: &MetadataRecord) {
-        if !self.ctx.is_single_node() && !self.ctx.metadata.is_controller() {
+        let ctx = &self.ctx;
+        if !ctx.is_single_node() && !ctx.metadata.is_controller() {
             return;
         }
         match record {
             MetadataRecord::TopicCreated { topic } => {
                 let (name, id) = (&topic.name, topic.id.kafka_text());
                 let partitions = partitions(topic.partitions.len());
-                info!(self.ctx.runtime, topic = %name, "topic {name} created: {partitions}, id {id}");
+                info!(ctx.runtime, topic = %name, "topic {name} created: {partitions}, id {id}");
             }
             MetadataRecord::TopicDeleted { id } => {
-                let catalog = self.ctx.catalog();
+                let catalog = ctx.catalog();
                 let Some(entry) = catalog.with_id(*id) else {
                     return;
                 };
                 let (name, id) = (&entry.name, id.kafka_text());
                 let partitions = partitions(entry.partitions.len());
-                info!(self.ctx.runtime, topic = %name, "topic {name} deleted: {partitions}, id {id}");
+                info!(ctx.runtime, topic = %name, "topic {name} deleted: {partitions}, id {id}");
             }
             MetadataRecord::PartitionsAdded {
                 id,
@@ -40,46 +41,43 @@ impl MetadataPublisher {
             } => {
                 let (name, count) = (self.name_of(*id), *first as usize + added.len());
                 let partitions = partitions(count);
-                info!(self.ctx.runtime, topic = %name, "topic {name} expanded to {partitions}");
+                info!(ctx.runtime, topic = %name, "topic {name} expanded to {partitions}");
             }
             MetadataRecord::TopicConfigured { id, changes, .. } if !changes.is_empty() => {
                 let (name, what) = (self.name_of(*id), settings(changes));
-                info!(self.ctx.runtime, topic = %name, "settings of topic {name} changed: {what}");
+                info!(ctx.runtime, topic = %name, "settings of topic {name} changed: {what}");
             }
             MetadataRecord::BrokerConfigured { broker, changes } if !changes.is_empty() => {
                 let whose = broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
                 let what = settings(changes);
-                info!(self.ctx.runtime, "settings of {whose} changed: {what}");
+                info!(ctx.runtime, "settings of {whose} changed: {what}");
             }
             MetadataRecord::GroupConfigured { group, changes } if !changes.is_empty() => {
                 let what = settings(changes);
-                info!(
-                    self.ctx.runtime,
-                    "settings of group {group:?} changed: {what}"
-                );
+                info!(ctx.runtime, "settings of group {group:?} changed: {what}");
             }
             MetadataRecord::MappingChanged { mapping } => {
                 let rules = mapping.rules();
-                info!(self.ctx.runtime, "active MQTT mapping rules: [{rules}]");
+                info!(ctx.runtime, "active MQTT mapping rules: [{rules}]");
             }
             MetadataRecord::AclChanged { acl, is_present } => {
                 let what = if *is_present { "created" } else { "deleted" };
-                info!(self.ctx.runtime, "ACL {what}: {acl}");
+                info!(ctx.runtime, "ACL {what}: {acl}");
             }
             MetadataRecord::CredentialChanged { change } => {
                 let what = change.credential.as_ref().map_or("deleted", |_| "set");
                 let (mechanism, user) = (Mechanism::Scram(change.hash), &change.user);
                 info!(
-                    self.ctx.runtime,
+                    ctx.runtime,
                     "{mechanism} credential of user {user:?} {what}"
                 );
             }
             MetadataRecord::QuotasChanged { entity, values } => {
-                info!(self.ctx.runtime, "quotas of {entity} changed: {values}");
+                info!(ctx.runtime, "quotas of {entity} changed: {values}");
             }
             MetadataRecord::BrokerRemoved { broker } => {
                 info!(
-                    self.ctx.runtime,
+                    ctx.runtime,
                     broker = broker.0,
                     "broker {broker} was removed from the cluster"
                 );
@@ -95,13 +93,14 @@ impl MetadataPublisher {
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::SegmentsSealed { .. } => {}
         }
-        self.no_effect_log.log_record(&self.ctx.runtime, record);
+        self.no_effect_log.log_record(&ctx.runtime, record);
     }
 
     /// Logs the settings from the file and the command line that dynamic settings override.
     pub(super) fn log_overridden_settings(&self) {
-        let state = self.ctx.metadata.state();
-        let layers = state.layers(self.ctx.metadata.broker(), self.ctx.metadata.statics());
+        let ctx = &self.ctx;
+        let state = ctx.metadata.state();
+        let layers = state.layers(ctx.metadata.broker(), ctx.metadata.statics());
         for one in layers.overridden() {
             let (key, value) = (one.key, &one.value);
             let lockout = match key {
@@ -112,7 +111,7 @@ impl MetadataPublisher {
                 _ => "",
             };
             warn!(
-                self.ctx.runtime,
+                ctx.runtime,
                 "the dynamic setting {key}={value} overrides the value that this broker was \
                  started with: run `highwater config set --delete {key}` to remove it{lockout}"
             );

@@ -67,18 +67,14 @@ impl MetadataPublisher {
 
     /// Applies metadata changes as they are committed, until the broker stops.
     pub(crate) async fn run(self: Arc<Self>) {
-        while !self.ctx.is_stopping() {
-            if self.ctx.metadata.has_waiting_changes() {
+        let ctx = &self.ctx;
+        while !ctx.is_stopping() {
+            if ctx.metadata.has_waiting_changes() {
                 self.publish().await;
             } else {
                 // A change that came between the check and this wait is seen after the pause at the
                 // latest.
-                timeout(
-                    &self.ctx.runtime,
-                    POLL_INTERVAL,
-                    self.ctx.metadata.next_event(),
-                )
-                .await;
+                timeout(&ctx.runtime, POLL_INTERVAL, ctx.metadata.next_event()).await;
             }
         }
     }

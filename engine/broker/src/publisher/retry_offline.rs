@@ -14,17 +14,18 @@ use crate::publisher::MetadataPublisher;
 impl MetadataPublisher {
     /// Tries to open every assigned replica that is offline.
     pub(crate) async fn retry_offline_partitions(&self) {
+        let ctx = &self.ctx;
         let result =
             |entry: &Arc<TopicEntry>| entry.partitions.iter().any(HostedPartition::is_offline);
-        if self.ctx.disk_space.is_low() || !self.ctx.catalog().topics().any(result) {
+        if ctx.disk_space.is_low() || !ctx.catalog().topics().any(result) {
             return;
         }
         // Blocks topic creation and deletion in the meantime.
-        let _turn = self.ctx.metadata.changes().await;
-        if self.ctx.is_stopping() {
+        let _turn = ctx.metadata.changes().await;
+        if ctx.is_stopping() {
             return;
         }
-        let (state, catalog) = (self.ctx.metadata.state(), self.ctx.catalog());
+        let (state, catalog) = (ctx.metadata.state(), ctx.catalog());
         for entry in catalog.topics().filter(|entry| result(entry)) {
             let Some(topic) = state.topic_by_id(entry.id) else {
                 continue;
@@ -44,16 +45,16 @@ impl MetadataPublisher {
                 if !report.unreadable.is_empty() && self.may_discard_replica(topic, index) {
                     let name = partition_name(&topic.name, index);
                     warn!(
-                        self.ctx.runtime,
+                        ctx.runtime,
                         topic = %name.topic,
                         partition = name.partition,
                         "partition {name} cannot be read: replicating it again from another broker"
                     );
-                    self.ctx.runtime.mark("replica.unreadable-replaced");
+                    ctx.runtime.mark("replica.unreadable-replaced");
                     // Moves the old files out of the way. They stay on disk until deleted
                     // partitions are removed.
                     let dir = (name, topic.id);
-                    self.ctx.data_dir.delete_partitions(&[dir]).await;
+                    ctx.data_dir.delete_partitions(&[dir]).await;
                     // Otherwise, after a crash, recovery would expect the old log's records in the
                     // new one.
                     self.logs.write_checkpoint().await;
@@ -65,23 +66,22 @@ impl MetadataPublisher {
                 if let Some(partition) = opened {
                     partition.sync_now().await;
                     info!(
-                        self.ctx.runtime,
+                        ctx.runtime,
                         topic = %topic.name,
                         partition = partition.name().partition,
                         "partition {} is now online",
                         partition.name()
                     );
-                    self.ctx.runtime.mark("partition.reopened");
+                    ctx.runtime.mark("partition.reopened");
                     filled.partitions[index] = HostedPartition::Online(partition);
                 }
             }
-            self.ctx.change_catalog(|catalog| catalog.put(filled));
+            ctx.change_catalog(|catalog| catalog.put(filled));
         }
         self.fetchers.start();
         // Followers may have reported their positions before the partition was open.
         self.follower_sessions.reapply_positions(|_| true);
-        self.ctx
-            .frontends
+        ctx.frontends
             .notify(|frontend| frontend.leadership_changed());
     }
 

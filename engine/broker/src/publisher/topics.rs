@@ -26,6 +26,7 @@ impl MetadataPublisher {
     /// A partition that cannot be created (a full disk) is logged and retried every few seconds;
     /// until then requests for it fail with KAFKA_STORAGE_ERROR.
     pub(super) async fn apply(&self, commits: &[Commit]) {
+        let ctx = &self.ctx;
         let mut changed: BTreeSet<TopicId> = BTreeSet::new();
         let (mut settings_changed, mut brokers_came) = (false, false);
         for record in commits.iter().flat_map(|commit| commit.records.iter()) {
@@ -39,8 +40,8 @@ impl MetadataPublisher {
                 MetadataRecord::BrokerConfigured { .. } => settings_changed = true,
                 MetadataRecord::BrokerRegistered { broker } => {
                     // The broker registers its own address, which replaces any that was known.
-                    if let Some(peers) = &self.ctx.peers
-                        && broker.id != self.ctx.metadata.broker()
+                    if let Some(peers) = &ctx.peers
+                        && broker.id != ctx.metadata.broker()
                         && !broker.address.is_empty()
                     {
                         peers.set_address(broker.id, &broker.address);
@@ -68,13 +69,13 @@ impl MetadataPublisher {
         }
         if commits.iter().any(|commit| commit.is_snapshot) {
             // This node was behind and installed a snapshot: anything may have changed.
-            let state = self.ctx.metadata.state();
+            let state = ctx.metadata.state();
             changed.extend(state.topics().map(|topic| topic.id));
-            changed.extend(self.ctx.catalog().topics().map(|topic| topic.id));
+            changed.extend(ctx.catalog().topics().map(|topic| topic.id));
             state
                 .brokers()
                 .for_each(|broker| self.broker_changed(broker.id));
-            self.ctx.learn_member_addresses();
+            ctx.learn_member_addresses();
             (settings_changed, brokers_came) = (true, true);
         }
         if settings_changed {
@@ -82,7 +83,7 @@ impl MetadataPublisher {
         }
         let (live, gone) = self.split_live_and_deleted(changed.clone());
         plant!(RecreatedTopicKeepsLog => let gone = {
-            self.ctx.change_catalog(|catalog| {
+            ctx.change_catalog(|catalog| {
                 for topic in &live {
                     let old = catalog.named(&topic.name).map(|old| old.id);
                     if let Some(old) = old.and_then(|old| catalog.take(old)) {
@@ -98,8 +99,7 @@ impl MetadataPublisher {
         self.fetchers.start();
         self.follower_sessions
             .reapply_positions(|topic| brokers_came || changed.contains(&topic));
-        self.ctx
-            .frontends
+        ctx.frontends
             .notify(|frontend| frontend.leadership_changed());
     }
 
@@ -125,13 +125,14 @@ impl MetadataPublisher {
     }
 
     async fn reconcile_topics(&self, topics: Vec<Arc<Topic>>) {
+        let ctx = &self.ctx;
         let (mut changed, mut created, mut moved) = (Vec::new(), Vec::new(), Vec::new());
         for topic in topics {
-            let settings = self.ctx.metadata.topic_settings(&topic);
-            if let Some(entry) = self.ctx.catalog().with_id(topic.id) {
+            let settings = ctx.metadata.topic_settings(&topic);
+            if let Some(entry) = ctx.catalog().with_id(topic.id) {
                 self.reconfigure(vec![(Arc::clone(entry), settings.clone())]);
             }
-            let mut entry = match self.ctx.catalog().with_id(topic.id) {
+            let mut entry = match ctx.catalog().with_id(topic.id) {
                 Some(entry) => TopicEntry::clone(entry),
                 None => TopicEntry {
                     name: Arc::clone(&topic.name),
@@ -147,7 +148,7 @@ impl MetadataPublisher {
                 .resize(topic.partitions.len(), HostedPartition::None);
             let mut differs = before != entry.partitions.len();
             for (index, state) in topic.partitions.iter().enumerate() {
-                let wanted = state.replicas.contains(&self.ctx.metadata.broker());
+                let wanted = state.replicas.contains(&ctx.metadata.broker());
                 match (&entry.partitions[index], wanted) {
                     (HostedPartition::Online(partition), true) => {
                         partition.apply_partition_state(state)
@@ -185,8 +186,7 @@ impl MetadataPublisher {
             partition.sync_now().await;
         }
         if !changed.is_empty() {
-            self.ctx
-                .change_catalog(|catalog| changed.into_iter().for_each(|entry| catalog.put(entry)));
+            ctx.change_catalog(|catalog| changed.into_iter().for_each(|entry| catalog.put(entry)));
         }
         self.logs.delete_partition_dirs(&moved).await;
     }
@@ -198,6 +198,7 @@ impl MetadataPublisher {
         index: usize,
         state: &PartitionState,
     ) -> HostedPartition {
+        let ctx = &self.ctx;
         let config = self.logs.partition_config(&entry.settings);
         let name = partition_name(&entry.name, index);
         match self
@@ -208,15 +209,11 @@ impl MetadataPublisher {
             Ok((mut log, recovery)) => {
                 let deleted = self.deleted.lock();
                 if deleted.contains(&entry.name) {
-                    let next = self.ctx.metadata.state().next_producer_id();
+                    let next = ctx.metadata.state().next_producer_id();
                     log.expect_old_producers(ProducerId(next.0 - 1));
                 }
                 drop(deleted);
-                let (runtime, kv, me) = (
-                    &self.ctx.runtime,
-                    self.ctx.kv.as_ref(),
-                    self.ctx.metadata.broker(),
-                );
+                let (runtime, kv, me) = (&ctx.runtime, ctx.kv.as_ref(), ctx.metadata.broker());
                 let partition = Partition::new(me, runtime, kv, log, config);
                 partition.record_loss(&recovery);
                 partition.apply_partition_state(state);
@@ -224,7 +221,7 @@ impl MetadataPublisher {
             }
             Err(error) => {
                 error!(
-                    self.ctx.runtime,
+                    ctx.runtime,
                     topic = %name.topic,
                     partition = name.partition,
                     "cannot create partition {name}: {error}"
@@ -247,9 +244,10 @@ impl MetadataPublisher {
     }
 
     async fn delete_topics(&self, gone: BTreeSet<TopicId>) {
+        let ctx = &self.ctx;
         let mut taken = Vec::new();
         if !gone.is_empty() {
-            self.ctx.change_catalog(|catalog| {
+            ctx.change_catalog(|catalog| {
                 taken.extend(gone.iter().filter_map(|id| catalog.take(*id)));
             });
         }
@@ -265,8 +263,7 @@ impl MetadataPublisher {
             deleted.extend(taken.iter().map(|entry| Arc::clone(&entry.name)));
         }
         for entry in &taken {
-            self.ctx
-                .frontends
+            ctx.frontends
                 .notify(|frontend| frontend.topic_deleted(entry.id));
             entry
                 .online_partitions()
@@ -285,12 +282,13 @@ impl MetadataPublisher {
 
     /// Applies changed broker settings, which are the defaults of every topic, too.
     pub(super) fn broker_configured(&self) {
-        self.ctx.reload_settings();
-        let state = self.ctx.metadata.state();
-        let catalog = self.ctx.catalog();
+        let ctx = &self.ctx;
+        ctx.reload_settings();
+        let state = ctx.metadata.state();
+        let catalog = ctx.catalog();
         let entries = catalog.topics().filter_map(|entry| {
             let topic = state.topic_by_id(entry.id)?;
-            Some((Arc::clone(entry), self.ctx.metadata.topic_settings(topic)))
+            Some((Arc::clone(entry), ctx.metadata.topic_settings(topic)))
         });
         self.reconfigure(entries.collect());
     }

@@ -53,57 +53,58 @@ impl LossReporter {
     /// Reports logs that lost their head, may have lost other records, or cannot be read. Returns
     /// once the controller has committed the report, or the report was abandoned.
     pub(crate) async fn report_data_loss(&self, report: &StartReport) {
-        let has_peers = !self.ctx.is_single_node();
+        let ctx = &self.ctx;
+        let has_peers = !ctx.is_single_node();
         plant!(LostHeadUnreported => let has_peers = false);
         if !has_peers {
             // If the file cannot be removed, the next startup removes it.
-            let _ = self.ctx.data_dir.clear_possible_losses().await;
+            let _ = ctx.data_dir.clear_possible_losses().await;
             return;
         }
         if report
             .unreadable
             .iter()
-            .any(|place| self.ctx.has_other_eligible_replica(place))
+            .any(|place| ctx.has_other_eligible_replica(place))
         {
             // The I/O error may have been transient.
-            self.ctx.runtime.sleep(REOPEN_DELAY).await;
+            ctx.runtime.sleep(REOPEN_DELAY).await;
             self.publisher.retry_offline_partitions().await;
         }
-        let catalog = self.ctx.catalog();
+        let catalog = ctx.catalog();
         let fronts = catalog.partitions().filter(|one| {
             one.has_lost_head() || (one.lacks_producers() && self.may_leave_isr(&one.key()))
         });
         let lost: BTreeSet<(TopicId, u32)> = fronts
             .map(|partition| partition.key())
-            .chain(self.ctx.data_dir.possible_losses())
+            .chain(ctx.data_dir.possible_losses())
             .collect();
         let lost: Vec<(TopicId, u32)> = lost.into_iter().collect();
         let count = lost.len();
         if count > 0 && self.report_until_committed(&Call::Lost(lost)).await {
             self.client
-                .retry_disk_write(|| self.ctx.data_dir.clear_possible_losses())
+                .retry_disk_write(|| ctx.data_dir.clear_possible_losses())
                 .await;
-            self.ctx.runtime.mark("replica.lost-head");
+            ctx.runtime.mark("replica.lost-head");
             error!(
-                self.ctx.runtime,
+                ctx.runtime,
                 "the disk lost, or may have lost, records of {count} partitions or their producer \
                  state: this broker cannot lead them until it has caught up from another replica"
             );
         }
-        let catalog = self.ctx.catalog();
+        let catalog = ctx.catalog();
         let is_missing = |place: &&(TopicId, u32)| catalog.with_key(**place).is_none();
         let unread = report.unreadable.iter().filter(is_missing);
         let (unread, last): (Vec<(TopicId, u32)>, Vec<_>) = unread
             .copied()
-            .partition(|place| self.ctx.has_other_eligible_replica(place));
+            .partition(|place| ctx.has_other_eligible_replica(place));
         for place in last {
             self.log_unreadable_last_member(place);
         }
         let count = unread.len();
         if count > 0 && self.report_until_committed(&Call::Unreadable(unread)).await {
-            self.ctx.runtime.mark("replica.unreadable");
+            ctx.runtime.mark("replica.unreadable");
             error!(
-                self.ctx.runtime,
+                ctx.runtime,
                 "cannot open {count} partitions (I/O error): other brokers lead them"
             );
         }

@@ -67,8 +67,8 @@ impl UncleanRecovery {
         }
     }
 
-    /// Sends the log end offsets that the controller needs from this broker. Returns whether there were
-    /// any; the metadata shows whether they arrived.
+    /// Sends the log end offsets that the controller needs from this broker. Returns whether there
+    /// were any; the metadata shows whether they arrived.
     pub(crate) async fn report_log_ends(&self) -> bool {
         let reports = self.due_reports();
         if reports.is_empty() {

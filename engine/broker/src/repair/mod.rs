@@ -99,19 +99,16 @@ impl Repairer {
 
     /// Verifies suspected segments and repairs the corrupt ones, until the broker stops.
     pub(crate) async fn run(self: Arc<Self>) {
-        while !self.ctx.is_stopping() {
-            timeout(&self.ctx.runtime, TICK, self.corruption.notified()).await;
-            let now = self.ctx.runtime.mono();
+        let ctx = &self.ctx;
+        while !ctx.is_stopping() {
+            timeout(&ctx.runtime, TICK, self.corruption.notified()).await;
+            let now = ctx.runtime.mono();
             let mut suspects = self
                 .unrepaired
                 .lock()
                 .due(|key| self.other_replicas(key), now);
             for key in self.corruption.take() {
-                let taken = self
-                    .ctx
-                    .catalog()
-                    .with_key(key)
-                    .map(|one| one.take_suspects());
+                let taken = ctx.catalog().with_key(key).map(|one| one.take_suspects());
                 for no in taken.unwrap_or_default() {
                     // A segment in backoff stays in backoff when a reader hits the corruption
                     // again.
@@ -121,7 +118,7 @@ impl Repairer {
                 }
             }
             for (key, no) in suspects {
-                let partition = self.ctx.catalog().with_key(key).cloned();
+                let partition = ctx.catalog().with_key(key).cloned();
                 let sources = self.other_replicas(key);
                 let is_good = match &partition {
                     Some(partition) => self.repair_segment(partition, no).await,
@@ -130,7 +127,7 @@ impl Repairer {
                 if let Some(partition) = partition.filter(|_| is_good) {
                     partition.segment_verified(no);
                 }
-                let (now, mut unrepaired) = (self.ctx.runtime.mono(), self.unrepaired.lock());
+                let (now, mut unrepaired) = (ctx.runtime.mono(), self.unrepaired.lock());
                 if is_good {
                     unrepaired.remove((key, no));
                 } else {
@@ -168,15 +165,16 @@ impl Repairer {
 
     /// Verifies a segment and replaces it if it is corrupt. Returns whether it is intact now.
     async fn repair_segment(&self, partition: &Arc<Partition>, no: SegmentNo) -> bool {
-        let mut found = verify_segment(&self.ctx, partition, no, Duration::ZERO).await;
+        let ctx = &self.ctx;
+        let mut found = verify_segment(ctx, partition, no, Duration::ZERO).await;
         if let Some(Err(corruption)) = &found
             && matches!(corruption.reason, CorruptionKind::Disk(_))
         {
             // The I/O error may be transient.
-            self.ctx.runtime.sleep(READ_PAUSE).await;
-            found = verify_segment(&self.ctx, partition, no, Duration::ZERO).await;
+            ctx.runtime.sleep(READ_PAUSE).await;
+            found = verify_segment(ctx, partition, no, Duration::ZERO).await;
         }
-        let record = recorded_segment(&self.ctx, partition, no);
+        let record = recorded_segment(ctx, partition, no);
         let corruption = match (found, record) {
             (None, _) | (Some(Ok(_)), None) => return true,
             (Some(Ok(content)), Some(record)) => match checksum_mismatch(&content, &record) {
@@ -200,7 +198,7 @@ impl Repairer {
             (Some(Err(corruption)), _) => corruption,
         };
         partition.distrust(no);
-        self.ctx.runtime.mark("segment.corrupt");
+        ctx.runtime.mark("segment.corrupt");
         let name = partition.name();
         let mut why = "no other replica is in sync".to_owned();
         for front in [DeletedPrefix::Required, DeletedPrefix::Optional] {
@@ -211,9 +209,9 @@ impl Repairer {
                 let source = (replica, front);
                 match self.copy_segment(partition, no, record, source).await {
                     Ok(()) => {
-                        self.ctx.runtime.mark("segment.repaired");
+                        ctx.runtime.mark("segment.repaired");
                         warn!(
-                            self.ctx.runtime,
+                            ctx.runtime,
                             topic = %name.topic,
                             partition = name.partition,
                             "{name}/{no}.msg was {corruption}; repaired from broker {replica}{front}"
@@ -230,9 +228,9 @@ impl Repairer {
                 .await
                 .is_ok()
         {
-            self.ctx.runtime.mark("segment.corrupt-deleted");
+            ctx.runtime.mark("segment.corrupt-deleted");
             warn!(
-                self.ctx.runtime,
+                ctx.runtime,
                 topic = %name.topic,
                 partition = name.partition,
                 "{name}/{no}.msg is {corruption}; all other replicas have deleted the records before \
@@ -252,12 +250,13 @@ impl Repairer {
         corruption: &Corruption,
         why: &str,
     ) {
+        let ctx = &self.ctx;
         let name = partition.name();
         // Logged only on the first failure.
         if !self.is_awaiting_repair(partition.key(), no) {
-            self.ctx.runtime.mark("segment.unrepaired");
+            ctx.runtime.mark("segment.unrepaired");
             error!(
-                self.ctx.runtime,
+                ctx.runtime,
                 topic = %name.topic,
                 partition = name.partition,
                 "{name}/{no}.msg is {corruption}. Repair failed and will be retried; the corrupt \
@@ -266,10 +265,10 @@ impl Repairer {
         }
         if let Some(offset) = partition
             .stuck_at()
-            .filter(|_| !self.ctx.has_other_eligible_replica(&partition.key()))
+            .filter(|_| !ctx.has_other_eligible_replica(&partition.key()))
         {
             error!(
-                self.ctx.runtime,
+                ctx.runtime,
                 topic = %name.topic,
                 partition = name.partition,
                 "partition {name} accepts no acks=all writes: followers cannot fetch the corrupt \

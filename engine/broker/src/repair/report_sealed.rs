@@ -46,17 +46,18 @@ impl SealedReporter {
     /// Reports sealed and deleted segments until the broker stops. A lost report is repeated,
     /// because the metadata still lacks it.
     pub(crate) async fn run(self) {
-        while !self.ctx.is_stopping() {
-            self.ctx.runtime.sleep(INTERVAL).await;
-            let (mut reports, mut begun) = (Vec::new(), self.ctx.runtime.mono());
+        let ctx = &self.ctx;
+        while !ctx.is_stopping() {
+            ctx.runtime.sleep(INTERVAL).await;
+            let (mut reports, mut begun) = (Vec::new(), ctx.runtime.mono());
             for (partition, update) in self.unrecorded() {
                 reports.extend(self.build_sealed_report(&partition, &update).await);
-                let now = self.ctx.runtime.mono();
+                let now = ctx.runtime.mono();
                 if reports.len() == REPORTS_MAX || now >= begun + INTERVAL {
                     send_sealed_reports(&self.client, std::mem::take(&mut reports)).await;
                     begun = now;
                 }
-                if self.ctx.is_stopping() {
+                if ctx.is_stopping() {
                     return;
                 }
             }

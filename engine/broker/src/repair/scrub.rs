@@ -34,39 +34,41 @@ impl Scrubber {
     /// Reads all sealed segments once every `log.scrub.interval.seconds`, until the broker stops.
     /// Corrupt ones are passed to the [`super::Repairer`].
     pub(crate) async fn run(self) {
-        let started = self.ctx.runtime.mono();
+        let ctx = &self.ctx;
+        let started = ctx.runtime.mono();
         let mut begun = None;
-        while !self.ctx.is_stopping() {
-            self.ctx.runtime.sleep(TICK).await;
-            let interval = Duration::from_secs(self.ctx.settings().scrub_interval_s);
+        while !ctx.is_stopping() {
+            ctx.runtime.sleep(TICK).await;
+            let interval = Duration::from_secs(ctx.settings().scrub_interval_s);
             let first = started + FIRST_AFTER.min(interval);
             let due = begun.map_or(first, |begun| begun + interval);
-            if interval.is_zero() || self.ctx.runtime.mono() < due {
+            if interval.is_zero() || ctx.runtime.mono() < due {
                 continue;
             }
-            begun = Some(self.ctx.runtime.mono());
+            begun = Some(ctx.runtime.mono());
             self.scrub_all().await;
-            self.ctx.runtime.mark("scrub.round");
+            ctx.runtime.mark("scrub.round");
         }
     }
 
     async fn scrub_all(&self) {
-        let catalog = self.ctx.catalog();
+        let ctx = &self.ctx;
+        let catalog = ctx.catalog();
         let keys: Vec<_> = catalog.partitions().map(|one| one.key()).collect();
         drop(catalog);
         for key in keys {
             // The partition may have been deleted meanwhile.
-            let Some(partition) = self.ctx.catalog().with_key(key).cloned() else {
+            let Some(partition) = ctx.catalog().with_key(key).cloned() else {
                 continue;
             };
             let sealed = partition.with_log(|log| log.sealed_segments().collect::<Vec<_>>());
             for (no, ..) in sealed {
-                if self.ctx.is_stopping() || self.ctx.settings().scrub_interval_s == 0 {
+                if ctx.is_stopping() || ctx.settings().scrub_interval_s == 0 {
                     return;
                 }
-                let is_good = match verify_segment(&self.ctx, &partition, no, PACE).await {
+                let is_good = match verify_segment(ctx, &partition, no, PACE).await {
                     Some(Ok(content)) => {
-                        let record = recorded_segment(&self.ctx, &partition, no);
+                        let record = recorded_segment(ctx, &partition, no);
                         record.is_none_or(|record| checksum_mismatch(&content, &record).is_none())
                     }
                     Some(Err(_)) => false,

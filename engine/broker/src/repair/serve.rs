@@ -80,7 +80,7 @@ pub(crate) fn handle_compacted_fetch(
     }
 }
 
-/// The reply that redirects a caller to [`Call::CompactedRecords`], if `log` holds compacted batches.
+/// The reply that redirects a caller to [`Call::CompactedRecords`], if `log` is compacted.
 fn compacted_reply(log: &Log) -> Option<Reply> {
     let (compaction, bytes) = (log.compaction(), Bytes::new());
     compaction

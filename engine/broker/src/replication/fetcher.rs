@@ -86,14 +86,15 @@ impl ReplicaFetchers {
 
     /// Fetches from `leader` until no local partition follows it.
     async fn run_fetcher(self: Arc<Self>, leader: BrokerId, ready_set: Arc<ReadySet>) {
-        let peers = self.ctx.peers.clone().expect("a cluster has peers");
+        let ctx = &self.ctx;
+        let peers = ctx.peers.clone().expect("a cluster has peers");
         let mut bytes_max = FETCH_BYTES;
-        while !self.ctx.is_stopping() {
+        while !ctx.is_stopping() {
             {
                 // The check and the removal share one lock: a partition that starts to follow
                 // `leader` later either finds this task or starts a new one.
                 let mut leaders = self.leaders.lock();
-                let catalog = self.ctx.catalog();
+                let catalog = ctx.catalog();
                 let mut partitions = catalog.partitions();
                 let follows = |(found, _)| found == leader;
                 if !partitions.any(|partition| partition.followed_leader().is_some_and(follows)) {
@@ -107,7 +108,7 @@ impl ReplicaFetchers {
                         .await
                 }
                 // If the leader is down, the metadata soon names a new one.
-                Err(_) => self.ctx.runtime.sleep(BACKOFF).await,
+                Err(_) => ctx.runtime.sleep(BACKOFF).await,
             }
         }
     }
@@ -120,16 +121,17 @@ impl ReplicaFetchers {
         ready_set: &Arc<ReadySet>,
         bytes_max: &mut u32,
     ) {
+        let ctx = &self.ctx;
         let mut followed: BTreeSet<PartitionKey> = BTreeSet::new();
         // The leader has no positions for this connection yet, so all of them are reported.
-        for partition in self.ctx.catalog().partitions() {
+        for partition in ctx.catalog().partitions() {
             ready_set.notify(partition.key());
         }
         // Positions sent as notices while a fetch is in flight. Notices may be lost, and the leader
         // sends nothing for a position that it does not know, so the next fetch repeats them.
         let mut noticed: BTreeSet<PartitionKey> = BTreeSet::new();
         let mut left: Vec<PartitionKey> = Vec::new();
-        while !self.ctx.is_stopping() {
+        while !ctx.is_stopping() {
             std::mem::take(&mut noticed)
                 .into_iter()
                 .for_each(|key| ready_set.notify(key));
@@ -152,7 +154,7 @@ impl ReplicaFetchers {
                     Either::First(_) => {
                         // The link may be too slow for responses of this size.
                         *bytes_max = (*bytes_max / 4).max(FETCH_BYTES_MIN);
-                        return self.ctx.runtime.sleep(BACKOFF).await;
+                        return ctx.runtime.sleep(BACKOFF).await;
                     }
                     Either::Second(()) => {
                         let (positions, forgotten) =
@@ -162,14 +164,14 @@ impl ReplicaFetchers {
                         noticed.extend(&keys);
                         if !keys.is_empty() && !link.notify(Notice::Progress(positions)) {
                             // The send queue is full: report these positions again.
-                            self.ctx.runtime.sleep(BACKOFF).await;
+                            ctx.runtime.sleep(BACKOFF).await;
                             keys.into_iter().for_each(|key| ready_set.notify(key));
                         }
                     }
                 }
             };
             *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
-            self.apply_fetch_response(decompress(&self.ctx.runtime, update).await, ready_set);
+            self.apply_fetch_response(decompress(&ctx.runtime, update).await, ready_set);
         }
     }
 

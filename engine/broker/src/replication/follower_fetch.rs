@@ -205,30 +205,28 @@ impl FollowerSessions {
     /// Handles [`Call::Fetch`]: responds as soon as any partition has something to return, or when
     /// the fetch's wait time expires.
     pub(crate) async fn handle_fetch(&self, from: &Caller, fetch: &ReplicaFetch) -> Reply {
+        let ctx = &self.ctx;
         let session = self.session_of(from);
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
-        let deadline = self.ctx.runtime.mono() + wait;
+        let deadline = ctx.runtime.mono() + wait;
         let (mut follower, mut is_stale) = (fetch.throttled_bytes_max as usize, false);
         loop {
-            let (rate, now) = (
-                self.ctx.settings().quotas.leader_rate,
-                self.ctx.runtime.mono(),
-            );
+            let (rate, now) = (ctx.settings().quotas.leader_rate, ctx.runtime.mono());
             let allowance = self.throttle.allowance(rate, now);
             let budget = Budget {
                 leader: allowance.bytes,
                 follower,
             };
             let update = self.read_for_session(&session, fetch.bytes_max as usize, budget);
-            let left = deadline.saturating_sub(self.ctx.runtime.mono());
+            let left = deadline.saturating_sub(ctx.runtime.mono());
             let needs_allowance = is_stale && session.awaits_follower_allowance();
-            if !update.is_empty() || left.is_zero() || needs_allowance || self.ctx.is_stopping() {
+            if !update.is_empty() || left.is_zero() || needs_allowance || ctx.is_stopping() {
                 self.resend_expired(&session);
-                let setting = self.ctx.settings().peer_compression;
-                return Reply::Fetched(compress(&self.ctx.runtime, setting, update).await);
+                let setting = ctx.settings().peer_compression;
+                return Reply::Fetched(compress(&ctx.runtime, setting, update).await);
             }
             let left = left.min(allowance.retry_in);
-            timeout(&self.ctx.runtime, left, session.ready.notified()).await;
+            timeout(&ctx.runtime, left, session.ready.notified()).await;
             // A reassignment starts right after its throttle is set, which a waiting fetch does not
             // reflect. So a throttled partition ends an unlimited fetch instead of joining it.
             if fetch.throttled_bytes_max == u32::MAX {

@@ -94,7 +94,7 @@ impl Throttled {
     }
 }
 
-/// Whether the records that this broker has fetched for a partition count against its follower rate.
+/// Whether the records fetched for a partition count against this broker's follower rate.
 pub(super) fn is_throttled_follower(
     ctx: &BrokerContext,
     catalog: &Catalog,
