@@ -28,8 +28,7 @@
 //! | 3 | `connections` | accepts client connections |
 //! | 2 | `logs` | opens, creates, checkpoints and deletes logs |
 //! | 2 | `leadership` | the leadership lease, resigned leader epochs |
-//! | 2 | `cleaner` | log compaction |
-//! | 2 | `packer` | compression of sealed segments |
+//! | 2 | `jobs` | the log cleaner and the packer, and their runner |
 //! | 2 | `quotas` | client quotas, connection limits by address |
 //! | 1 | `context` | the handles and snapshots that all services share |
 //! | 0 | `peer` | connections and calls between brokers |
@@ -45,7 +44,6 @@ mod accepted;
 pub mod access;
 mod broker;
 mod catalog;
-mod cleaner;
 mod config;
 mod connections;
 mod context;
@@ -56,12 +54,12 @@ mod counters;
 mod dispatch;
 mod frontend;
 mod isr_updater;
+mod jobs;
 mod leadership;
 mod lifecycle;
 mod limits;
 mod logs;
 mod membership;
-mod packer;
 mod peer;
 mod publisher;
 mod quotas;

@@ -12,16 +12,17 @@ use highwater_runtime::{DiskError, Kv, KvError, NetError, Runtime, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
-use crate::cleaner::LogCleaner;
 use crate::config::{BrokerConfig, ClusterConfig};
 use crate::context::BrokerContext;
 use crate::controller::leader_balance::LeaderBalancer;
 use crate::dispatch::PeerDispatcher;
 use crate::frontend::Frontend;
+use crate::jobs::cleaner::LogCleaner;
+use crate::jobs::packer::Packer;
+use crate::jobs::runner::JobRunner;
 use crate::logs::dirs::any_partition_dir;
 use crate::logs::start_report::StartReport;
 use crate::membership::bootstrap::{BootstrapAction, discover_cluster};
-use crate::packer::Packer;
 use crate::peer::{Identity, Peers, Secret, serve};
 use crate::recovery::unclean_recovery::UncleanRecovery;
 use crate::repair::report_sealed::SealedReporter;
@@ -139,8 +140,10 @@ impl Startup {
         }
         let runtime = &ctx.runtime;
         runtime.spawn("scheduler", Arc::clone(&broker.scheduler).run());
-        runtime.spawn("log-cleaner", LogCleaner::run(Arc::clone(ctx)));
-        runtime.spawn("packer", Packer::run(Arc::clone(ctx)));
+        let cleaner = JobRunner::run(Arc::clone(ctx), LogCleaner::new(ctx));
+        runtime.spawn("log-cleaner", cleaner);
+        let packer = JobRunner::run(Arc::clone(ctx), Packer::new(ctx));
+        runtime.spawn("packer", packer);
         self.report
     }
 }

@@ -1,0 +1,47 @@
+//! Background jobs that work on one partition at a time, and the runner that schedules them.
+
+pub(crate) mod cleaner;
+pub(crate) mod packer;
+mod queue;
+pub(crate) mod runner;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_partition::Partition;
+
+use crate::catalog::TopicEntry;
+
+/// Work that local replicas need from time to time. A job never runs twice at once on a partition.
+pub(crate) trait PartitionJob: 'static {
+    /// The name of the tasks that run the job.
+    const TASK_NAME: &str;
+
+    /// The maximum number of partitions on which the job runs at the same time.
+    const TASKS_MAX: usize;
+
+    /// For how long a partition is skipped after a failure. Each further failure doubles it, up to
+    /// [`PartitionJob::RETRY_BACKOFF_MAX`].
+    const RETRY_BACKOFF: Duration;
+    const RETRY_BACKOFF_MAX: Duration;
+
+    /// How often the partitions are checked while the job makes no progress.
+    fn interval(&self) -> Duration;
+
+    /// Returns `None` if `partition` is not due. Partitions with a higher priority run first.
+    fn priority(&self, topic: &TopicEntry, partition: &Partition) -> Option<u32>;
+
+    /// Does one unit of work. `is_retry`: a run has failed, and none has made progress since.
+    async fn run(&self, partition: &Arc<Partition>, is_retry: bool) -> Outcome;
+}
+
+/// The result of one [`PartitionJob::run`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// More work may be due at once.
+    Progress,
+    /// There was nothing to do, or the log changed meanwhile.
+    Skipped,
+    /// The partition backs off.
+    Failed,
+}

@@ -1,0 +1,145 @@
+//! The order in which one job visits the partitions that are due, and their backoff after failures.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use highwater_partition::PartitionKey;
+
+use super::Outcome;
+
+/// The partitions of one job. A partition is queued again only after its run, behind all that
+/// wait, so a backlog in one does not starve the others.
+///
+/// ```text
+///  idle -- add --> waiting -- take --> running -- finish --> idle, or backing off
+/// ```
+pub(super) struct JobQueue {
+    waiting: VecDeque<PartitionKey>,
+    /// The partitions that are waiting or running.
+    active: BTreeSet<PartitionKey>,
+    failed: BTreeMap<PartitionKey, Retry>,
+    backoff_min: Duration,
+    backoff_max: Duration,
+}
+
+struct Retry {
+    at: Duration,
+    backoff: Duration,
+}
+
+impl JobQueue {
+    pub(super) fn new(backoff_min: Duration, backoff_max: Duration) -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            active: BTreeSet::new(),
+            failed: BTreeMap::new(),
+            backoff_min,
+            backoff_max,
+        }
+    }
+
+    pub(super) fn waiting_count(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Queues the partitions in `due`, highest priority first, unless they are waiting, running or
+    /// backing off.
+    pub(super) fn add(&mut self, mut due: Vec<(u32, PartitionKey)>, now: Duration) {
+        due.sort_unstable_by_key(|(priority, key)| (Reverse(*priority), *key));
+        for (_, key) in due {
+            let may_run = self.failed.get(&key).is_none_or(|retry| retry.at <= now);
+            if may_run && self.active.insert(key) {
+                self.waiting.push_back(key);
+            }
+        }
+        self.check();
+    }
+
+    /// Returns the next partition to run, and whether that is a retry.
+    pub(super) fn take(&mut self) -> Option<(PartitionKey, bool)> {
+        let key = self.waiting.pop_front()?;
+        Some((key, self.failed.contains_key(&key)))
+    }
+
+    /// Ends the run of a partition that [`JobQueue::take`] returned.
+    pub(super) fn finish(&mut self, key: PartitionKey, outcome: Outcome, now: Duration) {
+        let was_active = self.active.remove(&key);
+        assert!(was_active, "{key:?} finished without running");
+        match outcome {
+            Outcome::Progress => drop(self.failed.remove(&key)),
+            Outcome::Skipped => {}
+            Outcome::Failed => {
+                let before = self.failed.get(&key).map(|retry| retry.backoff);
+                let backoff = before.map_or(self.backoff_min, |it| (it * 2).min(self.backoff_max));
+                let at = now + backoff;
+                self.failed.insert(key, Retry { at, backoff });
+            }
+        }
+        self.check();
+    }
+
+    /// Forgets the failures of partitions that no longer exist.
+    pub(super) fn retain_failed(&mut self, exists: impl Fn(PartitionKey) -> bool) {
+        self.failed.retain(|key, _| exists(*key));
+    }
+
+    fn check(&self) {
+        let (waiting, active) = (self.waiting.len(), self.active.len());
+        assert!(
+            waiting <= active,
+            "{waiting} partitions wait, but only {active} are active"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::TopicId;
+
+    use super::*;
+
+    const A: PartitionKey = (TopicId([7; 16]), 0);
+    const B: PartitionKey = (TopicId([7; 16]), 1);
+    const NOW: Duration = Duration::ZERO;
+
+    fn queue() -> JobQueue {
+        JobQueue::new(Duration::from_secs(2), Duration::from_secs(5))
+    }
+
+    #[test]
+    fn the_highest_priority_runs_first_but_does_not_overtake_a_waiting_partition() {
+        let (mut queue, due) = (queue(), vec![(1, A), (9, B)]);
+        queue.add(due.clone(), NOW);
+        assert_eq!(queue.take(), Some((B, false)));
+        queue.finish(B, Outcome::Progress, NOW);
+        queue.add(due, NOW);
+        assert_eq!(queue.take(), Some((A, false)));
+        assert_eq!(queue.take(), Some((B, false)));
+    }
+
+    #[test]
+    fn a_running_partition_is_not_queued() {
+        let mut queue = queue();
+        queue.add(vec![(0, A)], NOW);
+        queue.take();
+        queue.add(vec![(0, A)], NOW);
+        assert_eq!(queue.take(), None);
+    }
+
+    #[test]
+    fn the_backoff_doubles_up_to_its_maximum_and_ends_with_progress() {
+        let mut queue = queue();
+        let mut run = |s, outcome| {
+            let now = Duration::from_secs(s);
+            queue.add(vec![(0, A)], now);
+            let (key, is_retry) = queue.take()?;
+            queue.finish(key, outcome, now);
+            Some(is_retry)
+        };
+        let failed_at = (0..16).filter(|s| run(*s, Outcome::Failed).is_some());
+        assert_eq!(failed_at.collect::<Vec<_>>(), [0, 2, 6, 11]);
+        assert_eq!(run(16, Outcome::Progress), Some(true));
+        assert_eq!(run(16, Outcome::Progress), Some(false));
+    }
+}
