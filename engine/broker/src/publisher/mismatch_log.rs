@@ -1,28 +1,27 @@
 //! Warns about settings of this broker that do not fit the cluster's metadata.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
-use highwater_runtime::warn;
+use highwater_runtime::{Lock, warn};
 use highwater_types::Endpoint;
 
-use crate::Broker;
+use crate::context::BrokerContext;
 
 /// Logs each mismatch once per process. None of them stops the broker: a start without
 /// authorization is a way to recover from wrong ACLs, and an address may be moving between brokers.
 #[derive(Debug, Default)]
 pub(crate) struct MismatchLog {
-    logged: Mutex<BTreeSet<String>>,
+    logged: Lock<BTreeSet<String>>,
 }
 
 impl MismatchLog {
-    /// Compares the settings of `broker` with the current metadata.
-    pub(crate) fn check(&self, broker: &Broker) {
-        let (state, settings) = (broker.metadata.state(), broker.settings());
+    /// Compares the settings of this broker with the current metadata.
+    pub(crate) fn check(&self, ctx: &BrokerContext) {
+        let (state, settings) = (ctx.metadata.state(), ctx.settings());
         let log = |text: String| {
-            let mut logged = self.logged.lock().expect("the lock is not poisoned");
+            let mut logged = self.logged.lock();
             if !logged.contains(&text) {
-                warn!(broker.runtime, "{text}");
+                warn!(ctx.runtime, "{text}");
                 logged.insert(text);
             }
         };
@@ -36,10 +35,10 @@ impl MismatchLog {
         if settings.forward_writes {
             return;
         }
-        let me = broker.metadata.broker();
+        let me = ctx.metadata.broker();
         for other in state.brokers().filter(|it| it.id != me) {
             let endpoints = other.endpoints.iter();
-            for shared in endpoints.filter(|it| broker.endpoints.contains(it)) {
+            for shared in endpoints.filter(|it| ctx.endpoints.contains(it)) {
                 let Endpoint {
                     listener,
                     host,

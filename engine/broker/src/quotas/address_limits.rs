@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_runtime::{LogLimiter, Runtime, warn};
+use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
 use thiserror::Error;
 
 use super::Rate;
 use super::buckets::Buckets;
-use crate::Broker;
+use crate::context::BrokerContext;
 
 /// A connection that exceeds the rate waits for up to this long. One that would wait longer is
 /// closed.
@@ -20,7 +20,7 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The connections of a broker by address, over all listeners.
 #[derive(Debug, Default)]
 pub(crate) struct AddressLimits {
-    table: Mutex<Table>,
+    table: Lock<Table>,
     rejection_log: LogLimiter,
 }
 
@@ -55,12 +55,13 @@ enum Rejection {
 
 impl AddressLimits {
     /// Admits a new connection from `ip`. On `None` the caller closes the connection.
-    pub(crate) fn admit(self: &Arc<Self>, broker: &Broker, ip: IpAddr) -> Option<Admission> {
-        let (ip, now) = (ip.to_canonical(), broker.runtime().mono());
-        let settings = &broker.settings().quotas;
-        let rate = broker.metadata().state().quotas().connection_rate(ip);
+    pub(crate) fn admit(self: &Arc<Self>, ctx: &BrokerContext, ip: IpAddr) -> Option<Admission> {
+        let (ip, now) = (ip.to_canonical(), ctx.runtime.mono());
+        let settings = &ctx.settings().quotas;
+        let rate = ctx.metadata.state().quotas().connection_rate(ip);
         let rate = rate.map(|rate| Rate::new(rate.as_u64(), settings.burst));
         let opened = self
+            .table
             .lock()
             .open(ip, settings.connections_max(ip), rate, now);
         match opened {
@@ -71,7 +72,7 @@ impl AddressLimits {
             Err(rejection) => {
                 if let Some(suppressed) = self.rejection_log.try_log(now, LogLimiter::INTERVAL) {
                     warn!(
-                        broker.runtime(),
+                        ctx.runtime,
                         suppressed = suppressed,
                         "rejected a connection from {ip}: {rejection}"
                     );
@@ -79,10 +80,6 @@ impl AddressLimits {
                 None
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -138,7 +135,7 @@ impl Admission {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        self.limits.lock().close(self.ip);
+        self.limits.table.lock().close(self.ip);
     }
 }
 

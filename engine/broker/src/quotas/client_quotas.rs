@@ -1,19 +1,19 @@
 //! Finds the token bucket of a client. Kafka: ClientQuotaManager.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_metadata::Metadata;
 use highwater_metadata::quotas::{EntityType, QuotaKey, Quotas};
-use highwater_runtime::Runtime;
+use highwater_metadata::settings::BrokerSettings;
 use highwater_runtime::metrics::Counter;
+use highwater_runtime::{Lock, Runtime};
 use highwater_types::plant;
 use sha2::{Digest, Sha256};
 
 use super::Rate;
 use super::buckets::{Buckets, SharedBucket};
-use crate::Broker;
 
 /// The names by which quotas apply to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub struct ClientQuotas {
     burst: Duration,
     /// The latest [`Metadata::quotas_version`] that is known to have no quotas.
     empty_version: AtomicU64,
-    table: Mutex<Table>,
+    table: Lock<Table>,
     /// The pauses for `producer_byte_rate` and for `consumer_byte_rate`, in microseconds.
     throttled_us: [Counter; 2],
 }
@@ -58,14 +58,14 @@ struct Table {
 }
 
 impl ClientQuotas {
-    /// Enforces the quotas in the metadata of `broker`, and follows their changes.
-    pub fn new(broker: &Broker) -> Arc<Self> {
+    /// Enforces the quotas in `metadata`, and follows their changes.
+    pub fn new(runtime: &Runtime, metadata: &Metadata, settings: &BrokerSettings) -> Arc<Self> {
         Arc::new(Self {
-            runtime: broker.runtime().clone(),
-            metadata: broker.metadata().clone(),
-            burst: broker.settings().quotas.burst,
+            runtime: runtime.clone(),
+            metadata: metadata.clone(),
+            burst: settings.quotas.burst,
             empty_version: AtomicU64::new(0),
-            table: Mutex::default(),
+            table: Lock::default(),
             throttled_us: Default::default(),
         })
     }
@@ -95,7 +95,7 @@ impl ClientQuotas {
         client: QuotaClient<'_>,
         version: u64,
     ) -> Option<SharedBucket> {
-        let table = &mut *self.table.lock().expect("the lock is not poisoned");
+        let table = &mut *self.table.lock();
         if table.version < version {
             table.quotas = Arc::clone(self.metadata.state().quotas());
             table.version = version;

@@ -7,14 +7,15 @@
 //! Unlike in Kafka, the bytes of in-sync replicas do not count, so they cannot use up the rate.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use highwater_partition::{PartitionKey, ReadySet};
+use highwater_runtime::Lock;
 use highwater_types::BrokerId;
 
+use crate::catalog::Catalog;
+use crate::context::BrokerContext;
 use crate::quotas::{Rate, TokenBucket};
-use crate::{Broker, Catalog};
 
 /// For how long an unused rate accumulates.
 const BURST: Duration = Duration::from_secs(1);
@@ -25,9 +26,9 @@ const CREDIT: Duration = Duration::from_millis(100);
 
 /// One of a broker's two throttles.
 #[derive(Debug, Default)]
-pub(crate) struct ReplicationThrottle {
+pub(super) struct ReplicationThrottle {
     /// `None` while no rate is set.
-    bucket: Mutex<Option<TokenBucket>>,
+    bucket: Lock<Option<TokenBucket>>,
 }
 
 /// What a throttle permits at one time.
@@ -42,7 +43,7 @@ pub(super) struct Allowance {
 impl ReplicationThrottle {
     /// The allowance at `now`, if the throttle's setting is `rate` bytes per second.
     pub(super) fn allowance(&self, rate: Option<u64>, now: Duration) -> Allowance {
-        let mut bucket = self.bucket.lock().expect("the lock is not poisoned");
+        let mut bucket = self.bucket.lock();
         *bucket = rate.map(|rate| {
             let rate = Rate::new(rate, BURST);
             let mut bucket = bucket.unwrap_or(TokenBucket::new(rate));
@@ -59,7 +60,7 @@ impl ReplicationThrottle {
 
     /// Records that `bytes` were transferred for a throttled replica.
     pub(super) fn record(&self, bytes: usize, now: Duration) {
-        if let Some(bucket) = &mut *self.bucket.lock().expect("the lock is not poisoned") {
+        if let Some(bucket) = &mut *self.bucket.lock() {
             bucket.take(bytes as u64, now);
         }
     }
@@ -93,11 +94,15 @@ impl Throttled {
     }
 }
 
-/// Whether the records that `broker` has fetched for a partition count against its follower rate.
-pub(super) fn is_throttled_follower(broker: &Broker, catalog: &Catalog, key: PartitionKey) -> bool {
-    let (me, topic) = (broker.metadata.broker(), catalog.with_id(key.0));
+/// Whether the records fetched for a partition count against this broker's follower rate.
+pub(super) fn is_throttled_follower(
+    ctx: &BrokerContext,
+    catalog: &Catalog,
+    key: PartitionKey,
+) -> bool {
+    let (me, topic) = (ctx.metadata.broker(), catalog.with_id(key.0));
     topic.is_some_and(|topic| topic.settings.throttled_followers.contains(key.1, me))
-        && (broker.metadata.state().partition_by_id(key))
+        && (ctx.metadata.state().partition_by_id(key))
             .is_some_and(|partition| !partition.in_sync.contains(&me))
 }
 
