@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{NetBackend, NetError, Reader, Writer};
-use highwater_sim_disk::SimNet;
+use highwater_sim_runtime::SimNet;
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{
     Decodable, HeaderVersion, Request, StrBytes, encode_request_header_into_buffer,

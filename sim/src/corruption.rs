@@ -6,7 +6,7 @@ mod range;
 use highwater_log::{LogCheckpoint, is_packed};
 use highwater_record::{Flags, FrameView, SegmentHeader};
 use highwater_runtime::DiskBackend;
-use highwater_sim_disk::SimDisk;
+use highwater_sim_runtime::SimDisk;
 use highwater_types::{Offset, Position, SegmentNo};
 
 pub use file::{FileCorruption, is_needed_to_start};

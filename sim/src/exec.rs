@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use highwater_sim_disk::VirtualClock;
+use highwater_sim_runtime::VirtualClock;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
 

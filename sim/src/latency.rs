@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_sim_disk::{DiskOp, Latency, stream};
+use highwater_sim_runtime::{DiskOp, Latency, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use highwater_sim_disk::{Delivery, Framing, InFlightMessage, SimNet};
+use highwater_sim_runtime::{Delivery, Framing, InFlightMessage, SimNet};
 
 use crate::exec;
 use crate::nemesis::{FaultCounts, Scope};

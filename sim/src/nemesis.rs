@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use crate::exec;
 use crate::history::Failure;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_broker::Broker;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_runtime::DiskBackend;
-use highwater_sim_disk::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
+use highwater_sim_runtime::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
 
 use crate::exec::{self, Machine};
 use crate::latency::Device;

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use highwater_runtime::task::oneshot;
-use highwater_sim_disk::InFlightMessage;
+use highwater_sim_runtime::InFlightMessage;
 
 use self::format::{Content, Journal, Message};
 use self::invariants::{Invariants, Sender};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use highwater_sim_disk::{DiskCounts, SimNet};
+use highwater_sim_runtime::{DiskCounts, SimNet};
 
 use crate::check::{self, CheckInput, Judged};
 use crate::exec::{self, VirtualTime};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Disk, Kv, KvError, LogEvent, Net, Pool, Runtime, RuntimeBackend};
-use highwater_sim_disk::{SimDisk, SimKv, SimNet, chance, stream};
+use highwater_sim_runtime::{SimDisk, SimKv, SimNet, chance, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

@@ -16,7 +16,7 @@ mod write;
 use std::time::Duration;
 
 use highwater_metadata::settings::{SettingsLimits, effective_broker_keys};
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};

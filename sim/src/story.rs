@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_runtime::task::select_biased;
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 use highwater_types::TopicId;
 
 use self::replica::Replica;

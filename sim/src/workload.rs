@@ -40,7 +40,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::SimNet;
+use highwater_sim_runtime::SimNet;
 
 use crate::client::ClientError;
 use crate::exec;

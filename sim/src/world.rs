@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, PartitionState};
 use highwater_partition::Partition;
-use highwater_sim_disk::SimNet;
+use highwater_sim_runtime::SimNet;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 pub use self::budget::Damage;

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use highwater_runtime::{KvError, KvOp};
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 use highwater_tests::contract::{Draws, Real, Sim, World, kv};
 
 #[test]

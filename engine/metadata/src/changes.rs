@@ -110,7 +110,7 @@ mod tests {
     use std::rc::Rc;
     use std::sync::Arc;
 
-    use highwater_sim_disk::TestRuntime;
+    use highwater_sim_runtime::TestRuntime;
 
     use super::*;
 

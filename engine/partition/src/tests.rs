@@ -12,7 +12,7 @@ use std::time::Duration;
 use highwater_log::{Log, LogCheckpoint, LogConfig, OpenOptions, RecoveryReport};
 use highwater_metadata::PartitionState;
 use highwater_record::{BatchBuilder, Flags, NewRecord, Producer, StagedBatch};
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 use highwater_types::{
     BrokerId, FetchResult, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };

@@ -28,7 +28,7 @@ use highwater_protocol_kafka::message::messages::incremental_alter_configs_reque
 };
 use highwater_protocol_kafka::message::messages::metadata_request::MetadataRequestTopic;
 use highwater_protocol_kafka::message::messages::*;
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 
 use crate::support::{self, Client, batch_of, name, start, start_with};
 

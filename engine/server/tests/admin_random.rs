@@ -10,7 +10,7 @@ use std::time::Duration;
 use highwater_protocol_kafka::message::messages::create_partitions_request::CreatePartitionsTopic;
 use highwater_protocol_kafka::message::messages::create_topics_request::CreatableTopic;
 use highwater_protocol_kafka::message::messages::*;
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 
 use crate::support::{Client, batch_of, name, start};
 

@@ -22,7 +22,7 @@ use highwater_server::Server;
 use highwater_server::browser::{
     BrowseError, Browser, BytesView, RecordPage, RecordQuery, Seek, SingleMessage, SingleRecord,
 };
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use highwater_types::{BrokerId, Endpoint};
 
 use crate::mqtt_security::client::{self as mqtt, clean, stored};

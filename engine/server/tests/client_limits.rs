@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::messages::{ApiKey, ProduceResponse};
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use crate::support::{self, Client, TestBroker, batch_of, start, start_with};
 

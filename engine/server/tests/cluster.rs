@@ -39,7 +39,7 @@ use highwater_protocol_kafka::message::messages::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
 };
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
 use crate::support::{self, Client, TestBroker, batch_of, name, values};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use crate::support::{Client, batch_of, start, values};
 

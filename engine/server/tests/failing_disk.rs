@@ -11,7 +11,7 @@ use highwater_protocol_kafka::message::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use highwater_protocol_kafka::message::messages::*;
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 
 use crate::support::{self, Client, batch_of, name, start};
 

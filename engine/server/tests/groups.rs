@@ -26,7 +26,7 @@ use highwater_protocol_kafka::message::messages::{
     ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
     OffsetFetchResponse, ProducerId, SyncGroupRequest, SyncGroupResponse,
 };
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 
 use crate::support::{self, Client, name, start, start_with};
 

@@ -6,7 +6,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_server::Server;
 use highwater_server::metrics::{Metric, Scrape};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use crate::support::quotas::{configure, set_quota};
 use crate::support::{Client, batch_of, name, start, start_with_tail_cache};

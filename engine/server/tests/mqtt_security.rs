@@ -22,7 +22,7 @@ use highwater_runtime::{
 };
 use highwater_sasl::{Credential, ScramHash};
 use highwater_server::Server;
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use highwater_types::{BrokerId, Endpoint};
 
 const SASL_PORT: u16 = 1883;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 

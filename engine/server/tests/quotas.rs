@@ -12,7 +12,7 @@ use highwater_protocol_kafka::message::messages::{
     ApiKey, FetchRequest, FetchResponse, ProduceResponse,
 };
 use highwater_runtime::task::timeout;
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use crate::support::quotas::{alter_quotas, entry, set_quota};
 use crate::support::{Client, TestBroker, batch_of, name, start_with, values};

@@ -14,7 +14,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes, api};
 use highwater_runtime::task::timeout;
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use crate::support::{Client, batch_of, start_with};

@@ -15,7 +15,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_sasl::{Credential, ScramHash, plain_message};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use crate::support::{self, Client, TestBroker, batch_of, start_with};
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use highwater_protocol_kafka::message::messages::{
     ApiKey, InitProducerIdRequest, InitProducerIdResponse,
 };
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 
 use crate::support::{self, Client, batch_of, start, start_with, values};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_protocol_kafka::batch::{self, Codec};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use crate::support::{Client, batch_of, start, start_with, values};
 

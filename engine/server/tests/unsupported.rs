@@ -16,7 +16,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::log::Level;
 use highwater_runtime::{LogEvent, LogLimiter};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::protocol::Encodable;
 
 use crate::support::{Client, batch_of, name, packed, start};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use highwater_runtime::DiskBackend;
-use highwater_sim_disk::SimDisk;
+use highwater_sim_runtime::SimDisk;
 
 use super::CorruptRange;
 

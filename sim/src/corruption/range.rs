@@ -1,6 +1,6 @@
 //! A corrupt range of a file, which is remembered so that its repair can be seen.
 
-use highwater_sim_disk::SimDisk;
+use highwater_sim_runtime::SimDisk;
 
 use super::SECTOR;
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_sim_disk::PendingFailures;
+use highwater_sim_runtime::PendingFailures;
 
 use super::FaultCounts;
 use crate::exec;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::SimDisk;
+use highwater_sim_runtime::SimDisk;
 
 use super::activity::PendingCount;
 use super::{START_LIMIT, inject, lose_power, restart, stop, wait, while_down};

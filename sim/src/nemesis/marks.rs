@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use highwater_runtime::task::oneshot;
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

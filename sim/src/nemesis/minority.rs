@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_sim_disk::{Tear, stream};
+use highwater_sim_runtime::{Tear, stream};
 use rand_chacha::rand_core::RngCore;
 
 use super::{await_metadata_commit, lose_power, trace_fault};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use kafka_protocol::messages::ApiKey;
 
 use super::{Action, ConsumerGroupPlan, Expiring, MessageFault, MessageKind, Plan, pick};

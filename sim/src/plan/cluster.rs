@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::fault::draw_fault;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 
 use super::{Plan, pick, pick_ms};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{Tear, chance, stream};
+use highwater_sim_runtime::{Tear, chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::{Action, Direction, Fault, Peers, Plan, Step, Target, pick, pick_ms};

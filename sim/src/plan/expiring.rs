@@ -1,6 +1,6 @@
 //! The state that vanishing clients leave behind, and the plans in which it expires within seconds.
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use kafka_protocol::messages::ApiKey;
 
 use super::{ExtraClient, Plan, pick};

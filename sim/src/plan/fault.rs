@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{CrashPoint, Tear, chance};
+use highwater_sim_runtime::{CrashPoint, Tear, chance};
 use rand_chacha::ChaCha8Rng;
 
 use super::{MarkFault, Qos2Step, pick, pick_ms};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{CrashPoint, Tear, chance, stream};
+use highwater_sim_runtime::{CrashPoint, Tear, chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::draw_message;

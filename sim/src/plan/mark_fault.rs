@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::fault::draw_tear;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, Version};
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::{draw_message, draw_target};

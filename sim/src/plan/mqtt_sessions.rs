@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, Version};
-use highwater_sim_disk::{CrashPoint, chance, stream};
+use highwater_sim_runtime::{CrashPoint, chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::draw_target;

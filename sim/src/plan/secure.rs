@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 
 use super::{Plan, pick_ms};
 

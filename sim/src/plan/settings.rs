@@ -2,7 +2,7 @@
 
 mod table;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 
 use super::{Plan, pick};
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use kafka_protocol::records::Compression;
 use rand_chacha::ChaCha8Rng;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::{DiskChange, Fault, MarkFault, Plan};
 use crate::history::TopicPartition;

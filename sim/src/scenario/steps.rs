@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::{CrashPoint, Tear};
+use highwater_sim_runtime::{CrashPoint, Tear};
 
 use super::fields::{Fields, unknown};
 use super::selectors::{at_mark, disk_change, file_corruption};

@@ -2,7 +2,7 @@
 
 use highwater_log::{SegmentInfo, is_packed, unpack_intact_prefix};
 use highwater_record::{BatchKind, CrcSeed, SegmentHeader, StoredBatch};
-use highwater_sim_disk::SimDisk;
+use highwater_sim_runtime::SimDisk;
 use highwater_types::Position;
 
 use crate::corruption::header_crc;

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;

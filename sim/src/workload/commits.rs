@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };

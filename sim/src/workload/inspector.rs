@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::MetadataState;
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use kafka_protocol::protocol::Request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use rand_chacha::rand_core::RngCore;
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use highwater_types::Offset;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

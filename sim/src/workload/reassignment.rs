@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };

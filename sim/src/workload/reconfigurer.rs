@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::settings::{Update, broker_key};
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use kafka_protocol::messages::CreatePartitionsRequest;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use rand_chacha::ChaCha8Rng;

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::settings::{SettingsLimits, broker_key};
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use rand_chacha::rand_core::RngCore;
 
 use super::direct::DirectClient;

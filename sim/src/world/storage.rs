@@ -3,7 +3,7 @@
 
 use highwater_log::{LogCheckpoint, read_checkpoints};
 use highwater_runtime::{Disk, DiskBackend};
-use highwater_sim_disk::SimDisk;
+use highwater_sim_runtime::SimDisk;
 use highwater_types::SegmentNo;
 
 use super::{Damage, SimCluster};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_runtime::File;
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::{Draws, Sim, World};
 

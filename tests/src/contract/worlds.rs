@@ -6,7 +6,7 @@ use highwater_metadata::settings::{ClientAuth, TlsSettings};
 use highwater_real_runtime::tls::TlsContext;
 use highwater_real_runtime::{RealDisk, RealNet, RealRuntime, runtime};
 use highwater_runtime::Runtime;
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use tempfile::TempDir;
 
 use super::World;

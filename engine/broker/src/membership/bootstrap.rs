@@ -360,7 +360,7 @@ impl Broker {
 
 #[cfg(test)]
 mod tests {
-    use highwater_sim_disk::TestRuntime;
+    use highwater_sim_runtime::TestRuntime;
 
     use super::*;
     use crate::peer::{Caller, Service};

@@ -114,7 +114,7 @@ fn choose_codec(setting: Compression, mut batches: &[u8], seed: CrcSeed) -> Opti
 #[cfg(test)]
 mod tests {
     use highwater_record::{BatchBuilder, Flags, NewRecord};
-    use highwater_sim_disk::TestRuntime;
+    use highwater_sim_runtime::TestRuntime;
     use highwater_types::{LeaderEpoch, Offset, SegmentBoundary, SegmentNo, TopicId};
 
     use super::*;

@@ -1,6 +1,6 @@
 //! Tests of the data directory: identity, rejected directories, and state after a crash.
 
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
 use super::*;

@@ -28,7 +28,7 @@ mod truncation;
 use highwater_record::{
     BatchBuilder, CrcSeed, Flags, NewRecord, Producer, StagedBatch, StoredBatch,
 };
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use highwater_types::{
     LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
 };

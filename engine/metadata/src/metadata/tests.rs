@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 
 use super::*;
 use crate::codec::VERSION;

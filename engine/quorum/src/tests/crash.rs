@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
 use super::ledger::{TestMachine, Witness};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 use highwater_types::BrokerId;
 
 use super::world::Cluster;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_runtime::DiskErrorKind;
-use highwater_sim_disk::{Tear, TestRuntime};
+use highwater_sim_runtime::{Tear, TestRuntime};
 use highwater_types::BrokerId;
 
 use super::ledger::{TestMachine, Witness};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_sim_disk::{Tear, TestRuntime, stream};
+use highwater_sim_runtime::{Tear, TestRuntime, stream};
 use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

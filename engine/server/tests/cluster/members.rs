@@ -10,7 +10,7 @@ use highwater_protocol_kafka::message::messages::{
     ApiKey, FindCoordinatorRequest, FindCoordinatorResponse, GroupId, HeartbeatRequest,
     HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use super::support::Client;
 use super::{Node, begin, three_with_topic};

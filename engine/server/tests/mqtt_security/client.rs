@@ -9,7 +9,7 @@ use highwater_protocol_mqtt::{
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Reader, Writer};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 
 use super::{PASSWORD, SASL_PORT, World};
 

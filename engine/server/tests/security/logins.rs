@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use highwater_metadata::CredentialChange;
 use highwater_sasl::ScramClient;
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::*;
 

@@ -23,7 +23,7 @@ use highwater_protocol_kafka::message::messages::{
     ProduceRequest, ProduceResponse, RequestHeader, TopicName,
 };
 use highwater_runtime::{Reader, Writer};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 /// How long a client waits for a connection.

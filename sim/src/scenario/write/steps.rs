@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use crate::corruption::{Corruption, FileCorruption, Files};
 use crate::plan::{

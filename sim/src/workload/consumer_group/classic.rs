@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{

@@ -1,7 +1,7 @@
 //! The members' offset commits and fetches, with their member epochs and in transactions.
 //! `check/groups.rs` judges the offsets that they read.
 
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };

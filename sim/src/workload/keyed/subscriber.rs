@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{
     Connect, Packet, Properties, Publish, Sender, Subscribe, SubscribeFilters, Version,
 };
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 
 use super::{below, pause};
 use crate::client::ClientError;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

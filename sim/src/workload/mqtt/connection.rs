@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{Packet, QoS, ReasonCode, Sender};
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 
 use super::client::{ClientState, Context};
 use super::message::one_of;

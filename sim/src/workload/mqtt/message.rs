@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{Properties, Property, QoS};
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{
     Ack, Packet, PacketType, Properties, Property, Publish, QoS, ReasonCode, Version,
 };
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use rand_chacha::rand_core::RngCore;
 
 use super::client::Context;

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{FixedHeader, Packet, Version};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{NetBackend, Reader, Writer};
-use highwater_sim_disk::SimNet;
+use highwater_sim_runtime::SimNet;
 
 use crate::client::ClientError;
 use crate::exec;

@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{
     Ack, Packet, Properties, Property, Publish, QoS, ReasonCode, RetainHandling, SubAck, Subscribe,
     SubscribeFilters, SubscriptionOptions, Unsubscribe, UnsubscribeFilters, Version, topic,
 };
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use rand_chacha::rand_core::RngCore;
 
 use super::client::Context;

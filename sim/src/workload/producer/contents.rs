@@ -1,7 +1,7 @@
 //! The records and batches that a producer creates.
 
 use bytes::Bytes;
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

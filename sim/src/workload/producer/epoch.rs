@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProducerId};
 use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;

@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{
     Ack, Connect, Packet, Properties, Publish, QoS, ReasonCode, Sender, Subscribe,
     SubscribeFilters, SubscriptionOptions, Version,
 };
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

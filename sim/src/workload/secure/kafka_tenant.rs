@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::acl::Operation;
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use kafka_protocol::messages::MetadataRequest;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

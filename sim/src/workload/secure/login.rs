@@ -1,7 +1,7 @@
 //! The client's side of a login, for both protocols.
 
 use highwater_sasl::{Mechanism, ScramClient, ServerSignature, plain_message};
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::checker::Checker;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
-use highwater_sim_disk::{chance, stream};
+use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

@@ -158,7 +158,7 @@ fn a_node_that_moved_is_found_though_the_list_is_old() {
 }
 
 /// Runs a node 3 that accepts a connection, sends pings and never reads.
-async fn non_reading_node(runtime: highwater_sim_disk::TestRuntime) {
+async fn non_reading_node(runtime: highwater_sim_runtime::TestRuntime) {
     let me = identity(&runtime, 3);
     let listener = runtime.net().listen("0.0.0.0:9093").await;
     let mut listener = listener.expect("the port is free");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_peer::{Call, HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 use highwater_runtime::{NetError, Reader, Writer};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use highwater_types::BrokerId;
 use hmac::Mac;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
-use highwater_sim_disk::TestRuntime;
+use highwater_sim_runtime::TestRuntime;
 use highwater_types::BrokerId;
 
 use super::super::{Caller, Identity, Peers, Secret, Service, serve};

@@ -1,7 +1,7 @@
 //! Truncation when the batch boundary cannot be found, because a sector is unreadable or reads fail
 //! temporarily.
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::truncation::{append_branch, value};
 use super::*;

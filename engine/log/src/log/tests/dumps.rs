@@ -1,6 +1,6 @@
 //! Snapshot tests of log dumps after rolls, truncations, torn writes and recovery.
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::*;
 use crate::{dump, verify};

@@ -1,6 +1,6 @@
 //! Packed segments: they read like the plain ones, also after crashes, truncation and corruption.
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 use highwater_types::SealedSegment;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! A follower that restarts its log gets the leader's producer state.
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::*;
 

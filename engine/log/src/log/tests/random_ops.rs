@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_runtime::Kv;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_sim_disk::{Tear, stream};
+use highwater_sim_runtime::{Tear, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 

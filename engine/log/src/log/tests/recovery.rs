@@ -1,6 +1,6 @@
 //! Opening a log after a clean shutdown, a kill and a power loss.
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Repair of a corrupt sealed segment: concurrent readers, and crashes at each step.
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 use highwater_types::{SealedSegment, SegmentNo};
 
 use super::*;

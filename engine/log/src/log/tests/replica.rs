@@ -1,7 +1,7 @@
 //! Tests of replication from a leader's log to a follower's log.
 
 use highwater_runtime::DiskErrorKind;
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use highwater_types::{SegmentBoundary, SegmentNo};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;

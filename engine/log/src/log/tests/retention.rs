@@ -112,7 +112,7 @@ fn deleted_records_stay_deleted_after_a_power_loss_once_synced() {
     log.delete_before(Offset(5)).expect("below the end");
     sync(&rt, &mut log);
     drop(log);
-    let rt = rt.power_loss(highwater_sim_disk::Tear {
+    let rt = rt.power_loss(highwater_sim_runtime::Tear {
         unit: 512,
         keep_percent: 0,
     });

@@ -1,6 +1,6 @@
 //! The leader epoch of a partition without other replicas, which is written lazily.
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_runtime::task::{Either, select_biased};
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use super::*;
 use crate::LogError;

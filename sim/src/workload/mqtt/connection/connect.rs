@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Property, Version, Will};
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 
 use super::{ClientConnection, Stop};
 use crate::check::mqtt::presence;

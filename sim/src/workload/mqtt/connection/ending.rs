@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 
 use super::connect::expiry_interval;
 use super::{ClientConnection, Stop};

@@ -1,7 +1,7 @@
 //! A tenant's requests other than Produce and Fetch. Each returns whether it succeeded.
 
 use highwater_metadata::acl::Operation;
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
