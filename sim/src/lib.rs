@@ -9,7 +9,6 @@ compile_error!(
 
 mod check;
 pub mod cli;
-pub mod client;
 mod converge;
 mod corruption;
 pub mod doctor;

@@ -41,8 +41,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::SimNet;
+use highwater_testkit::{ClientError, Connector};
 
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemptions;
 use crate::history::{Failure, History, TopicPartition};
@@ -86,6 +86,8 @@ pub struct Workload {
     pub cluster: Rc<SimCluster>,
     /// The clients' machine on the network.
     pub net: SimNet,
+    /// Opens connections on `net`.
+    pub connector: Connector,
     /// The trace of the run.
     pub trace: Trace,
     /// The client history.
@@ -117,9 +119,11 @@ pub struct Workload {
 impl Workload {
     /// Creates the workload of `plan` for the brokers in `world`.
     pub fn new(plan: Plan, world: Rc<SimCluster>, trace: Trace, marks: Marks) -> Rc<Self> {
+        let net = world.net().machine(CLIENTS);
         Rc::new(Self {
             plan,
-            net: world.net().machine(CLIENTS),
+            connector: Connector::new(net.clone(), |limit| Box::pin(exec::sleep(limit))),
+            net,
             cluster: world,
             trace,
             history: RefCell::new(History::default()),

@@ -30,7 +30,7 @@ use highwater_protocol_kafka::message::messages::metadata_request::MetadataReque
 use highwater_protocol_kafka::message::messages::*;
 use highwater_sim_runtime::{Tear, TestRuntime};
 
-use crate::support::{self, Client, batch_of, name, start, start_with};
+use crate::support::{self, KafkaClient, batch_of, name, start, start_with};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -63,7 +63,7 @@ fn assigned(assignments: &[(i32, &[i32])]) -> CreatableTopic {
 }
 
 async fn create(
-    client: &mut Client,
+    client: &mut KafkaClient,
     version: i16,
     topics: Vec<CreatableTopic>,
 ) -> Vec<(String, i16)> {
@@ -79,7 +79,11 @@ async fn create(
         .collect()
 }
 
-async fn metadata(client: &mut Client, version: i16, names: Option<&[&str]>) -> MetadataResponse {
+async fn metadata(
+    client: &mut KafkaClient,
+    version: i16,
+    names: Option<&[&str]>,
+) -> MetadataResponse {
     let topics = names.map(|names| {
         names
             .iter()
@@ -101,7 +105,7 @@ fn created_topics_serve_at_once_in_every_version_and_survive_a_power_loss() {
     let world = TestRuntime::with_sync_time(1, Duration::from_millis(5));
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         for version in 2..=7 {
             let topics = vec![topic(&format!("v{version}"), 2).with_replication_factor(1)];
             let created = create(&mut client, version, topics).await;
@@ -118,7 +122,7 @@ fn created_topics_serve_at_once_in_every_version_and_survive_a_power_loss() {
     });
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         for version in 0..=13 {
             let all = metadata(
                 &mut client,
@@ -155,7 +159,7 @@ fn create_topics_returns_the_partition_count_topic_id_and_configs() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("num.partitions", "3")]).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let topics = vec![with_config(topic("t", -1), "retention.ms", Some("5"))];
         let request = CreateTopicsRequest::default().with_topics(topics);
         client.send(ApiKey::CreateTopics, 7, &request).await;
@@ -189,7 +193,7 @@ fn invalid_topics_get_kafkas_error_codes() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(create(&mut client, 5, vec![topic("a.b", 1)]).await[0].1, 0);
         for (new, code) in [
             (topic("a.b", 1), 36),
@@ -239,7 +243,7 @@ fn validate_only_creates_nothing() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let topics = vec![topic("t", 1)];
         let request = CreateTopicsRequest::default()
             .with_topics(topics)
@@ -259,7 +263,7 @@ fn metadata_auto_creates_topics_only_if_client_and_broker_allow_it() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let names = ["new", "a/b", "new"];
         let requested = metadata(&mut client, 8, Some(&names)).await;
         let codes: Vec<i16> = requested
@@ -281,7 +285,7 @@ fn metadata_auto_creates_topics_only_if_client_and_broker_allow_it() {
     world.block_on(async {
         let pairs = [("auto.create.topics.enable", "false")];
         let (_broker, _, address) = start_with(&world, &pairs).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(
             metadata(&mut client, 1, Some(&["new"])).await.topics[0].error_code,
             3
@@ -294,8 +298,8 @@ fn topics_are_found_by_id_and_unknown_ids_get_100() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let id = metadata(&mut client, 12, Some(&["t"])).await.topics[0].topic_id;
         let by_id = |id| {
             MetadataRequestTopic::default()
@@ -326,8 +330,8 @@ fn a_deleted_and_recreated_topic_is_empty_and_has_a_new_id() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(client.produce("t", &batch_of(&["old"])).await.error_code, 0);
         let old = metadata(&mut client, 12, Some(&["t"])).await.topics[0].topic_id;
         for (version, names, codes) in [
@@ -352,7 +356,7 @@ fn a_deleted_and_recreated_topic_is_empty_and_has_a_new_id() {
             3
         );
         assert_eq!(client.produce("t", &batch_of(&["x"])).await.error_code, 3);
-        client.make("t").await;
+        client.auto_create("t").await;
         assert_eq!(client.read("t", 0).await, []);
         let new = metadata(&mut client, 12, Some(&["t"])).await.topics[0].topic_id;
         assert_ne!(new, old);
@@ -393,8 +397,8 @@ fn topic_deletion_can_be_disabled_and_the_offsets_topic_cannot_be_deleted() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("delete.topic.enable", "false")]).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         for (version, code) in [(2, 42), (3, 73)] {
             let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
             client.send(ApiKey::DeleteTopics, version, &request).await;
@@ -406,8 +410,8 @@ fn topic_deletion_can_be_disabled_and_the_offsets_topic_cannot_be_deleted() {
     let world = TestRuntime::new(2);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("__consumer_offsets").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("__consumer_offsets").await;
         let known = metadata(&mut client, 5, Some(&["__consumer_offsets"])).await;
         assert!(known.topics[0].is_internal);
         let request =
@@ -423,8 +427,8 @@ fn partitions_are_added_and_serve() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let grow = |topic: &str, count: i32, brokers: Option<&[&[i32]]>| {
             let assignments = brokers.map(|brokers| {
                 let one = |ids: &&[i32]| {
@@ -462,7 +466,7 @@ fn partitions_are_added_and_serve() {
     });
 }
 
-async fn alter(client: &mut Client, resources: Vec<AlterConfigsResource>) -> Vec<i16> {
+async fn alter(client: &mut KafkaClient, resources: Vec<AlterConfigsResource>) -> Vec<i16> {
     let request = IncrementalAlterConfigsRequest::default().with_resources(resources);
     client
         .send(ApiKey::IncrementalAlterConfigs, 1, &request)
@@ -490,7 +494,7 @@ fn change(kind: i8, of: &str, ops: &[(&str, i8, Option<&str>)]) -> AlterConfigsR
 }
 
 /// Returns the value and source of one config, from DescribeConfigs.
-async fn told(client: &mut Client, kind: i8, of: &str, key: &str) -> (Option<String>, i8) {
+async fn told(client: &mut KafkaClient, kind: i8, of: &str, key: &str) -> (Option<String>, i8) {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
         .with_resource_name(text(of))
@@ -519,7 +523,7 @@ fn describe_topic_partitions_resumes_at_the_cursor() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let topics = vec![topic("a", 3), topic("b", 2), topic("c", 1)];
         create(&mut client, 5, topics).await;
         let mut cursor: Option<(String, i32)> = None;
@@ -580,8 +584,8 @@ fn a_single_node_cluster_describes_its_broker_and_log_directory() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         client.produce("t", &batch_of(&["a"])).await;
         for version in 0..=2 {
             let request = DescribeClusterRequest::default();
@@ -629,8 +633,8 @@ fn topic_creation_fails_on_a_full_disk_and_succeeds_later() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         world.sim_disk().set_free(0);
         assert_eq!(create(&mut client, 5, vec![topic("u", 1)]).await[0].1, 56);
         assert_eq!(
@@ -648,7 +652,7 @@ fn a_partition_that_hit_a_full_disk_is_created_once_space_is_free() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let disk = world.sim_disk();
         let mut missing = Vec::new();
         for free in (50..1500).step_by(50) {

@@ -12,7 +12,7 @@ use highwater_protocol_kafka::message::messages::create_topics_request::Creatabl
 use highwater_protocol_kafka::message::messages::*;
 use highwater_sim_runtime::{Tear, TestRuntime};
 
-use crate::support::{Client, batch_of, name, start};
+use crate::support::{KafkaClient, batch_of, name, start};
 
 const TOPICS: u64 = 4;
 const CLIENTS: usize = 5;
@@ -32,7 +32,7 @@ struct Known {
 type Model = Rc<RefCell<BTreeMap<u64, Known>>>;
 
 /// Sends one random admin request and records its outcome in `model`.
-async fn step(world: &TestRuntime, client: &mut Client, model: &Model) {
+async fn step(world: &TestRuntime, client: &mut KafkaClient, model: &Model) {
     let (nth, kind) = (world.draw("test") % TOPICS, world.draw("test") % 3);
     let topic = format!("t{nth}");
     {
@@ -81,7 +81,7 @@ async fn step(world: &TestRuntime, client: &mut Client, model: &Model) {
 
 /// Compares the broker's topics with `model`, produces to every topic, and resets `model` to the
 /// broker's state.
-async fn check(seed: u64, client: &mut Client, model: &Model) {
+async fn check(seed: u64, client: &mut KafkaClient, model: &Model) {
     let request = MetadataRequest::default().with_topics(None);
     client.send(ApiKey::Metadata, 9, &request).await;
     let response: MetadataResponse = client.receive(ApiKey::Metadata, 9).await;
@@ -122,11 +122,11 @@ fn acknowledged_topic_changes_survive_power_losses() {
                     "seed {seed}: {:?}",
                     report.offline
                 );
-                let mut client = Client::connect(&world, &address).await;
+                let mut client = KafkaClient::connect(&world, &address).await;
                 check(seed, &mut client, &model).await;
                 for _ in 0..CLIENTS {
                     let (world, model) = (world.clone(), Rc::clone(&model));
-                    let mut client = Client::connect(&world, &address).await;
+                    let mut client = KafkaClient::connect(&world, &address).await;
                     let on = world.clone();
                     on.spawn("client", async move {
                         loop {
@@ -145,26 +145,17 @@ fn acknowledged_topic_changes_survive_power_losses() {
 
 #[test]
 fn a_data_directory_without_its_metadata_is_rejected_and_left_intact() {
-    use highwater_broker::{BrokerConfig, StartError};
+    use highwater_broker::StartError;
 
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
     });
     let world = world.kill();
     world.disk().remove_dir("quorum").expect("it is there");
-    let config = BrokerConfig {
-        cluster: None,
-        settings: highwater_metadata::StaticSettings::default(),
-        endpoints: vec![highwater_types::Endpoint::new(
-            "PLAINTEXT",
-            "127.0.0.1",
-            9092,
-        )],
-        tail_bytes: 0,
-    };
+    let config = highwater_testkit::NodeConfig::single_node(&[]).broker;
     let rejected = world.block_on(highwater_server::Server::start(world.handle(), config));
     let error = rejected.err().expect("the metadata is missing");
     assert!(

@@ -10,23 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_broker::{BrokerConfig, ClusterConfig};
 use highwater_metadata::Metadata;
 use highwater_metadata::acl::{Acl, Identity, Operation, PatternType, Permission, ResourceType};
-use highwater_metadata::settings::{SettingsLimits, StaticSettings};
 use highwater_metadata::state::NewTopic;
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch, WireRecord};
 use highwater_protocol_mqtt::{Connect, Packet};
-use highwater_runtime::task::oneshot;
 use highwater_server::Server;
 use highwater_server::browser::{
     BrowseError, Browser, BytesView, RecordPage, RecordQuery, Seek, SingleMessage, SingleRecord,
 };
 use highwater_sim_runtime::TestRuntime;
-use highwater_types::{BrokerId, Endpoint};
+use highwater_testkit::{MqttClient, TestCluster};
 
 use crate::mqtt_security::client::{self as mqtt, clean, stored};
-use crate::support::Client;
+use crate::support::KafkaClient;
 
 /// The MQTT port of each core.
 const CORE_PORTS: [u16; 2] = [1883, 1884];
@@ -57,64 +54,26 @@ fn on(nodes: u8, test: impl AsyncFn(&World)) {
     );
 }
 
-fn config(node: u8, nodes: u8) -> BrokerConfig {
-    let id = node.to_string();
-    let pairs = [
-        ("node.id", id.as_str()),
-        ("authorizer.enable", "true"),
-        ("super.users", "User:ANONYMOUS"),
-        ("listeners", "PLAINTEXT://0.0.0.0:9092"),
-        ("mqtt.listeners", "MQTT://0.0.0.0:1883,B://0.0.0.0:1884"),
-        ("listener.security.protocol.map", "B:PLAINTEXT"),
-        ("mqtt.mapping.rules", "site/# -> site, out <- exposed"),
-        ("mqtt.max.packet.bytes", "100000"),
-    ];
-    let settings = StaticSettings::parse(pairs, SettingsLimits::default());
-    let address = |node: u8| (BrokerId(node.into()), format!("10.0.0.{node}:9093"));
-    BrokerConfig {
-        settings: settings.expect("the settings are valid"),
-        endpoints: vec![Endpoint::new("PLAINTEXT", &format!("10.0.0.{node}"), 9092)],
-        cluster: (nodes > 1).then(|| ClusterConfig {
-            nodes: (1..=nodes).map(address).collect(),
-            internal: "0.0.0.0:9093".to_owned(),
-            secret: b"a secret of tests".to_vec(),
-        }),
-        tail_bytes: 0,
-    }
-}
-
-fn start(machine: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server> {
-    let (runtime, (sender, started)) = (machine.clone(), oneshot::channel());
-    runtime.clone().spawn("start", async move {
-        let (config, mut cores) = (config(node, nodes), [Vec::new(), Vec::new()]);
-        let settings = config.settings.listener_settings();
-        for listener in settings.expect("they are consistent").listeners {
-            let port = listener.address.port;
-            let socket = runtime.net().listen(&format!("0.0.0.0:{port}")).await;
-            let core = &mut cores[usize::from(port == CORE_PORTS[1])];
-            core.push((Arc::new(listener), socket.expect("the port is free")));
-        }
-        let started = Server::start(runtime.handle(), config).await;
-        let (server, _) = started.expect("it starts");
-        for listeners in cores {
-            runtime.spawn("serve", server.clone().serve(listeners));
-        }
-        assert!(sender.send(server).is_ok(), "the test waits");
-    });
-    started
-}
+const SETTINGS: &[(&str, &str)] = &[
+    ("authorizer.enable", "true"),
+    ("super.users", "User:ANONYMOUS"),
+    ("listeners", "PLAINTEXT://0.0.0.0:9092"),
+    ("mqtt.listeners", "MQTT://0.0.0.0:1883,B://0.0.0.0:1884"),
+    ("listener.security.protocol.map", "B:PLAINTEXT"),
+    ("mqtt.mapping.rules", "site/# -> site, out <- exposed"),
+    ("mqtt.max.packet.bytes", "100000"),
+];
 
 impl World {
     async fn start(runtime: &TestRuntime, nodes: u8) -> Self {
-        let machines: Vec<_> = (1..=nodes).map(|it| runtime.machine(it)).collect();
-        let starting: Vec<_> = (1..)
-            .zip(&machines)
-            .map(|(node, it)| start(it, node, nodes))
-            .collect();
-        let mut servers = Vec::new();
-        for started in starting {
-            servers.push(started.await.expect("it starts"));
-        }
+        let cluster = TestCluster::start_with(runtime, nodes, SETTINGS, |config| {
+            config.core_of = |listener| usize::from(listener.address.port == CORE_PORTS[1]);
+        })
+        .await;
+        let brokers = cluster.brokers().iter();
+        let (machines, servers): (_, Vec<_>) = brokers
+            .map(|it| (it.machine().clone(), it.server().clone()))
+            .unzip();
         let identity = |user| servers[0].security().identity(user, [10, 0, 0, 9].into());
         let world = Self {
             runtime: runtime.clone(),
@@ -192,9 +151,9 @@ impl World {
     }
 
     /// A Kafka client of the leader of a partition.
-    async fn kafka(&self, topic: &str, partition: u32) -> Client {
+    async fn kafka(&self, topic: &str, partition: u32) -> KafkaClient {
         let address = format!("10.0.0.{}:9092", self.leader(topic, partition));
-        Client::connect(&self.runtime, &address).await
+        KafkaClient::connect(&self.runtime, &address).await
     }
 
     /// Produces one batch, and returns its base offset.
@@ -208,13 +167,13 @@ impl World {
     }
 
     /// Connects to a core of the broker `node`, or of the only one.
-    async fn connect(&self, (node, core): (usize, usize), connect: Connect<'_>) -> mqtt::Client {
+    async fn connect(&self, (node, core): (usize, usize), connect: Connect<'_>) -> MqttClient {
         let address = format!(
             "10.0.0.{}:{}",
             node.min(self.servers.len()),
             CORE_PORTS[core]
         );
-        let mut client = mqtt::Client::open(&self.runtime, &address).await;
+        let mut client = MqttClient::open(&self.runtime, &address).await;
         let (username, password) = (None, None);
         client
             .send(Packet::Connect(Connect {

@@ -9,8 +9,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::messages::{ApiKey, ProduceResponse};
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_sim_runtime::TestRuntime;
+use highwater_testkit::{Connector, KafkaConnection};
 
-use crate::support::{self, Client, TestBroker, batch_of, start, start_with};
+use crate::support::{self, KafkaClient, TestBroker, batch_of, start, start_with};
 
 const INVALID_REQUEST: i16 = 42;
 
@@ -33,8 +34,8 @@ fn a_request_with_two_batches_for_one_partition_is_rejected_entirely() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, &[("num.partitions", "3")]).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let batch = support::packed(&batch_of(&["a"]));
         let twice: [&[&[i32]]; 3] = [&[&[0, 0]], &[&[0], &[0]], &[&[1, 0], &[2, 1]]];
         for topics in twice {
@@ -59,8 +60,8 @@ fn other_tasks_run_between_batches_that_decompress_to_a_large_size() {
     let world = TestRuntime::new(2);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, &[("num.partitions", "4")]).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let batch = support::packed(&batch_of(&[&"x".repeat(5 << 20)]));
         client
             .send_batches("t", &[&[0, 1], &[2, 3]], &batch, -1)
@@ -91,23 +92,25 @@ fn incomplete_requests_use_bounded_memory_and_delay_others_only_briefly() {
     world.block_on(async {
         let settings = [("message.max.bytes", "33554432")];
         let (_broker, _, address) = start_with(&world, &settings).await;
-        let mut honest = Client::connect(&world, &address).await;
-        honest.make("t").await;
+        let mut honest = KafkaClient::connect(&world, &address).await;
+        honest.auto_create("t").await;
         // Each client sends 60 MiB of a 100 MiB request and then stalls.
         let mut part = BytesMut::zeroed(60 << 20);
         (&mut part[..4]).put_u32(100 << 20);
         let part = part.freeze();
         let sent = Rc::new(Cell::new(0));
         for _ in 0..3 {
-            let connected = world.net().connect(&address, Duration::from_secs(1)).await;
-            let (reader, mut writer) = connected.expect("the broker listens");
+            let connector = Connector::of(&world);
+            let limit = Duration::from_secs(1);
+            let connected = KafkaConnection::connect(&connector, &address, "greedy", limit).await;
+            let mut connection = connected.expect("the broker listens");
             let (part, sent) = (part.clone(), Rc::clone(&sent));
             world.spawn("greedy client", async move {
-                if writer.write_all(&mut vec![part]).await.is_ok() {
+                if connection.write(part).await.is_ok() {
                     sent.set(sent.get() + 1);
                 }
                 std::future::pending::<()>().await;
-                drop((reader, writer));
+                drop(connection);
             });
         }
         world.sleep(Duration::from_secs(1)).await;
@@ -127,7 +130,7 @@ fn a_client_that_trickles_bytes_is_disconnected() {
     let world = TestRuntime::new(4);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         client.write(Bytes::from_static(&[0, 0, 1, 0, 0])).await;
         for _ in 0..10 {
             if let Some(end) = timeout(&world, Duration::from_secs(50), client.frame()).await {
@@ -144,8 +147,8 @@ fn a_consumer_may_leave_a_response_unread_until_its_connection_counts_as_idle() 
     let world = TestRuntime::new(5);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("message.max.bytes", "33554432")]).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let batch = batch_of(&[&"x".repeat(4 << 20)]);
         assert_eq!(client.produce("t", &batch).await.error_code, 0);
         for (pause_s, is_served) in [(300, true), (601, false)] {

@@ -26,8 +26,7 @@ mod voters;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{BrokerConfig, ClusterConfig, StartError};
-use highwater_metadata::settings::{SettingsLimits, StaticSettings};
+use highwater_broker::StartError;
 use highwater_metadata::{Metadata, PartitionState};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_topics_request::{
@@ -40,9 +39,10 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_sim_runtime::{Tear, TestRuntime};
+use highwater_testkit::{NodeConfig, TestCluster};
 use highwater_types::BrokerId;
 
-use crate::support::{self, Client, TestBroker, batch_of, name, values};
+use crate::support::{self, KafkaClient, TestBroker, batch_of, name, values};
 
 /// Virtual time within which a cluster must reach an expected state.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -52,58 +52,23 @@ struct Node {
     broker: TestBroker,
 }
 
-fn config(node: u32, nodes: u32) -> BrokerConfig {
-    let (id, rack) = (node.to_string(), format!("rack{node}"));
+fn config(node: u32, nodes: u32) -> NodeConfig {
+    let rack = format!("rack{node}");
     // The nodes have different settings.
     let min_in_sync = if node == 1 { "1" } else { "2" };
-    let pairs = [
-        ("node.id", id.as_str()),
-        ("broker.rack", &rack),
+    let settings = [
+        ("broker.rack", rack.as_str()),
         ("min.insync.replicas", min_in_sync),
         ("offsets.topic.num.partitions", "2"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("forward_writes", "true"),
     ];
-    let settings = StaticSettings::parse(pairs, SettingsLimits::default());
-    let address = |node| (BrokerId(node), format!("10.0.0.{node}:9093"));
-    BrokerConfig {
-        settings: settings.expect("tests give good settings"),
-        endpoints: vec![highwater_types::Endpoint::new(
-            "PLAINTEXT",
-            &format!("10.0.0.{node}"),
-            9092,
-        )],
-        cluster: Some(ClusterConfig {
-            nodes: (1..=nodes).map(address).collect(),
-            internal: "0.0.0.0:9093".to_owned(),
-            secret: b"a secret of tests".to_vec(),
-        }),
-        tail_bytes: 0,
-    }
+    NodeConfig::member(node as u8, nodes as u8, &settings)
 }
 
 /// Starts a broker in the background. The receiver yields the broker once it is serving.
 fn begin(runtime: &TestRuntime, node: u32, nodes: u32) -> oneshot::Receiver<TestBroker> {
-    begin_as(runtime, config(node, nodes))
-}
-
-fn begin_as(runtime: &TestRuntime, config: BrokerConfig) -> oneshot::Receiver<TestBroker> {
-    let (sender, started) = oneshot::channel();
-    let on = runtime.clone();
-    runtime.spawn("start", async move {
-        let listeners = config.settings.listener_settings();
-        let kafka = listeners.expect("they are consistent").listeners.remove(0);
-        let (broker, _) = highwater_server::Server::start(on.handle(), config)
-            .await
-            .expect("it starts");
-        let listener = on.net().listen("0.0.0.0:9092").await.expect("a free port");
-        let server = broker.clone();
-
-        let listeners = vec![(std::sync::Arc::new(kafka), listener)];
-        on.spawn("serve", server.serve(listeners));
-        assert!(sender.send(TestBroker(broker)).is_ok(), "the test waits");
-    });
-    started
+    TestBroker::spawn(runtime, config(node, nodes))
 }
 
 /// Starts three brokers, waits until all are unfenced, and creates the topic `t` with one partition
@@ -120,20 +85,13 @@ async fn three_with_topic(world: &TestRuntime) -> Vec<Node> {
 }
 
 async fn start_all(world: &TestRuntime, nodes: u32) -> Vec<Node> {
-    let runtimes: Vec<TestRuntime> = (1..=nodes)
-        .map(|node| world.machine(u8::try_from(node).expect("a small id")))
-        .collect();
-    let starting: Vec<_> = runtimes
-        .iter()
-        .zip(1..)
-        .map(|(runtime, node)| begin(runtime, node, nodes))
-        .collect();
-    let mut all = Vec::new();
-    for (runtime, started) in runtimes.into_iter().zip(starting) {
-        let broker = started.await.expect("it starts");
-        all.push(Node { runtime, broker });
-    }
-    all
+    let cluster =
+        TestCluster::start_nodes(world, (1..=nodes).map(|node| config(node, nodes))).await;
+    let node = |broker: &TestBroker| Node {
+        runtime: broker.machine().clone(),
+        broker: broker.clone(),
+    };
+    cluster.brokers().iter().map(node).collect()
 }
 
 /// Waits until `is_so` returns true. Panics after [`LIMIT`].
@@ -148,7 +106,7 @@ async fn until(world: &TestRuntime, what: &str, mut is_so: impl FnMut() -> bool)
 /// Creates a topic with one partition and three replicas through `node`, which need not be the
 /// controller.
 async fn make(world: &TestRuntime, node: u32, topic: &str) {
-    let mut client = Client::connect(world, &format!("10.0.0.{node}:9092")).await;
+    let mut client = KafkaClient::connect(world, &format!("10.0.0.{node}:9092")).await;
     let topic = CreatableTopic::default()
         .with_name(name(topic))
         .with_num_partitions(1)
@@ -165,7 +123,7 @@ async fn make_on(
     min_in_sync: Option<&'static str>,
     topic: &str,
 ) {
-    let mut client = Client::connect(world, "10.0.0.1:9092").await;
+    let mut client = KafkaClient::connect(world, "10.0.0.1:9092").await;
     let replicas = replicas.iter().copied();
     let assignment = CreatableReplicaAssignment::default()
         .with_broker_ids(replicas.map(kafka_protocol::messages::BrokerId).collect());
@@ -184,7 +142,7 @@ fn min_config(value: &'static str) -> CreatableTopicConfig {
         .with_value(Some(StrBytes::from_static_str(value)))
 }
 
-async fn create(client: &mut Client, topic: CreatableTopic) {
+async fn create(client: &mut KafkaClient, topic: CreatableTopic) {
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(10_000);
@@ -206,9 +164,9 @@ fn log_end(node: &Node, topic: &str) -> u64 {
     partition.with_log(|log| log.end().0)
 }
 
-async fn client_of_leader(world: &TestRuntime, nodes: &[Node], topic: &str) -> Client {
+async fn client_of_leader(world: &TestRuntime, nodes: &[Node], topic: &str) -> KafkaClient {
     let leader = partition(&nodes[0], topic).leader.expect("a leader");
-    Client::connect(world, &format!("10.0.0.{leader}:9092")).await
+    KafkaClient::connect(world, &format!("10.0.0.{leader}:9092")).await
 }
 
 #[test]
@@ -323,7 +281,7 @@ fn a_leader_rejects_acks_all_below_the_controllers_min_isr() {
             (Some(BrokerId(1)), vec![BrokerId(2)])
         );
         // An ISR of one meets the leader's `min.insync.replicas`, but not the controller's.
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         let response = client.produce("u", &batch_of(&["a"])).await;
         assert_eq!(response.error_code, 19, "NOT_ENOUGH_REPLICAS");
     });
@@ -351,7 +309,7 @@ fn a_produce_request_to_a_follower_is_forwarded_to_the_leader() {
         let nodes = three_with_topic(&world).await;
         let leader = partition(&nodes[0], "t").leader.expect("a leader");
         for (at, node) in (0..).zip(1..=3) {
-            let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
+            let mut client = KafkaClient::connect(&world, &format!("10.0.0.{node}:9092")).await;
             let response = client.produce("t", &batch_of(&["a"])).await;
             assert_eq!(
                 (response.error_code, response.base_offset),
@@ -361,7 +319,7 @@ fn a_produce_request_to_a_follower_is_forwarded_to_the_leader() {
         }
         // With acks=0, the producer may disconnect before the leader has the batch.
         for node in 1..=3 {
-            let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
+            let mut client = KafkaClient::connect(&world, &format!("10.0.0.{node}:9092")).await;
             client.send_batch("t", &batch_of(&["b"]), 0).await;
             client.send_batch("t", &batch_of(&["c"]), 0).await;
         }
@@ -388,7 +346,7 @@ fn the_last_isr_member_returning_with_an_empty_disk_truncates_no_other_replica()
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
         make_on(&world, &[1, 2], Some("1"), "u").await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
         let second = nodes.remove(1);
         drop(second.broker);
@@ -473,10 +431,11 @@ fn a_wiped_member_of_a_running_cluster_does_not_bootstrap_another() {
         drop(lost.broker);
         let runtime = lost.runtime.kill();
         wipe(&runtime);
-        let started = highwater_server::Server::start(runtime.handle(), config(1, 1)).await;
+        let started = highwater_server::Server::start(runtime.handle(), config(1, 1).broker).await;
         let rejected = started.map(drop).expect_err("no peers are configured");
         assert!(matches!(rejected, StartError::EmptyMember), "{rejected}");
-        let node = highwater_server::Server::start(runtime.kill().handle(), config(1, 3)).await;
+        let node =
+            highwater_server::Server::start(runtime.kill().handle(), config(1, 3).broker).await;
         node.expect("it joins once its peers are configured");
     });
 }
@@ -505,7 +464,8 @@ fn wiped_nodes_bootstrap_no_second_cluster_in_any_startup_order() {
                     runtime.spawn("start", async move {
                         on.sleep(pause).await;
                         let started =
-                            highwater_server::Server::start(on.handle(), config(node, 2)).await;
+                            highwater_server::Server::start(on.handle(), config(node, 2).broker)
+                                .await;
                         let _ = sender.send(started.map(drop));
                     });
                     started
@@ -528,10 +488,10 @@ fn a_node_with_a_new_address_registers_while_the_controller_has_the_old_one() {
         drop(moves.broker);
         let runtime = moves.runtime.kill();
         let mut config = config(3, 3);
-        let cluster = config.cluster.as_mut().expect("it has others");
+        let cluster = config.broker.cluster.as_mut().expect("it has others");
         cluster.internal = "0.0.0.0:9099".to_owned();
         cluster.nodes[2].1 = "10.0.0.3:9099".to_owned();
-        let started = begin_as(&runtime, config);
+        let started = TestBroker::spawn(&runtime, config);
         let broker = timeout(&world, LIMIT, started).await;
         broker.expect("it registers").expect("it starts");
     });
@@ -547,9 +507,9 @@ fn a_node_joins_when_the_quorum_leader_is_not_in_its_node_list() {
         nodes.push(Node { runtime, broker });
         give_control(&world, &nodes, 4).await;
         let mut config = config(5, 5);
-        let cluster = config.cluster.as_mut().expect("it has others");
+        let cluster = config.broker.cluster.as_mut().expect("it has others");
         cluster.nodes.remove(3);
-        let started = begin_as(&world.machine(5), config);
+        let started = TestBroker::spawn(&world.machine(5), config);
         let broker = timeout(&world, LIMIT, started).await;
         broker
             .expect("it is added to the quorum")
@@ -564,8 +524,10 @@ fn a_single_node_run_in_between_is_not_mistaken_for_a_restored_backup() {
         let mut runtime = world.machine(1);
         for is_alone in [false, true, false] {
             let mut config = config(1, 1);
-            config.cluster.take_if(|_| is_alone);
-            let broker = begin_as(&runtime, config).await.expect("it starts");
+            config.broker.cluster.take_if(|_| is_alone);
+            let broker = TestBroker::spawn(&runtime, config)
+                .await
+                .expect("it starts");
             broker.stop().await.expect("it stops cleanly");
             drop(broker);
             assert_eq!(runtime.marked("broker.stale-copy"), 0);
@@ -597,14 +559,14 @@ fn a_broker_that_lost_its_disk_rejoins_the_quorum_and_catches_up() {
 
 /// Fetches partition 0 of topic `t` as a consumer in `rack` that has read up to `from` in leader
 /// epoch 0.
-async fn fetch_near(client: &mut Client, rack: &str, from: i64) -> PartitionData {
+async fn fetch_near(client: &mut KafkaClient, rack: &str, from: i64) -> PartitionData {
     let mut response = fetch_in(client, (0, -1), rack, from).await;
     response.responses.remove(0).partitions.remove(0)
 }
 
 /// Like [`fetch_near`], in the fetch session `session` (id and epoch).
 async fn fetch_in(
-    client: &mut Client,
+    client: &mut KafkaClient,
     session: (i32, i32),
     rack: &str,
     from: i64,
@@ -671,7 +633,7 @@ fn a_consumer_reads_from_the_replica_in_its_own_rack() {
         let near = follower.0.cast_signed();
         assert_eq!(referred.preferred_read_replica.0, near);
         assert_eq!(values(&referred), []);
-        let mut client = Client::connect(&world, &format!("10.0.0.{follower}:9092")).await;
+        let mut client = KafkaClient::connect(&world, &format!("10.0.0.{follower}:9092")).await;
         let read = fetch_near(&mut client, &rack, 0).await;
         assert_eq!(
             (read.error_code, values(&read)),

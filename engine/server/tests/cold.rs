@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::TestRuntime;
 
-use crate::support::{Client, batch_of, start, values};
+use crate::support::{KafkaClient, batch_of, start, values};
 
 const DEVICE: Duration = Duration::from_millis(100);
 
@@ -28,15 +28,15 @@ fn a_page_cache_miss_does_not_block_other_clients() {
     let world = world(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut reader = Client::connect(&world, &address).await;
-        reader.make("t").await;
+        let mut reader = KafkaClient::connect(&world, &address).await;
+        reader.auto_create("t").await;
         assert_eq!(
             reader.produce("t", &batch_of(&["a", "b"])).await.error_code,
             0
         );
         cold(&world, 1_000);
         let fetches = world.sim_disk().counts().fetches;
-        let mut other = Client::connect(&world, &address).await;
+        let mut other = KafkaClient::connect(&world, &address).await;
         let before = world.mono();
         reader.send_fetch("t", 0, 0).await;
         world.sleep(Duration::from_millis(10)).await;
@@ -60,8 +60,8 @@ fn a_device_read_error_fails_only_that_fetch() {
     let world = world(2);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         cold(&world, 1_000);
         world.sim_disk().fail_reads(1);
@@ -78,8 +78,8 @@ fn fetches_return_the_same_records_whichever_pages_are_cached() {
         let world = world(seed);
         world.block_on(async {
             let (_broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
-            client.make("t").await;
+            let mut client = KafkaClient::connect(&world, &address).await;
+            client.auto_create("t").await;
             for at in 0..6 {
                 let values = [format!("{seed}-{at}"), "x".repeat(500)];
                 let batch = batch_of(&[&values[0], &values[1]]);

@@ -13,14 +13,14 @@ use highwater_protocol_kafka::message::messages::offset_commit_request::{
 use highwater_protocol_kafka::message::messages::*;
 use highwater_sim_runtime::{Tear, TestRuntime};
 
-use crate::support::{self, Client, batch_of, name, start};
+use crate::support::{self, KafkaClient, batch_of, name, start};
 
 const NONE: i16 = 0;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const REQUEST_TIMED_OUT: i16 = 7;
 const KAFKA_STORAGE_ERROR: i16 = 56;
 
-async fn create(client: &mut Client, topic: &str) -> i16 {
+async fn create(client: &mut KafkaClient, topic: &str) -> i16 {
     let topic = CreatableTopic::default()
         .with_name(name(topic))
         .with_num_partitions(2)
@@ -33,7 +33,7 @@ async fn create(client: &mut Client, topic: &str) -> i16 {
     response.topics[0].error_code
 }
 
-async fn delete(client: &mut Client, topic: &str) -> i16 {
+async fn delete(client: &mut KafkaClient, topic: &str) -> i16 {
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![name(topic)])
         .with_timeout_ms(1000);
@@ -43,7 +43,7 @@ async fn delete(client: &mut Client, topic: &str) -> i16 {
 }
 
 /// Sends DeleteRecords. Returns the error code and the log start offset.
-async fn trim(client: &mut Client, topic: &str, to: i64) -> (i16, i64) {
+async fn trim(client: &mut KafkaClient, topic: &str, to: i64) -> (i16, i64) {
     let partition = DeleteRecordsPartition::default()
         .with_partition_index(0)
         .with_offset(to);
@@ -59,7 +59,7 @@ async fn trim(client: &mut Client, topic: &str, to: i64) -> (i16, i64) {
     (part.error_code, part.low_watermark)
 }
 
-async fn exists(client: &mut Client, topic: &str) -> bool {
+async fn exists(client: &mut KafkaClient, topic: &str) -> bool {
     let request = MetadataRequest::default().with_topics(None);
     client.send(ApiKey::Metadata, 9, &request).await;
     let response: MetadataResponse = client.receive(ApiKey::Metadata, 9).await;
@@ -67,7 +67,7 @@ async fn exists(client: &mut Client, topic: &str) -> bool {
     names.any(|name| name.as_str() == topic)
 }
 
-async fn commit(client: &mut Client, offset: i64) -> i16 {
+async fn commit(client: &mut KafkaClient, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(0)
         .with_committed_offset(offset);
@@ -92,7 +92,7 @@ fn a_topic_partly_created_on_a_full_disk_works_once_space_is_free() {
         let world = TestRuntime::new(free);
         half_made += world.block_on(async {
             let (_broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             assert_eq!(create(&mut client, "t").await, NONE);
             world.sim_disk().set_free(free);
             let created = create(&mut client, "u").await;
@@ -119,7 +119,7 @@ fn a_topic_reported_as_unknown_does_not_reappear() {
         let world = TestRuntime::new(u64::from(failures));
         let reported = world.block_on(async {
             let (_broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             world.sim_disk().fail_syncs(failures);
             let created = create(&mut client, "t").await;
             assert!([NONE, KAFKA_STORAGE_ERROR].contains(&created), "{created}");
@@ -132,7 +132,7 @@ fn a_topic_reported_as_unknown_does_not_reappear() {
         world.sim_disk().fail_syncs(0);
         world.block_on(async {
             let (_broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             let exists = exists(&mut client, "t").await;
             match reported {
                 NONE | UNKNOWN_TOPIC_OR_PARTITION => assert!(!exists, "{failures} failed syncs"),
@@ -148,7 +148,7 @@ fn a_topic_whose_creation_commits_late_accepts_writes() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         world.sim_disk().fail_syncs(2);
         assert_eq!(create(&mut client, "t").await, KAFKA_STORAGE_ERROR);
         world.sleep(Duration::from_secs(1)).await;
@@ -165,8 +165,8 @@ fn a_deletion_of_records_is_acknowledged_when_it_is_durable() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         for value in ["a", "b", "c"] {
             assert_eq!(
                 client.produce("t", &batch_of(&[value])).await.error_code,
@@ -187,7 +187,7 @@ fn a_deletion_of_records_is_acknowledged_when_it_is_durable() {
     });
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(trim(&mut client, "t", 0).await, (NONE, 2));
     });
 }
@@ -199,8 +199,8 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let acked = client.produce("t", &batch_of(&["a"])).await;
         assert_eq!(acked.error_code, NONE);
         world.sim_disk().fail_syncs(1);
@@ -211,7 +211,7 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
     world.sim_disk().set_free(0);
     let read = world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         world.sleep(Duration::from_secs(1)).await;
         client.read("t", 0).await
     });
@@ -223,7 +223,7 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
     world.sim_disk().set_free(1 << 30);
     let again = world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         client.read("t", 0).await
     });
     assert_eq!(again, read);
@@ -237,8 +237,8 @@ fn a_corrupt_record_returns_corrupt_message_and_the_others_are_served() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         for value in ["a", "damaged", "c"] {
             let code = client.produce("t", &batch_of(&[value])).await.error_code;
             assert_eq!(code, NONE);
@@ -252,7 +252,7 @@ fn a_corrupt_record_returns_corrupt_message_and_the_others_are_served() {
     assert!(world.sim_disk().corrupt("t-0/0.msg", at, 3));
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         for (offset, code) in [
             (0, NONE),
             (1, CORRUPT_MESSAGE),
@@ -267,7 +267,7 @@ fn a_corrupt_record_returns_corrupt_message_and_the_others_are_served() {
         let code = client.produce("t", &batch_of(&["d"])).await.error_code;
         assert_eq!(code, NONE);
         world.sleep(Duration::from_secs(10)).await;
-        assert_eq!(broker.0.health().codes(), ["corrupt_replicas"]);
+        assert_eq!(broker.server().health().codes(), ["corrupt_replicas"]);
     });
 }
 
@@ -278,8 +278,8 @@ fn a_partition_that_lost_its_directory_resumes_after_the_acknowledged_offsets() 
         let world = TestRuntime::new(1);
         world.block_on(async {
             let (broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
-            client.make("t").await;
+            let mut client = KafkaClient::connect(&world, &address).await;
+            client.auto_create("t").await;
             let code = client.produce("t", &batch_of(&["a", "b"])).await.error_code;
             assert_eq!(code, NONE);
             // A checkpoint is written every two seconds.
@@ -293,7 +293,7 @@ fn a_partition_that_lost_its_directory_resumes_after_the_acknowledged_offsets() 
         world.block_on(async {
             let (_broker, report, address) = start(&world).await;
             assert_eq!(report.notable.len(), 1, "stopped: {stops}");
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             let produced = client.produce("t", &batch_of(&["c"])).await;
             assert_eq!((produced.error_code, produced.base_offset), (NONE, 2));
         });
@@ -305,8 +305,8 @@ fn a_failure_is_logged_with_its_reason_and_its_repetition_is_not() {
     let world = TestRuntime::new(20);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let mut reported = Vec::new();
         for _ in 0..5 {
             world.sim_disk().fail_appends(1);

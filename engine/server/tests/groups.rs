@@ -28,7 +28,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_sim_runtime::{Tear, TestRuntime};
 
-use crate::support::{self, Client, name, start, start_with};
+use crate::support::{self, KafkaClient, name, start, start_with};
 
 const SYNC: Duration = Duration::from_millis(5);
 
@@ -44,7 +44,7 @@ fn subscription() -> Bytes {
     Bytes::from_static(b"\x00\x00\x00\x00\x00\x01\x00\x01t\xff\xff\xff\xff")
 }
 
-async fn send_join(client: &mut Client, version: i16, member_id: &str) {
+async fn send_join(client: &mut KafkaClient, version: i16, member_id: &str) {
     let protocol = JoinGroupRequestProtocol::default()
         .with_name(text("range"))
         .with_metadata(subscription());
@@ -58,7 +58,7 @@ async fn send_join(client: &mut Client, version: i16, member_id: &str) {
     client.send(ApiKey::JoinGroup, version, &request).await;
 }
 
-async fn join(client: &mut Client, version: i16, member_id: &str) -> JoinGroupResponse {
+async fn join(client: &mut KafkaClient, version: i16, member_id: &str) -> JoinGroupResponse {
     send_join(client, version, member_id).await;
     let response: JoinGroupResponse = client.receive(ApiKey::JoinGroup, version).await;
     if response.error_code == 79 {
@@ -68,7 +68,11 @@ async fn join(client: &mut Client, version: i16, member_id: &str) -> JoinGroupRe
     response
 }
 
-async fn sync(client: &mut Client, version: i16, joined: &JoinGroupResponse) -> SyncGroupResponse {
+async fn sync(
+    client: &mut KafkaClient,
+    version: i16,
+    joined: &JoinGroupResponse,
+) -> SyncGroupResponse {
     let shares = joined.members.iter().map(|member| {
         SyncGroupRequestAssignment::default()
             .with_member_id(member.member_id.clone())
@@ -87,7 +91,7 @@ async fn sync(client: &mut Client, version: i16, joined: &JoinGroupResponse) -> 
     client.receive(ApiKey::SyncGroup, version).await
 }
 
-async fn heartbeat(client: &mut Client, version: i16, joined: &JoinGroupResponse) -> i16 {
+async fn heartbeat(client: &mut KafkaClient, version: i16, joined: &JoinGroupResponse) -> i16 {
     let request = HeartbeatRequest::default()
         .with_group_id(group())
         .with_generation_id(joined.generation_id)
@@ -100,7 +104,7 @@ async fn heartbeat(client: &mut Client, version: i16, joined: &JoinGroupResponse
 }
 
 async fn commit(
-    client: &mut Client,
+    client: &mut KafkaClient,
     version: i16,
     topic: &str,
     offset: i64,
@@ -124,7 +128,7 @@ async fn commit(
 }
 
 /// Returns the error code (of the group or the partition) and the committed offset of partition 0.
-async fn committed(client: &mut Client, version: i16, topic: &str) -> (i16, i64) {
+async fn committed(client: &mut KafkaClient, version: i16, topic: &str) -> (i16, i64) {
     let request = if version >= 8 {
         let topic = OffsetFetchRequestTopics::default()
             .with_name(name(topic))
@@ -160,7 +164,7 @@ async fn committed(client: &mut Client, version: i16, topic: &str) -> (i16, i64)
 }
 
 /// Waits until the coordinator has loaded its groups, and returns the committed offset.
-async fn committed_when_loaded(world: &TestRuntime, client: &mut Client, topic: &str) -> i64 {
+async fn committed_when_loaded(world: &TestRuntime, client: &mut KafkaClient, topic: &str) -> i64 {
     for _ in 0..100 {
         match committed(client, 5, topic).await {
             (0, offset) => return offset,
@@ -170,7 +174,7 @@ async fn committed_when_loaded(world: &TestRuntime, client: &mut Client, topic: 
     panic!("the groups do not load");
 }
 
-async fn find(client: &mut Client, version: i16) -> (i16, i32) {
+async fn find(client: &mut KafkaClient, version: i16) -> (i16, i32) {
     let request = if version >= 4 {
         FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")])
     } else {
@@ -196,8 +200,8 @@ fn a_member_joins_syncs_commits_and_leaves_in_every_version() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         for version in 0..=9 {
             assert_eq!(find(&mut client, version.min(6)).await, (0, 9092));
             let joined = join(&mut client, version, "").await;
@@ -221,7 +225,7 @@ fn a_member_joins_syncs_commits_and_leaves_in_every_version() {
     });
 }
 
-async fn leave(client: &mut Client, version: i16, joined: &JoinGroupResponse) {
+async fn leave(client: &mut KafkaClient, version: i16, joined: &JoinGroupResponse) {
     use highwater_protocol_kafka::message::messages::leave_group_request::MemberIdentity;
     let request = if version >= 3 {
         let member = MemberIdentity::default().with_member_id(joined.member_id.clone());
@@ -243,9 +247,9 @@ fn two_members_share_a_generation() {
     let world = TestRuntime::with_sync_time(2, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut first = Client::connect(&world, &address).await;
-        let mut second = Client::connect(&world, &address).await;
-        first.make("t").await;
+        let mut first = KafkaClient::connect(&world, &address).await;
+        let mut second = KafkaClient::connect(&world, &address).await;
+        first.auto_create("t").await;
         let before = world.mono();
         send_join(&mut first, 3, "").await;
         send_join(&mut second, 3, "").await;
@@ -275,8 +279,8 @@ fn members_and_offsets_survive_a_power_loss() {
     let world = TestRuntime::with_sync_time(3, SYNC);
     let joined = world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let joined = join(&mut client, 5, "").await;
         assert_eq!(sync(&mut client, 3, &joined).await.error_code, 0);
         for offset in 0..50 {
@@ -290,7 +294,7 @@ fn members_and_offsets_survive_a_power_loss() {
     });
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(committed_when_loaded(&world, &mut client, "t").await, 49);
         assert_eq!(heartbeat(&mut client, 4, &joined).await, 0);
         assert_eq!(sync(&mut client, 5, &joined).await.error_code, 0);
@@ -302,8 +306,8 @@ fn the_offsets_log_stays_bounded_without_losing_offsets() {
     let world = TestRuntime::new(4);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let metadata = "x".repeat(4_000);
         for offset in 0..12_000 {
             let partition = OffsetCommitRequestPartition::default()
@@ -334,7 +338,7 @@ fn the_offsets_log_stays_bounded_without_losing_offsets() {
     });
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(
             committed_when_loaded(&world, &mut client, "t").await,
             11_999
@@ -349,7 +353,7 @@ fn a_coordinator_that_stops_before_any_request_keeps_a_large_state() {
     for run in 0..3 {
         let broker = world.block_on(async {
             let (broker, _, address) = start_with(&world, LARGE).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             if run == 0 {
                 make(&mut client, "t", 400).await;
                 assert_eq!(commit_many(&mut client, "t", 400, 7).await, 0);
@@ -376,8 +380,8 @@ fn a_failed_fsync_rejects_the_commit_and_the_groups_are_reloaded() {
     let world = TestRuntime::with_sync_time(5, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(commit(&mut client, 2, "t", 1, None).await, 0);
         world.sim_disk().fail_syncs(1);
         assert_eq!(commit(&mut client, 2, "t", 2, None).await, 16);
@@ -393,8 +397,8 @@ fn groups_are_listed_described_and_deleted() {
     let world = TestRuntime::with_sync_time(6, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         for version in 0..=5 {
             client
                 .send(ApiKey::ListGroups, version, &ListGroupsRequest::default())
@@ -457,7 +461,7 @@ fn offsets_of_unknown_topics_are_rejected_before_the_group_is_checked() {
     let world = TestRuntime::new(7);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(commit(&mut client, 2, "nowhere", 1, None).await, 3);
         assert_eq!(committed(&mut client, 1, "nowhere").await, (0, -1));
     });
@@ -470,7 +474,7 @@ fn producer_ids_are_never_reused_even_after_a_power_loss() {
     for _ in 0..3 {
         world.block_on(async {
             let (_broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             for version in 0..=5 {
                 let request = InitProducerIdRequest::default()
                     .with_transactional_id(None)
@@ -505,8 +509,8 @@ fn groups_and_producer_ids_work_while_a_nearly_full_disk_rejects_produce() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         world.sim_disk().set_free(66 << 20);
         // A burst that would fill the disk before the scheduler's next check.
         let batch = support::batch_of(&[&"x".repeat(1_000_000)]);
@@ -541,7 +545,7 @@ fn a_large_commit_on_a_full_disk_is_atomic() {
         let world = TestRuntime::new(step);
         let code = world.block_on(async {
             let (_broker, _, address) = start_with(&world, LARGE).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             make(&mut client, "t", PARTITIONS).await;
             assert_eq!(commit(&mut client, 5, "t", 7, None).await, 0);
             world.sim_disk().set_free(step * 160_000 + 5_000);
@@ -551,7 +555,7 @@ fn a_large_commit_on_a_full_disk_is_atomic() {
         world.sim_disk().set_free(u64::MAX / 2);
         world.block_on(async {
             let (_broker, _, address) = start_with(&world, LARGE).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             committed_when_loaded(&world, &mut client, "t").await;
             let found = committed_many(&mut client, "t", PARTITIONS).await;
             if code == 0 {
@@ -567,7 +571,7 @@ fn a_large_commit_on_a_full_disk_is_atomic() {
     assert!(whole > 1 && none > 1, "{whole} applied, {none} rejected");
 }
 
-async fn make(client: &mut Client, topic: &str, partitions: i32) {
+async fn make(client: &mut KafkaClient, topic: &str, partitions: i32) {
     let topic = CreatableTopic::default()
         .with_name(name(topic))
         .with_num_partitions(partitions)
@@ -581,7 +585,7 @@ async fn make(client: &mut Client, topic: &str, partitions: i32) {
 }
 
 /// Commits `offset` with large metadata for every partition. Returns the highest error code.
-async fn commit_many(client: &mut Client, topic: &str, partitions: i32, offset: i64) -> i16 {
+async fn commit_many(client: &mut KafkaClient, topic: &str, partitions: i32, offset: i64) -> i16 {
     let metadata = "m".repeat(30_000);
     let partitions = (0..partitions).map(|partition| {
         OffsetCommitRequestPartition::default()
@@ -602,7 +606,7 @@ async fn commit_many(client: &mut Client, topic: &str, partitions: i32, offset: 
     codes.map(|part| part.error_code).max().expect("some")
 }
 
-async fn committed_many(client: &mut Client, topic: &str, partitions: i32) -> Vec<i64> {
+async fn committed_many(client: &mut KafkaClient, topic: &str, partitions: i32) -> Vec<i64> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(name(topic))
         .with_partition_indexes((0..partitions).collect());

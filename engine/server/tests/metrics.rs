@@ -9,7 +9,7 @@ use highwater_server::metrics::{Metric, Scrape};
 use highwater_sim_runtime::TestRuntime;
 
 use crate::support::quotas::{configure, set_quota};
-use crate::support::{Client, batch_of, name, start, start_with_tail_cache};
+use crate::support::{KafkaClient, batch_of, name, start, start_with_tail_cache};
 
 /// The resource of the settings of all brokers.
 const CLUSTER: (i8, &str) = (4, "");
@@ -48,8 +48,8 @@ fn requests_errors_records_and_bytes_are_counted_with_and_without_the_tail_cache
         let world = TestRuntime::new(1);
         world.block_on(async {
             let (broker, _, address) = start_with_tail_cache(&world, &[], tail_bytes).await;
-            let mut client = Client::connect(&world, &address).await;
-            client.make("t").await;
+            let mut client = KafkaClient::connect(&world, &address).await;
+            client.auto_create("t").await;
             let batch = batch_of(&["a", "b", "c"]);
             let len = batch::write(&batch, Codec::None).len() as u64;
             client.send_batch("t", &batch, 0).await;
@@ -61,7 +61,7 @@ fn requests_errors_records_and_bytes_are_counted_with_and_without_the_tail_cache
             client.send_fetch("t", 99, 0).await;
             assert_eq!(client.fetched().await.error_code, 1);
 
-            let it = scrape(&broker.0).await;
+            let it = scrape(broker.server()).await;
             assert_eq!(it.get(Metric::KafkaRequests, &["Produce", "9"]), 5);
             assert_eq!(it.get(Metric::KafkaLatency, &["Produce"]), 4, "not acks=0");
             assert_eq!(it.get(Metric::KafkaErrors, &["Produce"]), 1);
@@ -86,7 +86,7 @@ fn requests_errors_records_and_bytes_are_counted_with_and_without_the_tail_cache
             assert_eq!(it.get(Metric::Connections, &["kafka", "PLAINTEXT"]), 1);
             assert_eq!(it.get(Metric::Controller, &[]), 1);
             assert_eq!(it.get(Metric::Healthy, &[]), 1);
-            let again = scrape(&broker.0).await;
+            let again = scrape(broker.server()).await;
             assert_eq!(again.get(Metric::TopicRecords, &["t", "kafka"]), 12);
         });
     }
@@ -97,8 +97,8 @@ fn a_retried_batch_is_counted_once() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let mut batch = batch_of(&["a", "b"]);
         let header = &mut batch.header;
         (
@@ -110,7 +110,7 @@ fn a_retried_batch_is_counted_once() {
             let response = client.produce("t", &batch).await;
             assert_eq!((response.error_code, response.base_offset), (0, 0));
         }
-        let it = scrape(&broker.0).await;
+        let it = scrape(broker.server()).await;
         assert_eq!(it.get(Metric::RecordsIn, &["kafka"]), 2);
         assert_eq!(it.get(Metric::TopicRecords, &["t"]), 2);
     });
@@ -121,8 +121,8 @@ fn the_pause_of_a_throttled_producer_is_counted() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         set_quota(
             &mut client,
             ("client-id", None),
@@ -134,7 +134,7 @@ fn the_pause_of_a_throttled_producer_is_counted() {
         client.send_batch("t", &batch, -1).await;
         let response: kafka_protocol::messages::ProduceResponse =
             client.receive(ApiKey::Produce, 9).await;
-        let it = scrape(&broker.0).await;
+        let it = scrape(broker.server()).await;
         let seconds = it.get(Metric::Throttled, &["producer_byte_rate"]);
         let told = response.throttle_time_ms as u64 / 1_000;
         assert!(
@@ -150,14 +150,14 @@ fn the_series_of_topics_follow_the_settings_and_end_with_the_topic() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         for topic in ["a", "b", "c"] {
-            client.make(topic).await;
+            client.auto_create(topic).await;
         }
         let topics_of = |it: &Scraped, metric| ["a", "b", "c"].map(|name| it.has(metric, &[name]));
 
         configure(&mut client, CLUSTER, "metrics.max.series", Some("7")).await;
-        let it = scrape(&broker.0).await;
+        let it = scrape(broker.server()).await;
         assert_eq!(topics_of(&it, Metric::TopicSize), [true, true, false]);
         assert_eq!(topics_of(&it, Metric::LogEnd), [true, false, false]);
         assert_eq!(it.get(Metric::DroppedSeries, &["topic"]), 3);
@@ -169,12 +169,12 @@ fn the_series_of_topics_follow_the_settings_and_end_with_the_topic() {
         let request = DeleteTopicsRequest::default().with_topic_names(vec![name("b")]);
         client.send(ApiKey::DeleteTopics, 5, &request).await;
         let _: DeleteTopicsResponse = client.receive(ApiKey::DeleteTopics, 5).await;
-        let it = scrape(&broker.0).await;
+        let it = scrape(broker.server()).await;
         assert_eq!(topics_of(&it, Metric::TopicRecords), [true, false, true]);
         assert!(!it.has(Metric::LogEnd, &[]));
         assert_eq!(it.get(Metric::DroppedSeries, &[]), 0);
 
         configure(&mut client, CLUSTER, "metrics.detail", Some("none")).await;
-        assert!(!scrape(&broker.0).await.has(Metric::TopicSize, &[]));
+        assert!(!scrape(broker.server()).await.has(Metric::TopicSize, &[]));
     });
 }

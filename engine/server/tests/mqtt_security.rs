@@ -13,17 +13,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_broker::{BrokerConfig, ClusterConfig};
 use highwater_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceType};
-use highwater_metadata::settings::{SettingsLimits, StaticSettings};
-use highwater_runtime::task::oneshot;
 use highwater_runtime::{
     Listener, ListenerBackend, NetError, NetFuture, Reader, ReaderBackend, Writer,
 };
 use highwater_sasl::{Credential, ScramHash};
 use highwater_server::Server;
 use highwater_sim_runtime::TestRuntime;
-use highwater_types::{BrokerId, Endpoint};
+use highwater_testkit::TestCluster;
 
 const SASL_PORT: u16 = 1883;
 const OPEN_PORT: u16 = 1884;
@@ -58,15 +55,11 @@ fn on_both(test: impl AsyncFn(&World)) {
 fn on(nodes: u8, test: impl AsyncFn(&World)) {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let machines: Vec<_> = (1..=nodes).map(|it| runtime.machine(it)).collect();
-        let starting: Vec<_> = (1..)
-            .zip(&machines)
-            .map(|(node, it)| start(it, node, nodes))
-            .collect();
-        let mut servers = Vec::new();
-        for started in starting {
-            servers.push(started.await.expect("it starts"));
-        }
+        let cluster = start(&runtime, nodes).await;
+        let brokers = cluster.brokers().iter();
+        let (machines, servers) = brokers
+            .map(|it| (it.machine().clone(), it.server().clone()))
+            .unzip();
         let runtime = runtime.clone();
         let world = World {
             runtime,
@@ -78,10 +71,8 @@ fn on(nodes: u8, test: impl AsyncFn(&World)) {
     });
 }
 
-fn config(node: u8, nodes: u8) -> BrokerConfig {
-    let id = node.to_string();
-    let pairs = [
-        ("node.id", id.as_str()),
+async fn start(runtime: &TestRuntime, nodes: u8) -> TestCluster {
+    let settings = [
         ("authorizer.enable", "true"),
         ("super.users", "User:admin"),
         ("sasl.initial.users", &USERS),
@@ -109,40 +100,10 @@ fn config(node: u8, nodes: u8) -> BrokerConfig {
         ("ssl.truststore.location", "unread.pem"),
         ("ssl.client.auth", "required"),
     ];
-    let settings = StaticSettings::parse(pairs, SettingsLimits::default());
-    let address = |node: u8| (BrokerId(node.into()), format!("10.0.0.{node}:9093"));
-    BrokerConfig {
-        settings: settings.expect("the settings are valid"),
-        endpoints: vec![Endpoint::new("SASL_PLAINTEXT", "10.0.0.1", 9092)],
-        cluster: (nodes > 1).then(|| ClusterConfig {
-            nodes: (1..=nodes).map(address).collect(),
-            internal: "0.0.0.0:9093".to_owned(),
-            secret: b"a secret of tests".to_vec(),
-        }),
-        tail_bytes: 0,
-    }
-}
-
-fn start(machine: &TestRuntime, node: u8, nodes: u8) -> oneshot::Receiver<Server> {
-    let (runtime, (sender, started)) = (machine.clone(), oneshot::channel());
-    runtime.clone().spawn("start", async move {
-        let (config, mut listeners) = (config(node, nodes), Vec::new());
-        let settings = config.settings.listener_settings();
-        for listener in settings.expect("they are consistent").listeners {
-            let socket = runtime
-                .net()
-                .listen(&format!("0.0.0.0:{}", listener.address.port))
-                .await;
-            let socket = WithCertificate(socket.expect("the port is free"));
-            listeners.push((Arc::new(listener), Box::new(socket) as Listener));
-        }
-        let (server, _) = Server::start(runtime.handle(), config)
-            .await
-            .expect("it starts");
-        runtime.spawn("serve", server.clone().serve(listeners));
-        assert!(sender.send(server).is_ok(), "the test waits");
-    });
-    started
+    TestCluster::start_with(runtime, nodes, &settings, |config| {
+        config.wrap_listener = |listener| Box::new(WithCertificate(listener));
+    })
+    .await
 }
 
 impl World {

@@ -6,7 +6,7 @@ use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 
-use crate::support::{Client, batch_of, name, packed, start_with, values};
+use crate::support::{KafkaClient, batch_of, name, packed, start_with, values};
 
 const PARTITION_COUNT: i32 = 24;
 const MIB: i32 = 1 << 20;
@@ -24,8 +24,8 @@ fn sent_and_unpacked(max_bytes: i32) -> (u64, u64) {
             ("log.segment.compression.delay.ms", "0"),
         ];
         let (_broker, _, address) = start_with(&world, &settings).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let batch = packed(&batch_of(&[&"x".repeat(VALUE_BYTES as usize)]));
         for index in 0..PARTITION_COUNT {
             // The last batch rolls the segment.

@@ -15,7 +15,7 @@ use highwater_runtime::task::timeout;
 use highwater_sim_runtime::TestRuntime;
 
 use crate::support::quotas::{alter_quotas, entry, set_quota};
-use crate::support::{Client, TestBroker, batch_of, name, start_with, values};
+use crate::support::{KafkaClient, TestBroker, batch_of, name, start_with, values};
 
 const PRODUCE: &str = "producer_byte_rate";
 const CONSUME: &str = "consumer_byte_rate";
@@ -27,15 +27,19 @@ struct Fixture {
     world: TestRuntime,
     broker: TestBroker,
     address: String,
-    admin: Client,
+    admin: KafkaClient,
 }
 
 fn with_broker(test: impl AsyncFnOnce(&mut Fixture)) {
     let world = TestRuntime::new(1);
     world.block_on(async {
-        let (broker, _, address) = start_with(&world, &[("quota.window.num", "2")]).await;
-        let mut admin = Client::connect(&world, &address).await;
-        admin.make("t").await;
+        let settings = [
+            ("quota.window.num", "2"),
+            ("mqtt.listeners", "127.0.0.1:1883"),
+        ];
+        let (broker, _, address) = start_with(&world, &settings).await;
+        let mut admin = KafkaClient::connect(&world, &address).await;
+        admin.auto_create("t").await;
         let world = world.clone();
         let mut fixture = Fixture {
             world,
@@ -48,9 +52,9 @@ fn with_broker(test: impl AsyncFnOnce(&mut Fixture)) {
 }
 
 impl Fixture {
-    async fn client(&self, id: &'static str) -> Client {
-        let mut client = Client::connect(&self.world, &self.address).await;
-        client.id = id;
+    async fn client(&self, id: &'static str) -> KafkaClient {
+        let mut client = KafkaClient::connect(&self.world, &self.address).await;
+        client.set_client_id(id);
         client
     }
 
@@ -85,7 +89,7 @@ fn batch() -> WireBatch {
 }
 
 /// Produces a batch and returns `throttle_time_ms`.
-async fn produce(client: &mut Client) -> i32 {
+async fn produce(client: &mut KafkaClient) -> i32 {
     client.send_batch("t", &batch(), -1).await;
     let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
@@ -93,7 +97,11 @@ async fn produce(client: &mut Client) -> i32 {
 }
 
 /// Fetches `t` at `offset`, or where the session is.
-async fn fetch(client: &mut Client, session: (i32, i32), offset: Option<i64>) -> FetchResponse {
+async fn fetch(
+    client: &mut KafkaClient,
+    session: (i32, i32),
+    offset: Option<i64>,
+) -> FetchResponse {
     let topics = offset.map(|offset| {
         let partition = FetchPartition::default()
             .with_fetch_offset(offset)

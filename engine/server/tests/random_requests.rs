@@ -17,7 +17,7 @@ use highwater_runtime::task::timeout;
 use highwater_sim_runtime::{Tear, TestRuntime};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use crate::support::{Client, batch_of, start_with};
+use crate::support::{KafkaClient, batch_of, start_with};
 
 /// The number of seeds. Each sends `REQUESTS` requests before a restart and again after it.
 const SEEDS: u64 = 10;
@@ -91,7 +91,7 @@ impl Talk {
     }
 
     /// Joins group `g` as a static member and, as the leader, sends the assignment.
-    async fn mean_it(&mut self, client: &mut Client) -> Option<()> {
+    async fn mean_it(&mut self, client: &mut KafkaClient) -> Option<()> {
         let (group, instance) = (GroupId(text("g")), Some(text("i")));
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text("range"))
@@ -121,7 +121,7 @@ impl Talk {
 
     async fn ask<T: Decodable>(
         &self,
-        client: &mut Client,
+        client: &mut KafkaClient,
         key: ApiKey,
         version: i16,
         request: &impl Encodable,
@@ -136,8 +136,8 @@ impl Talk {
     }
 
     async fn go_on(&mut self, address: &str) {
-        let mut client = Client::connect(&self.world, address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&self.world, address).await;
+        client.auto_create("t").await;
         let topic = client.metadata("t").await.topics.remove(0);
         self.ids = vec![topic.topic_id.into_bytes(), [0; 16]];
         for _ in 0..REQUESTS {
@@ -149,7 +149,7 @@ impl Talk {
                 response.flatten().map(drop)
             };
             if responded.is_none() {
-                client = Client::connect(&self.world, address).await;
+                client = KafkaClient::connect(&self.world, address).await;
             }
         }
     }
@@ -194,8 +194,8 @@ fn no_request_crashes_the_broker_or_breaks_its_next_startup() {
                 let mut talk = Talk::new(&world);
                 talk.go_on(&address).await;
                 synced += talk.synced;
-                let mut client = Client::connect(&world, &address).await;
-                client.make("other").await;
+                let mut client = KafkaClient::connect(&world, &address).await;
+                client.auto_create("other").await;
                 let code = client.produce("other", &batch_of(&["a"])).await.error_code;
                 assert_eq!(code, 0);
             });

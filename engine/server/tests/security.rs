@@ -17,7 +17,7 @@ use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_sasl::{Credential, ScramHash, plain_message};
 use highwater_sim_runtime::TestRuntime;
 
-use crate::support::{self, Client, TestBroker, batch_of, start_with};
+use crate::support::{self, KafkaClient, TestBroker, batch_of, start_with};
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const PASSWORD: &[u8] = b"correct horse";
@@ -52,11 +52,11 @@ impl Secured {
         }
     }
 
-    async fn connect(&self) -> Client {
-        Client::connect(&self.world, &self.address).await
+    async fn connect(&self) -> KafkaClient {
+        KafkaClient::connect(&self.world, &self.address).await
     }
 
-    async fn log_in(&self, user: &str) -> Client {
+    async fn log_in(&self, user: &str) -> KafkaClient {
         let mut client = self.connect().await;
         assert_eq!(plain(&mut client, user, PASSWORD).await.error_code, 0);
         client
@@ -81,7 +81,7 @@ impl Secured {
     }
 }
 
-async fn handshake(client: &mut Client, mechanism: &'static str) -> i16 {
+async fn handshake(client: &mut KafkaClient, mechanism: &'static str) -> i16 {
     let request =
         SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
     client.send(ApiKey::SaslHandshake, 1, &request).await;
@@ -89,13 +89,13 @@ async fn handshake(client: &mut Client, mechanism: &'static str) -> i16 {
     response.error_code
 }
 
-async fn authenticate(client: &mut Client, message: Vec<u8>) -> SaslAuthenticateResponse {
+async fn authenticate(client: &mut KafkaClient, message: Vec<u8>) -> SaslAuthenticateResponse {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
     client.send(ApiKey::SaslAuthenticate, 2, &request).await;
     client.receive(ApiKey::SaslAuthenticate, 2).await
 }
 
-async fn plain(client: &mut Client, user: &str, password: &[u8]) -> SaslAuthenticateResponse {
+async fn plain(client: &mut KafkaClient, user: &str, password: &[u8]) -> SaslAuthenticateResponse {
     assert_eq!(handshake(client, "PLAIN").await, 0);
     authenticate(client, plain_message(user, password)).await
 }
@@ -106,7 +106,7 @@ fn a_waiting_fetch_gets_no_record_that_was_written_after_a_revocation() {
     world.block_on(async {
         let secured = Secured::start(&world, &[]).await;
         let (mut admin, mut ann) = (secured.log_in("admin").await, secured.log_in("ann").await);
-        admin.make("t").await;
+        admin.auto_create("t").await;
         secured.allow_ann(Operation::Read, "t").await;
         admin.produce("t", &batch_of(&["before"])).await;
         assert_eq!(ann.read("t", 0).await.len(), 1);
@@ -127,7 +127,7 @@ fn a_fetch_waits_no_longer_than_its_login_lasts() {
     world.block_on(async {
         let secured = Secured::start(&world, &[("connections.max.reauth.ms", "10000")]).await;
         let (start, mut admin) = (world.mono(), secured.log_in("admin").await);
-        admin.make("t").await;
+        admin.auto_create("t").await;
         admin.send_fetch("t", 0, i32::MAX).await;
         assert_eq!(admin.fetched().await.error_code, 0);
         assert_eq!((world.mono() - start).as_secs(), 10);

@@ -8,7 +8,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_sim_runtime::{Tear, TestRuntime};
 
-use crate::support::{self, Client, batch_of, start, start_with, values};
+use crate::support::{self, KafkaClient, batch_of, start, start_with, values};
 
 const SYNC: Duration = Duration::from_millis(5);
 
@@ -18,8 +18,8 @@ fn acknowledged_records_are_read_back_in_order() {
     world.block_on(async {
         let (_broker, report, address) = start(&world).await;
         assert!(report.is_new);
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let first = client.produce("t", &batch_of(&["a", "b"])).await;
         let second = client.produce("t", &batch_of(&["c"])).await;
         assert_eq!((first.error_code, first.base_offset), (0, 0));
@@ -34,8 +34,8 @@ fn acknowledged_records_survive_a_power_loss() {
     let world = TestRuntime::with_sync_time(2, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(
             client.produce("t", &batch_of(&["a", "b"])).await.error_code,
             0
@@ -51,7 +51,7 @@ fn acknowledged_records_survive_a_power_loss() {
     world.block_on(async {
         let (_broker, report, address) = start(&world).await;
         assert!(!report.was_clean);
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let read = client.read("t", 0).await;
         assert_eq!(read[..2], [(0, "a".to_owned()), (1, "b".to_owned())]);
     });
@@ -62,8 +62,8 @@ fn batches_in_flight_on_one_connection_share_a_sync() {
     let world = TestRuntime::with_sync_time(3, Duration::from_millis(100));
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let before = world.mono();
         for value in ["a", "b", "c", "d", "e"] {
             client.send_batch("t", &batch_of(&[value]), -1).await;
@@ -85,11 +85,11 @@ fn a_delayed_fetch_completes_when_a_batch_is_durable() {
     let world = TestRuntime::with_sync_time(4, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut reader = Client::connect(&world, &address).await;
-        reader.make("t").await;
+        let mut reader = KafkaClient::connect(&world, &address).await;
+        reader.auto_create("t").await;
         let before = world.mono();
         reader.send_fetch("t", 0, 10_000).await;
-        let mut writer = Client::connect(&world, &address).await;
+        let mut writer = KafkaClient::connect(&world, &address).await;
         world.sleep(Duration::from_millis(300)).await;
         assert_eq!(writer.produce("t", &batch_of(&["a"])).await.error_code, 0);
         let data = reader.fetched().await;
@@ -107,8 +107,8 @@ fn an_empty_fetch_completes_after_max_wait() {
     let world = TestRuntime::new(5);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let before = world.mono();
         client.send_fetch("t", 0, 500).await;
         assert!(values(&client.fetched().await).is_empty());
@@ -125,8 +125,8 @@ fn a_failed_fsync_has_an_unknown_outcome_and_the_partition_recovers() {
     let world = TestRuntime::with_sync_time(6, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         world.sim_disk().fail_syncs(1);
         assert_eq!(
@@ -155,8 +155,8 @@ fn producers_continue_after_a_power_loss_that_lost_all_their_records() {
     let batch = |id, sequence| batch_of(&["a"]).with_producer(id, 0, sequence);
     let id = world.block_on(async {
         let (_broker, _, address) = start_with(&world, &in_memory).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let request = InitProducerIdRequest::default().with_transactional_id(None);
         client.send(ApiKey::InitProducerId, 2, &request).await;
         let response: InitProducerIdResponse = client.receive(ApiKey::InitProducerId, 2).await;
@@ -173,7 +173,7 @@ fn producers_continue_after_a_power_loss_that_lost_all_their_records() {
     });
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &in_memory).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let response = client.produce("t", &batch(id, 3)).await;
         assert_eq!((response.error_code, response.base_offset), (0, 0));
     });
@@ -196,9 +196,9 @@ fn records_of_a_topic_that_restored_metadata_lacks_are_kept() {
         }
         world.block_on(async {
             let (broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             if run > 0 {
-                client.make("t").await;
+                client.auto_create("t").await;
                 let response = client.produce("t", &batch_of(&["a"])).await;
                 assert_eq!((response.error_code, response.base_offset), (0, 0));
             }
@@ -224,8 +224,8 @@ fn a_clean_stop_leaves_nothing_to_scan() {
     let world = TestRuntime::with_sync_time(7, SYNC);
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         broker.stop().await.expect("a healthy disk");
     });
@@ -234,7 +234,7 @@ fn a_clean_stop_leaves_nothing_to_scan() {
         let (_broker, report, address) = start(&world).await;
         assert!(report.was_clean);
         assert_eq!(report.scanned_bytes, 0);
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(client.read("t", 0).await, [(0, "a".into())]);
     });
 }
@@ -244,7 +244,7 @@ fn a_metadata_request_that_claims_a_huge_array_closes_its_connection() {
     let world = TestRuntime::new(8);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let header = [0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff];
         let mut frame = vec![0, 0, 0, 14];
         frame.extend_from_slice(&header);
@@ -259,13 +259,13 @@ fn a_delayed_fetch_of_a_disconnected_client_releases_its_connection() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = support::start_with(&world, &[("max.connections", "1")]).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         client.send_fetch("t", 0, i32::MAX).await;
         world.sleep(Duration::from_millis(100)).await;
         drop(client);
         world.sleep(Duration::from_millis(100)).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let code = client.produce("t", &batch_of(&["a"])).await.error_code;
         assert_eq!(code, 0);
     });
@@ -277,7 +277,7 @@ fn non_kafka_clients_do_not_flood_the_log() {
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let stranger = async || {
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             client.write(Bytes::from_static(b"\0\0\0\x03GET")).await;
             assert_eq!(client.frame().await, None);
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_protocol_kafka::batch::{self, Codec};
 use highwater_sim_runtime::TestRuntime;
 
-use crate::support::{Client, batch_of, start, start_with, values};
+use crate::support::{KafkaClient, batch_of, start, start_with, values};
 
 const CORRUPT_MESSAGE: i16 = 2;
 
@@ -23,9 +23,9 @@ fn first_records(count: usize) -> Vec<(i64, String)> {
 }
 
 /// Fills the topic `t`. Returns the client, and the size of the batches when compressed with zstd.
-async fn fill(world: &TestRuntime, address: &str) -> (Client, usize) {
-    let mut client = Client::connect(world, address).await;
-    client.make("t").await;
+async fn fill(world: &TestRuntime, address: &str) -> (KafkaClient, usize) {
+    let mut client = KafkaClient::connect(world, address).await;
+    client.auto_create("t").await;
     let mut zstd_len = 0;
     for records in first_records(RECORD_COUNT).chunks(RECORDS_PER_BATCH) {
         let batch = batch_of(&records.iter().map(|it| &*it.1).collect::<Vec<_>>());

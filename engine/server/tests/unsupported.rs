@@ -19,7 +19,7 @@ use highwater_runtime::{LogEvent, LogLimiter};
 use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::protocol::Encodable;
 
-use crate::support::{Client, batch_of, name, packed, start};
+use crate::support::{KafkaClient, batch_of, name, packed, start};
 
 const SHARE_FETCH: i16 = ApiKey::ShareFetch as i16;
 
@@ -29,7 +29,10 @@ fn logged_by(test: impl AsyncFnOnce(&TestRuntime, &str)) -> Vec<LogEvent> {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        Client::connect(&world, &address).await.make("t").await;
+        KafkaClient::connect(&world, &address)
+            .await
+            .auto_create("t")
+            .await;
         test(&world, &address).await;
     });
     let mut events = world.take_events();
@@ -38,8 +41,8 @@ fn logged_by(test: impl AsyncFnOnce(&TestRuntime, &str)) -> Vec<LogEvent> {
 }
 
 /// Connects and reports `software` in version 2.8.0.
-async fn connect_as(world: &TestRuntime, address: &str, software: &str) -> Client {
-    let mut client = Client::connect(world, address).await;
+async fn connect_as(world: &TestRuntime, address: &str, software: &str) -> KafkaClient {
+    let mut client = KafkaClient::connect(world, address).await;
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(software))
         .with_client_software_version(text("2.8.0"));
@@ -47,7 +50,7 @@ async fn connect_as(world: &TestRuntime, address: &str, software: &str) -> Clien
     client
 }
 
-async fn call(client: &mut Client, key: ApiKey, version: i16, body: &impl Encodable) {
+async fn call(client: &mut KafkaClient, key: ApiKey, version: i16, body: &impl Encodable) {
     client.send(key, version, body).await;
     client.frame().await.expect("the broker responds");
 }
@@ -67,7 +70,7 @@ fn frame(key: i16, version: i16, client_id: &str) -> Bytes {
 
 /// Sends `bytes` on a new connection, which the broker must close.
 async fn send_rejected(world: &TestRuntime, address: &str, bytes: Bytes) {
-    let mut client = Client::connect(world, address).await;
+    let mut client = KafkaClient::connect(world, address).await;
     client.write(bytes).await;
     assert_eq!(client.frame().await, None);
 }
@@ -111,7 +114,7 @@ fn an_unsupported_api_is_logged_by_name_with_the_client() {
 #[test]
 fn an_unsupported_version_is_logged_but_the_api_versions_downgrade_is_not() {
     let events = logged_by(async |world, address| {
-        let mut client = Client::connect(world, address).await;
+        let mut client = KafkaClient::connect(world, address).await;
         client
             .write(frame(ApiKey::ApiVersions as i16, 99, "new"))
             .await;
@@ -126,7 +129,7 @@ fn an_unsupported_version_is_logged_but_the_api_versions_downgrade_is_not() {
 fn an_old_message_format_is_logged() {
     let events = logged_by(async |world, address| {
         let mut client = connect_as(world, address, "sarama").await;
-        client.make("old").await;
+        client.auto_create("old").await;
         let mut batch = BytesMut::from(packed(&batch_of(&["a"])));
         batch[16] = 1;
         let data = PartitionProduceData::default().with_records(Some(batch.freeze()));
@@ -160,7 +163,7 @@ fn other_coordinator_types_are_logged() {
 #[test]
 fn unsupported_settings_of_a_new_topic_are_logged_but_invalid_values_are_not() {
     let events = logged_by(async |world, address| {
-        let mut client = Client::connect(world, address).await;
+        let mut client = KafkaClient::connect(world, address).await;
         let settings = [
             ("remote.storage.enable", "true"),
             ("retention.ms", "soon"),
@@ -189,7 +192,7 @@ fn unsupported_settings_in_both_alter_configs_apis_are_logged() {
     const BROKER: i8 = 4;
     const BROKER_LOGGER: i8 = 8;
     let events = logged_by(async |world, address| {
-        let mut client = Client::connect(world, address).await;
+        let mut client = KafkaClient::connect(world, address).await;
         let config = alter_configs_request::AlterableConfig::default()
             .with_name(text("remote.storage.enable"))
             .with_value(Some(text("true")));

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::ApiVersionsRequest;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::producer::produce_request;
 use super::{Acks, Phase, SingleProducer, Workload};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::clients::Expected;
 use crate::history::{Failure, TopicPartition};

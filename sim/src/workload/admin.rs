@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::stream;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -12,7 +13,6 @@ use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
 use super::{Phase, Workload, is_retriable, repeater, vanishing};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::stream;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -16,7 +17,6 @@ use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
 use super::{Phase, Workload, is_retriable, wire};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, Outcome, TopicPartition};
 use crate::mutant::Mutant;

@@ -9,18 +9,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::delete_records::acknowledged_end;
-use super::fence;
 use super::records::{decode, last_leader_epoch};
 use super::route::{Leader, Router};
 use super::session::FetchSession;
-use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
+use super::{Phase, Workload, fence, is_retriable};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};

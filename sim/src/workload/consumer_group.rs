@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_testkit::ClientError;
 use highwater_types::TopicId;
 use kafka_protocol::messages::ConsumerGroupDescribeRequest;
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
@@ -22,7 +23,6 @@ use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use super::route::Router;
 use super::wire::{self, newest_version, only};
 use super::{Phase, Workload};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::ownership::PartitionId;
 use crate::history::{CONSUMER_GROUP_TOPIC, Failure, TopicPartition, topic_name};

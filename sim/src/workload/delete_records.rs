@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -14,7 +15,6 @@ use rand_chacha::rand_core::RngCore;
 use super::lookup::{EARLIEST, list_offset};
 use super::route::Router;
 use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, Outcome, TopicPartition};
 

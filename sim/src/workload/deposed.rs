@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_testkit::ClientError;
+
 use super::commits::committed;
 use super::lookup::list_offset;
 use super::route::Router;
 use super::{Phase, Workload};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};

@@ -6,6 +6,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -18,7 +19,6 @@ use kafka_protocol::records::Compression;
 use super::records::{ProducerSequence, encode_batch};
 use super::route::{Coordinator, Router};
 use super::{Workload, wire};
-use crate::client::ClientError;
 use crate::history::ReadRecord;
 use crate::world::OFFSETS_TOPIC;
 

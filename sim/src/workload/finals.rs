@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 
 use super::commits::committed;
@@ -12,7 +13,6 @@ use super::delete_records::log_start;
 use super::records::decode;
 use super::route::Router;
 use super::{KeyedFinals, Workload, commits, group};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, ReadRecord, TopicPartition};
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
@@ -20,7 +21,6 @@ use rand_chacha::rand_core::RngCore;
 use super::commits::{commit_request, committed};
 use super::route::Router;
 use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, GroupCommit, GroupRead, Outcome, TopicPartition};
 

@@ -6,6 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::{ApiKey, HeartbeatRequest, JoinGroupRequest, SyncGroupRequest};
 use kafka_protocol::protocol::StrBytes;
 
@@ -14,7 +15,6 @@ use super::group::{
 };
 use super::route::{Coordinator, Router};
 use super::{Phase, Workload, is_retriable, wire};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;

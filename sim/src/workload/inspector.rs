@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::MetadataState;
 use highwater_sim_runtime::stream;
+use highwater_testkit::ClientError;
 use kafka_protocol::protocol::Request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -22,7 +23,6 @@ use rand_chacha::rand_core::RngCore;
 use super::route::Router;
 use super::wire::{newest_version, only};
 use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};

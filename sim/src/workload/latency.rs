@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sim_runtime::stream;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use rand_chacha::rand_core::RngCore;
 
@@ -16,7 +17,6 @@ use super::consumer::{FetchPosition, fetch_request};
 use super::route::Router;
 use super::single::{Acks, SingleProducer};
 use super::{Phase, Workload};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::stream;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -13,7 +14,6 @@ use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
 use super::{Phase, Workload, deposed, is_retriable};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use highwater_types::Offset;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -14,7 +15,6 @@ use super::delete_records::log_start;
 use super::records::decode;
 use super::route::Router;
 use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, ReadRecord, TopicPartition};

@@ -5,7 +5,6 @@ mod connection;
 mod message;
 mod publisher;
 mod session_list;
-mod socket;
 mod subscriber;
 mod traps;
 
@@ -21,11 +20,9 @@ use crate::history::Failure;
 use crate::plan::{MqttClientPlan, PublishPlan, SubscribePlan};
 use crate::watch::mqtt_log;
 use crate::world::SESSIONS_TOPIC;
-
 use client::MqttClient;
 pub(crate) use message::{SHARED_FILTERS, SHARED_TOPICS, TOPICS, kafka_headers};
 pub(super) use message::{address_record, one_of};
-pub(super) use socket::Socket;
 pub(crate) use traps::Qos2Traps;
 
 /// The time between two reads of the committed logs.

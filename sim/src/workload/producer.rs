@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -19,7 +20,6 @@ use rand_chacha::rand_core::RngCore;
 use super::records::ProducerSequence;
 use super::route::Router;
 use super::{Phase, Workload};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{TopicPartition, topic_name};
 use crate::plan::ProducerPlan;

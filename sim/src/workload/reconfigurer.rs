@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use highwater_metadata::settings::{Update, broker_key};
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::CreatePartitionsRequest;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use rand_chacha::ChaCha8Rng;
@@ -16,7 +17,6 @@ use super::mqtt::one_of;
 use super::route::Router;
 use super::rules::{BROKER, TOPIC, alter_resource};
 use super::{Phase, Workload, is_retriable, repeater, wire};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{CONSUMER_GROUP_TOPIC, Failure, topic_name};
 use crate::plan::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};

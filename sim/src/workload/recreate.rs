@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use highwater_types::TopicId;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
@@ -16,12 +17,10 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;
 
-use super::admin;
 use super::consumer::{FetchPosition, fetch_topic};
 use super::records::{ProducerSequence, decode, encode};
 use super::route::Router;
-use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
+use super::{Phase, Workload, admin, is_retriable};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, SentRecord, TopicChange, TopicPartition};

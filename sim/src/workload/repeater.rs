@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::ApiKey;
 use rand_chacha::rand_core::RngCore;
 
@@ -19,7 +20,6 @@ use super::direct::{DirectClient, partition_count, record};
 use super::mqtt::one_of;
 use super::records::{ProducerSequence, decode};
 use super::{Phase, Workload};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{EPOCH_MS, Failure};
 use crate::mutant::Mutant;

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::stream;
+use highwater_testkit::{ClientError, KafkaConnection};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
@@ -16,7 +17,6 @@ use rand_chacha::rand_core::RngCore;
 
 use super::Workload;
 use super::wire::api_event;
-use crate::client::{Client, ClientError};
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::process::PORT;
@@ -53,10 +53,10 @@ pub(super) struct Router {
     workload: Rc<Workload>,
     name: String,
     rng: ChaCha8Rng,
-    clients: BTreeMap<u8, Client>,
+    clients: BTreeMap<u8, KafkaConnection>,
     /// Separate connections for Metadata and FindCoordinator, because those in `clients` may have
     /// requests in flight.
-    metadata_clients: BTreeMap<u8, Client>,
+    metadata_clients: BTreeMap<u8, KafkaConnection>,
     leaders: BTreeMap<TopicPartition, Leader>,
     /// The newest leader epoch that the client has learned.
     epochs: BTreeMap<TopicPartition, i32>,
@@ -191,7 +191,8 @@ impl Router {
         let (connects, responses) = self.workload.timeouts();
         if !self.metadata_clients.contains_key(&broker) {
             let address = format!("10.0.0.{broker}:{PORT}");
-            let guide = Client::connect(&self.workload.net, &address, &self.name, connects);
+            let guide =
+                KafkaConnection::connect(&self.workload.connector, &address, &self.name, connects);
             self.metadata_clients.insert(broker, guide.await?);
         }
         let guide = self
@@ -267,11 +268,13 @@ impl Router {
         self.coordinators.retain(|_, other| *other != broker);
     }
 
-    async fn client(&mut self, broker: u8) -> Result<&mut Client, ClientError> {
+    async fn client(&mut self, broker: u8) -> Result<&mut KafkaConnection, ClientError> {
         if !self.clients.contains_key(&broker) {
             let address = format!("10.0.0.{broker}:{PORT}");
             let limit = self.workload.timeouts().0;
-            let client = Client::connect(&self.workload.net, &address, &self.name, limit).await;
+            let client =
+                KafkaConnection::connect(&self.workload.connector, &address, &self.name, limit)
+                    .await;
             match client {
                 Ok(client) => drop(self.clients.insert(broker, client)),
                 Err(error) => {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::stream;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -14,7 +15,6 @@ use rand_chacha::rand_core::RngCore;
 
 use super::route::Router;
 use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, topic_name};
 use crate::plan::Durability;

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_testkit::ClientError;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -27,12 +28,10 @@ use super::mqtt::one_of;
 use super::route::Router;
 use super::wire::only;
 use super::{Phase, Workload};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::Failure;
 use crate::plan::SecurePlan;
 use crate::process::{MQTT_SASL_PORT, SASL_PORT, sasl_host};
-
 use admin::Admin;
 use checker::Checker;
 use connection::{VERSION_WITH_NAMES, fetch_request, fetched_partition, take_records};

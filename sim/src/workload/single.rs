@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -11,7 +12,6 @@ use kafka_protocol::records::Compression;
 use super::Workload;
 use super::records::{ProducerSequence, encode};
 use super::route::Router;
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{SentRecord, TopicPartition};
 use crate::timeline::ProduceResult;

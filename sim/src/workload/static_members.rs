@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{ApiKey, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -19,7 +20,6 @@ use rand_chacha::rand_core::RngCore;
 
 use super::group::{ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID};
 use super::{Phase, Workload, is_retriable};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;

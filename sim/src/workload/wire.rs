@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use highwater_protocol_kafka::message::api::{self, APIS};
+use highwater_testkit::ClientError;
 use highwater_types::TopicId;
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, GroupId, ProduceRequest, ProduceResponse, TopicName,
@@ -10,7 +11,6 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::Workload;
-use crate::client::ClientError;
 use crate::history::topic_name;
 
 /// The first version of Fetch and of Produce that identifies topics by id (KIP-516).

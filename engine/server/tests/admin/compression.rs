@@ -11,7 +11,7 @@ const TAIL_BYTES: usize = 1 << 20;
 /// Fetches partition 0 of each of `topics` from offset `from`, without a size limit. Returns the
 /// error code and the batches of each.
 async fn fetch(
-    client: &mut Client,
+    client: &mut KafkaClient,
     version: i16,
     topics: &[&str],
     from: i64,
@@ -42,12 +42,12 @@ fn codecs(batches: &[WireBatch]) -> Vec<Codec> {
     codecs.map(|codec| codec.expect("a known codec")).collect()
 }
 
-async fn create_compressed(client: &mut Client, name: &str, compression: &str) {
+async fn create_compressed(client: &mut KafkaClient, name: &str, compression: &str) {
     let new = with_config(topic(name, 1), "compression.type", Some(compression));
     assert_eq!(create(client, 7, vec![new]).await[0].1, 0);
 }
 
-async fn produce(client: &mut Client, topic: &str, value: &str, codec: Codec) {
+async fn produce(client: &mut KafkaClient, topic: &str, value: &str, codec: Codec) {
     let records = batch::write(&batch_of(&[value]), codec).freeze();
     client.send_batches(topic, &[&[0]], &records, -1).await;
     assert_eq!(client.produced().await.error_code, 0);
@@ -60,7 +60,7 @@ fn each_topic_of_a_fetch_is_served_in_its_own_codec_whatever_the_producer_used()
         let world = TestRuntime::new(1);
         world.block_on(async {
             let (_broker, _, address) = start_with_tail_cache(&world, &[], tail_bytes).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             for topic in topics {
                 create_compressed(&mut client, topic, topic).await;
             }
@@ -86,7 +86,7 @@ fn a_fetch_does_not_end_at_the_last_batch_that_was_sent_in_the_topics_codec() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         create_compressed(&mut client, "t", "gzip").await;
         for sent in [Codec::Gzip, Codec::None] {
             produce(&mut client, "t", "a", sent).await;
@@ -101,7 +101,7 @@ fn a_client_below_fetch_version_10_gets_no_zstd() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with_tail_cache(&world, &[], TAIL_BYTES).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         for topic in ["zstd", "gzip"] {
             create_compressed(&mut client, topic, topic).await;
             produce(&mut client, topic, "a", Codec::Zstd).await;
@@ -119,7 +119,7 @@ fn one_fetch_compresses_a_bounded_number_of_bytes() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         create_compressed(&mut client, "t", "lz4").await;
         for _ in 0..6 {
             produce(&mut client, "t", &"x".repeat(1_000_000), Codec::Lz4).await;
@@ -135,7 +135,7 @@ fn a_corrupt_value_is_never_compressed() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         create_compressed(&mut client, "t", "gzip").await;
         for value in ["a", "damaged", "c"] {
             produce(&mut client, "t", value, Codec::None).await;

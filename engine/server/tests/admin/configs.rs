@@ -7,8 +7,8 @@ fn configs_change_at_every_level_and_are_described_with_their_source() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("log.retention.hours", "1")]).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let value = |value: &str, source| (Some(value.to_owned()), source);
         assert_eq!(
             told(&mut client, TOPIC, "t", "retention.ms").await,
@@ -56,8 +56,8 @@ fn invalid_config_changes_get_kafkas_error_codes_and_change_nothing() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let set = |kind, of: &str, key, value| change(kind, of, &[(key, 0, value)]);
         for (resource, code) in [
             (set(TOPIC, "t", "nope", Some("1")), 40),
@@ -109,8 +109,8 @@ fn legacy_alter_configs_replaces_all_configs_of_a_topic() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         for version in 0..=2 {
             let key = ["retention.ms", "retention.bytes", "segment.ms"][version as usize];
             let config = replace::AlterableConfig::default()
@@ -139,8 +139,8 @@ fn a_config_change_applies_to_a_live_partition() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         let smaller = change(TOPIC, "t", &[("max.message.bytes", 0, Some("10"))]);
         assert_eq!(alter(&mut client, vec![smaller]).await, [0]);
@@ -162,7 +162,7 @@ fn group_configs_override_the_brokers_defaults_within_its_bounds() {
     world.block_on(async {
         let settings = [("group.consumer.session.timeout.ms", "46000")];
         let (_broker, _, address) = start_with(&world, &settings).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         for (group, op, value, code, expected) in [
             ("g", 0, Some("60001"), 40, ("46000", 4)),
             ("", 0, Some("50000"), 42, ("46000", 4)),

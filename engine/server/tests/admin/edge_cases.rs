@@ -12,18 +12,18 @@ use kafka_protocol::protocol::Request;
 use super::*;
 
 /// Runs `test` against a broker that has the topic `t` with one record.
-fn with_topic(test: impl AsyncFnOnce(&TestRuntime, &mut Client)) {
+fn with_topic(test: impl AsyncFnOnce(&TestRuntime, &mut KafkaClient)) {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("data_dir", "/data")]).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
         test(&world, &mut client).await;
     });
 }
 
-async fn call<Q: Request>(client: &mut Client, version: i16, request: &Q) -> Q::Response {
+async fn call<Q: Request>(client: &mut KafkaClient, version: i16, request: &Q) -> Q::Response {
     let key = ApiKey::try_from(Q::KEY).expect("a known API");
     client.send(key, version, request).await;
     client.receive(key, version).await
@@ -189,7 +189,7 @@ fn the_version_decides_whether_an_empty_topic_is_an_unknown_name_or_an_unknown_i
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let topic = fetch_request::FetchTopic::default().with_partitions(vec![Default::default()]);
         let fetch = FetchRequest::default().with_topics(vec![topic]);
         let topic = produce_request::TopicProduceData::default()

@@ -16,7 +16,7 @@ fn topic_with(name: &str, configs: &[(&str, &str)]) -> CreatableTopic {
     topic(name, 1).with_configs(configs.collect())
 }
 
-async fn create_with(client: &mut Client, name: &str, configs: &[(&str, &str)]) -> i16 {
+async fn create_with(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) -> i16 {
     create(client, 7, vec![topic_with(name, configs)]).await[0].1
 }
 
@@ -26,7 +26,7 @@ fn survives_power_loss(configs: &[(&str, &str)], after: Duration) -> bool {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[REPLICATED, RARE_FLUSHES]).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(create_with(&mut client, "t", configs).await, 0);
         world.sleep(Duration::from_secs(1)).await;
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
@@ -38,7 +38,7 @@ fn survives_power_loss(configs: &[(&str, &str)], after: Duration) -> bool {
     });
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         !client.read("t", 0).await.is_empty()
     })
 }
@@ -64,7 +64,7 @@ fn flush_messages_and_replicated_durability_exclude_each_other() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let both = [REPLICATED, ("flush.messages", "1")];
         assert_eq!(create_with(&mut client, "t", &both).await, 40);
         assert_eq!(create_with(&mut client, "t", &[REPLICATED]).await, 0);
@@ -93,7 +93,7 @@ fn settings_without_effect_are_described_as_set_and_logged_once() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[("num.io.threads", "4")]).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         for name in ["a", "b"] {
             assert_eq!(create_with(&mut client, name, &configs).await, 0);
         }
@@ -124,7 +124,7 @@ fn a_setting_that_promises_a_missing_feature_is_rejected() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let config = ("remote.storage.enable", "true");
         assert_eq!(create_with(&mut client, "t", &[config]).await, 40);
     });
@@ -136,7 +136,7 @@ fn the_first_retention_check_runs_after_the_initial_task_delay() {
     world.block_on(async {
         let delay = [("log.initial.task.delay.ms", "5000")];
         let (broker, _, address) = start_with(&world, &delay).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let expiring = [("retention.ms", "1"), ("segment.ms", "1")];
         assert_eq!(create_with(&mut client, "t", &expiring).await, 0);
         assert_eq!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
@@ -156,16 +156,16 @@ fn the_default_durability_is_no_override_and_survives_other_changes() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, &[REPLICATED]).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(create_with(&mut client, "t", &[]).await, 0);
-        client.make("auto").await;
+        client.auto_create("auto").await;
         for topic in ["t", "auto"] {
             assert_eq!(
                 told(&mut client, TOPIC, topic, "durability").await,
                 replicated(STATIC)
             );
         }
-        client.make("__transaction_state").await;
+        client.auto_create("__transaction_state").await;
         let (internal, _) = told(&mut client, TOPIC, "__transaction_state", "durability").await;
         assert_eq!(internal.as_deref(), Some("fsync"));
     });
@@ -173,7 +173,7 @@ fn the_default_durability_is_no_override_and_survives_other_changes() {
     let world = world.kill();
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let retention = replace::AlterableConfig::default()
             .with_name(text("retention.ms"))
             .with_value(Some(text("5000")));

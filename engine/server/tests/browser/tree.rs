@@ -78,7 +78,7 @@ fn the_tree_merges_retained_messages_with_all_subscriptions() {
         let mut both = world.connect((1, 0), stored("", "both")).await;
         both.subscribe(&["a/b"], 2).await;
         let mut away = world.connect((2, 0), stored("", "away")).await;
-        away.acknowledges = false;
+        away.stop_acknowledging();
         away.subscribe(&["c/+/x", "$share/h/a/b"], 1).await;
         away.disconnect().await;
         let root = [

@@ -58,10 +58,10 @@ fn as_received(view: &RecordView) -> Option<String> {
     ))
 }
 
-async fn received(subscriber: &mut mqtt::Client) -> Vec<String> {
+async fn received(subscriber: &mut MqttClient) -> Vec<String> {
     let mut all = Vec::new();
     while subscriber.next().await != "nothing" {
-        let packet = Packet::decode(&subscriber.last, Version::V5, Sender::Server);
+        let packet = Packet::decode(subscriber.last_packet(), Version::V5, Sender::Server);
         let Ok(Packet::Publish(it)) = packet else {
             panic!("{packet:?} is not a PUBLISH");
         };

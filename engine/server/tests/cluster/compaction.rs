@@ -64,7 +64,7 @@ async fn write(world: &TestRuntime, nodes: &[Node], records: &str) {
 /// The offsets of the records that one Fetch from offset 0 returns from `node`.
 async fn offsets(world: &TestRuntime, node: &Node) -> Vec<i64> {
     let address = format!("10.0.0.{}:9092", node.broker.node_id());
-    let mut client = Client::connect(world, &address).await;
+    let mut client = KafkaClient::connect(world, &address).await;
     client.send_fetch("t", 0, 100).await;
     let data = client.fetched().await;
     assert_eq!(data.error_code, 0);
@@ -97,7 +97,7 @@ fn remove_follower(nodes: &mut Vec<Node>) -> (u32, TestRuntime) {
     (id, runtime)
 }
 
-async fn delete_records(client: &mut Client, offset: i64) -> i16 {
+async fn delete_records(client: &mut KafkaClient, offset: i64) -> i16 {
     let partition = DeleteRecordsPartition::default().with_offset(offset);
     let topic = DeleteRecordsTopic::default()
         .with_name(name("t"))
@@ -216,7 +216,8 @@ fn a_corrupt_compacted_segment_is_repaired_from_another_replica() {
         for node in &nodes {
             assert!(node.runtime.sim_disk().corrupt("t-0/0.msg", 170, 3));
             let mut client =
-                Client::connect(&world, &format!("10.0.0.{}:9092", node.broker.node_id())).await;
+                KafkaClient::connect(&world, &format!("10.0.0.{}:9092", node.broker.node_id()))
+                    .await;
             client.send_fetch("t", 0, 100).await;
             assert_ne!(client.fetched().await.error_code, 0);
             until(&world, "it is repaired", || {
@@ -241,13 +242,13 @@ fn metrics_show_the_dirty_ratio_before_a_pass_and_the_bytes_after_it() {
         .await;
         write(&world, &nodes, "a=1 a=2 a=3").await;
         world.sleep(PASSES).await;
-        let before = scrape(&nodes[0].broker.0).await;
+        let before = scrape(nodes[0].broker.server()).await;
         assert_eq!(before.get(Metric::DirtyRatio, &[]), 1);
         assert_eq!(before.get(Metric::CompactionPasses, &[]), 0);
 
         configure(&world, &nodes, &[("min.compaction.lag.ms", "0")]).await;
         world.sleep(PASSES).await;
-        let after = scrape(&nodes[0].broker.0).await;
+        let after = scrape(nodes[0].broker.server()).await;
         assert_eq!(after.0.sum(Metric::DirtyRatio, &[]), Some(0.0));
         assert_eq!(after.get(Metric::CompactionPasses, &[]), 1);
         let bytes = [Metric::CompactionRead, Metric::CompactionWritten];
@@ -257,7 +258,7 @@ fn metrics_show_the_dirty_ratio_before_a_pass_and_the_bytes_after_it() {
 }
 
 /// The number of records in each batch of one Fetch response.
-async fn batch_sizes(client: &mut Client, from: i64) -> Vec<usize> {
+async fn batch_sizes(client: &mut KafkaClient, from: i64) -> Vec<usize> {
     client.send_fetch("t", from, 100).await;
     let records = client.fetched().await.records.expect("records");
     let batches = batch::read(&records).expect("valid batches");

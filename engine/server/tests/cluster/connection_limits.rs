@@ -6,8 +6,8 @@ use super::*;
 use crate::support::quotas::{BROKER, configure, set_quota};
 
 /// Connects from `machine` to `broker`. Returns `None` if the broker closes the connection.
-async fn served(machine: &TestRuntime, broker: u32) -> Option<Client> {
-    let mut client = Client::connect(machine, &format!("10.0.0.{broker}:9092")).await;
+async fn served(machine: &TestRuntime, broker: u32) -> Option<KafkaClient> {
+    let mut client = KafkaClient::connect(machine, &format!("10.0.0.{broker}:9092")).await;
     let request = ApiVersionsRequest::default();
     client.send(ApiKey::ApiVersions, 0, &request).await;
     client.frame().await.map(|_| client)

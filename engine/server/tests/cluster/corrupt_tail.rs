@@ -74,7 +74,7 @@ fn survives(
         let known = third.metadata().state();
         let leader = known.topic("u").expect("it is known").partitions[0].leader;
         let address = format!("10.0.0.{}:9092", leader.expect("a leader"));
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         let all = [(0, "a".to_owned()), (1, "b".to_owned())];
         assert_eq!(client.read("u", 0).await, all);
     });

@@ -10,7 +10,7 @@ const REQUEST_TIMED_OUT: i16 = 7;
 /// A client of the only broker that is still up.
 struct Survivor {
     world: TestRuntime,
-    client: Client,
+    client: KafkaClient,
     /// Every response must arrive within this time.
     limit: Duration,
 }
@@ -24,7 +24,7 @@ impl Survivor {
             let stays = |it: &Node| it.broker.metadata().is_controller() == was_controller;
             let last = nodes.remove(nodes.iter().position(stays).expect("a controller"));
             let address = format!("10.0.0.{}:9092", last.broker.node_id());
-            let client = Client::connect(&world.machine(9), &address).await;
+            let client = KafkaClient::connect(&world.machine(9), &address).await;
             nodes.into_iter().for_each(|it| drop(it.runtime.kill()));
             let (world, limit) = (world.clone(), Duration::from_millis(limit_s * 1_000 + 50));
             test(Self {

@@ -33,12 +33,12 @@ fn group() -> GroupId {
     GroupId(StrBytes::from_static_str("g"))
 }
 
-pub(super) async fn client_of(world: &TestRuntime, node: BrokerId) -> Client {
-    Client::connect(&world.machine(CLIENTS), &format!("10.0.0.{node}:9092")).await
+pub(super) async fn client_of(world: &TestRuntime, node: BrokerId) -> KafkaClient {
+    KafkaClient::connect(&world.machine(CLIENTS), &format!("10.0.0.{node}:9092")).await
 }
 
 /// Returns the group's coordinator, or the error code, from FindCoordinator.
-async fn coordinator(client: &mut Client) -> Result<BrokerId, i16> {
+async fn coordinator(client: &mut KafkaClient) -> Result<BrokerId, i16> {
     let request = FindCoordinatorRequest::default().with_key(group().0);
     client.send(ApiKey::FindCoordinator, 3, &request).await;
     let response: FindCoordinatorResponse = client.receive(ApiKey::FindCoordinator, 3).await;
@@ -48,7 +48,7 @@ async fn coordinator(client: &mut Client) -> Result<BrokerId, i16> {
     }
 }
 
-async fn commit(client: &mut Client, offset: i64) -> i16 {
+async fn commit(client: &mut KafkaClient, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(0)
         .with_committed_offset(offset);
@@ -64,7 +64,7 @@ async fn commit(client: &mut Client, offset: i64) -> i16 {
     response.topics[0].partitions[0].error_code
 }
 
-async fn committed(client: &mut Client) -> Result<i64, i16> {
+async fn committed(client: &mut KafkaClient) -> Result<i64, i16> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(name("t"))
         .with_partition_indexes(vec![0]);
@@ -153,7 +153,12 @@ fn a_deposed_coordinator_returns_no_stale_offsets() {
 
 /// Fetches from offset `from` with `current` as the current leader epoch and `last` as the last
 /// fetched epoch. Returns the error code.
-async fn fetch(client: &mut Client, from: i64, current: LeaderEpoch, last: LeaderEpoch) -> i16 {
+async fn fetch(
+    client: &mut KafkaClient,
+    from: i64,
+    current: LeaderEpoch,
+    last: LeaderEpoch,
+) -> i16 {
     let partition = FetchPartition::default()
         .with_current_leader_epoch(current.wire())
         .with_fetch_offset(from)
@@ -173,7 +178,11 @@ async fn fetch(client: &mut Client, from: i64, current: LeaderEpoch, last: Leade
 }
 
 /// Sends OffsetForLeaderEpoch for `epoch`. Returns the error code and the end offset.
-async fn epoch_end(client: &mut Client, current: LeaderEpoch, epoch: LeaderEpoch) -> (i16, i64) {
+async fn epoch_end(
+    client: &mut KafkaClient,
+    current: LeaderEpoch,
+    epoch: LeaderEpoch,
+) -> (i16, i64) {
     let partition = OffsetForLeaderPartition::default()
         .with_current_leader_epoch(current.wire())
         .with_leader_epoch(epoch.wire());

@@ -5,9 +5,9 @@ use highwater_protocol_kafka::message::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
 use highwater_protocol_kafka::message::messages::{
-    AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+    AddRaftVoterRequest, AddRaftVoterResponse, ListOffsetsRequest, ListOffsetsResponse,
+    RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
-use highwater_protocol_kafka::message::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use highwater_types::LeaderEpoch;
 
 use super::*;
@@ -30,7 +30,7 @@ fn an_isr_shrink_after_the_append_returns_not_enough_replicas_after_append() {
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
         make_on(&world, &[1, 2], Some("2"), "u").await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         let _machine = kill(&mut nodes, 1);
         // The other replica is still in the ISR.
         let response = client.produce("u", &batch_of(&["a"])).await;
@@ -52,7 +52,7 @@ fn a_partition_without_a_live_replica_has_an_empty_isr() {
             partition(&nodes[0], "u").leader.is_none()
         })
         .await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         let described = client
             .metadata("u")
             .await
@@ -73,10 +73,10 @@ fn a_follower_lists_offsets_only_for_the_debugging_consumer() {
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
         make_on(&world, &[1, 2], None, "u").await;
-        let mut leader = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut leader = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         assert_eq!(leader.produce("u", &batch_of(&["a"])).await.error_code, 0);
         assert_eq!(log_end(&nodes[1], "u"), 1);
-        let mut follower = Client::connect(&world, "10.0.0.2:9092").await;
+        let mut follower = KafkaClient::connect(&world, "10.0.0.2:9092").await;
         for (replica, expected) in [(-1, (NOT_LEADER_OR_FOLLOWER, -1)), (-2, (0, 1))] {
             let topic = ListOffsetsTopic::default()
                 .with_name(name("u"))
@@ -95,7 +95,7 @@ fn a_follower_lists_offsets_only_for_the_debugging_consumer() {
 /// Fetches partition 0 of `topic` from offset `from`, with `current` as the current leader epoch
 /// and `last` as the last fetched epoch.
 async fn fetch_knowing(
-    client: &mut Client,
+    client: &mut KafkaClient,
     (node, topic): (&Node, &str),
     from: i64,
     (current, last): (i32, i32),
@@ -165,7 +165,7 @@ fn a_broker_without_a_replica_returns_the_current_leader_and_its_endpoint() {
     world.block_on(async {
         let nodes = three_with_topic(&world).await;
         make_on(&world, &[1, 2], None, "u").await;
-        let mut client = Client::connect(&world, "10.0.0.3:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.3:9092").await;
         let response = fetch_knowing(&mut client, (&nodes[0], "u"), 0, (-1, -1)).await;
         assert_eq!(only(&response).error_code, NOT_LEADER_OR_FOLLOWER);
         assert_eq!(only(&response).current_leader.leader_id.0, 1);
@@ -185,9 +185,11 @@ fn a_broker_without_the_clients_listener_is_omitted_and_cannot_be_its_leader() {
     let world = TestRuntime::new(25);
     world.block_on(async {
         let mut other = config(2, 2);
-        other.endpoints[0].listener = "OTHER".to_owned();
+        other.broker.endpoints[0].listener = "OTHER".to_owned();
         let first = begin(&world.machine(1), 1, 2);
-        let _second = begin_as(&world.machine(2), other).await.expect("it starts");
+        let _second = TestBroker::spawn(&world.machine(2), other)
+            .await
+            .expect("it starts");
         let first = first.await.expect("it starts");
         until(&world, "both brokers are unfenced", || {
             let state = first.metadata().state();
@@ -195,7 +197,7 @@ fn a_broker_without_the_clients_listener_is_omitted_and_cannot_be_its_leader() {
         })
         .await;
         make_on(&world, &[2, 1], None, "t").await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         // LISTENER_NOT_FOUND exists from version 6; before, it is LEADER_NOT_AVAILABLE.
         for (version, error) in [(6, 72), (5, 5)] {
             let request = MetadataRequest::default().with_topics(None);
@@ -223,7 +225,7 @@ fn a_voter_is_removed_and_added_again_without_downtime() {
         };
         until(&world, "all vote", || votes() == Some(true)).await;
         // Send the requests to a node that is not the controller.
-        let mut client = Client::connect(&world, "10.0.0.2:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.2:9092").await;
         let remove = RemoveRaftVoterRequest::default().with_voter_id(3);
         client.send(ApiKey::RemoveRaftVoter, 0, &remove).await;
         let response: RemoveRaftVoterResponse = client.receive(ApiKey::RemoveRaftVoter, 0).await;
@@ -244,7 +246,7 @@ fn a_voter_is_removed_and_added_again_without_downtime() {
 /// running nodes and broker 1's machine.
 async fn behind_alone(world: &TestRuntime, unclean: &'static str) -> (Vec<Node>, TestRuntime) {
     let mut nodes = three_with_topic(world).await;
-    let mut client = Client::connect(world, "10.0.0.3:9092").await;
+    let mut client = KafkaClient::connect(world, "10.0.0.3:9092").await;
     let replicas = [1, 2].map(kafka_protocol::messages::BrokerId);
     let assignment = CreatableReplicaAssignment::default().with_broker_ids(replicas.to_vec());
     let allowed = CreatableTopicConfig::default()
@@ -257,7 +259,7 @@ async fn behind_alone(world: &TestRuntime, unclean: &'static str) -> (Vec<Node>,
         .with_assignments(vec![assignment])
         .with_configs(vec![min_config("1"), allowed]);
     create(&mut client, topic).await;
-    let mut client = Client::connect(world, "10.0.0.1:9092").await;
+    let mut client = KafkaClient::connect(world, "10.0.0.1:9092").await;
     assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
     let second = kill(&mut nodes, 1);
     until(world, "the ISR has one replica", || {
@@ -286,7 +288,7 @@ fn an_out_of_sync_replica_becomes_leader_if_unclean_election_is_enabled() {
         let state = partition(&nodes[0], "u");
         assert_eq!(state.unclean, state.leader_epoch, "{state:?}");
         assert_eq!(nodes[1].runtime.marked("partition.leads-uncleanly"), 1);
-        let mut client = Client::connect(&world, "10.0.0.2:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.2:9092").await;
         assert_eq!(client.produce("u", &batch_of(&["c"])).await.error_code, 0);
         let broker = begin(&first, 1, 3).await.expect("it starts");
         let back = Node {
@@ -316,7 +318,7 @@ fn without_unclean_election_a_partition_waits_for_an_in_sync_replica() {
         .await;
         let state = partition(&nodes[0], "u");
         assert_eq!(state.unclean, LeaderEpoch(0), "{state:?}");
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         let read = client.read("u", 0).await;
         assert_eq!(read, [(0, "a".to_owned()), (1, "b".to_owned())]);
     });

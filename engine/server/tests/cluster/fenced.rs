@@ -47,7 +47,7 @@ fn a_lagging_follower_does_not_return_offset_out_of_range() {
         let nodes = three_with_topic(&world).await;
         let leader = partition(&nodes[0], "t").leader.expect("a leader");
         let follower = leader.0 % 3 + 1;
-        let mut client = Client::connect(&world, &format!("10.0.0.{follower}:9092")).await;
+        let mut client = KafkaClient::connect(&world, &format!("10.0.0.{follower}:9092")).await;
         // An offset that the leader may have assigned, from a client that sends no leader epoch.
         client.send_fetch("t", 5, 0).await;
         assert_eq!(

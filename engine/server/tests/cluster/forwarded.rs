@@ -10,7 +10,7 @@ fn a_forwarded_batch_does_not_overtake_one_that_is_slow_to_decompress() {
     let world = TestRuntime::new(42);
     world.block_on(async {
         let _nodes = three_with_topic(&world).await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         let assignments = (0..3).map(|partition| {
             CreatableReplicaAssignment::default()
                 .with_partition_index(partition)
@@ -44,11 +44,11 @@ fn a_forwarded_produce_request_counts_against_the_quota_on_the_receiving_broker_
     world.block_on(async {
         let _nodes = three_with_topic(&world).await;
         make_on(&world, &[1], Some("1"), "u").await;
-        let mut admin = Client::connect(&world, "10.0.0.3:9092").await;
+        let mut admin = KafkaClient::connect(&world, "10.0.0.3:9092").await;
         let (entity, key) = (("client-id", None), "producer_byte_rate");
         support::quotas::set_quota(&mut admin, entity, key, Some(1_000)).await;
         for address in ["10.0.0.2:9092", "10.0.0.1:9092"] {
-            let mut client = Client::connect(&world, address).await;
+            let mut client = KafkaClient::connect(&world, address).await;
             let batch = batch_of(&[&"x".repeat(15_400)]);
             client.send_batch("u", &batch, -1).await;
             let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
@@ -65,7 +65,7 @@ fn a_broker_that_is_starting_does_not_judge_a_forwarded_batch_by_its_old_metadat
     world.block_on(async {
         let mut nodes = three_with_topic(&world).await;
         make_on(&world, &[2], Some("1"), "u").await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         assert_eq!(client.produce("u", &batch_of(&["a"])).await.error_code, 0);
         // Without a quorum, broker 2 stays the leader, and cannot finish its start.
         let killed = nodes.drain(1..).map(|node| {

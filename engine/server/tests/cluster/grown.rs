@@ -15,7 +15,7 @@ fn internal_topics_gain_replicas_when_two_nodes_join_a_single_node_cluster() {
     let world = TestRuntime::new(31);
     world.block_on(async {
         let mut nodes = start_all(&world, 1).await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         let offsets = CreatableTopic::default()
             .with_name(name("__consumer_offsets"))
             .with_num_partitions(-1)
@@ -52,7 +52,7 @@ fn internal_topics_gain_replicas_when_two_nodes_join_a_single_node_cluster() {
 }
 
 /// Sets a dynamic config of broker `node`, or the cluster-wide default if `node` is empty.
-async fn set(client: &mut Client, node: &'static str, key: &'static str, value: &'static str) {
+async fn set(client: &mut KafkaClient, node: &'static str, key: &'static str, value: &'static str) {
     let setting = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))
         .with_value(Some(StrBytes::from_static_str(value)));
@@ -75,7 +75,7 @@ fn a_broker_that_joins_has_the_settings_of_the_cluster() {
     let world = TestRuntime::new(33);
     world.block_on(async {
         let _first = start_all(&world, 1).await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         set(&mut client, "", "broker.session.timeout.ms", "9000").await;
         let joins = begin(&world.machine(2), 2, 2).await.expect("it joins");
         assert_eq!(joins.settings().session_timeout_ms, 9_000);
@@ -95,7 +95,7 @@ fn a_two_node_cluster_has_one_voter_until_a_third_node_joins() {
             voters.map(|member| member.id.0).collect::<Vec<u32>>()
         };
         until(&world, "all vote", || voters() == [1, 2, 3]).await;
-        let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         set(&mut client, "3", "broker.drained", "true").await;
         let gone = nodes.pop().expect("there are three");
         drop(gone.broker);

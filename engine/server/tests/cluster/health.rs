@@ -7,16 +7,16 @@ use super::*;
 /// Waits until the health of `node` has exactly the reasons `codes`.
 async fn until_health(world: &TestRuntime, node: &Node, codes: &[&str]) {
     let limit = world.mono() + LIMIT;
-    while node.broker.0.health().codes() != codes && world.mono() < limit {
+    while node.broker.server().health().codes() != codes && world.mono() < limit {
         world.sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!(node.broker.0.health().codes(), codes);
+    assert_eq!(node.broker.server().health().codes(), codes);
 }
 
 async fn until_all_ok(world: &TestRuntime, nodes: &[Node]) {
     for node in nodes {
         until_health(world, node, &[]).await;
-        assert!(node.broker.0.readiness().is_ok());
+        assert!(node.broker.server().readiness().is_ok());
     }
 }
 
@@ -31,10 +31,10 @@ fn a_dead_broker_degrades_health_but_not_the_readiness_of_the_others() {
         let runtime = dead.runtime.kill();
         for node in &nodes {
             until_health(&world, node, &["fenced_brokers", "under_replicated"]).await;
-            let health = node.broker.0.health();
+            let health = node.broker.server().health();
             assert_eq!(health.status, Status::Degraded);
             assert!(health.reasons[0].message.starts_with("Broker 3 is fenced"));
-            assert!(node.broker.0.readiness().is_ok());
+            assert!(node.broker.server().readiness().is_ok());
         }
         let broker = begin(&runtime, 3, 3).await.expect("it starts");
         nodes.push(Node { runtime, broker });
@@ -59,7 +59,7 @@ fn partitions_without_a_leader_or_under_min_isr_are_counted() {
             "under_replicated",
         ];
         until_health(&world, &nodes[0], &codes).await;
-        let health = nodes[0].broker.0.health();
+        let health = nodes[0].broker.server().health();
         assert_eq!(health.status, Status::Down);
         assert_eq!(
             health.reasons[0].message,
@@ -86,8 +86,11 @@ fn an_isolated_broker_is_neither_ready_nor_healthy_once_its_lease_has_expired() 
                 .for_each(|(from, to)| world.sim_net().block(*from, *to));
             let session = nodes[0].broker.settings().session_timeout_ms;
             world.sleep(Duration::from_millis(session)).await;
-            assert_eq!(nodes[0].broker.0.readiness().codes(), ["lease_expired"]);
-            assert_eq!(nodes[0].broker.0.health().status, Status::Down);
+            assert_eq!(
+                nodes[0].broker.server().readiness().codes(),
+                ["lease_expired"]
+            );
+            assert_eq!(nodes[0].broker.server().health().status, Status::Down);
             until_health(&world, &nodes[0], &["lease_expired", "no_controller"]).await;
             links
                 .iter()
@@ -105,7 +108,7 @@ fn a_full_disk_is_reported_until_space_is_free() {
         nodes[1].runtime.sim_disk().set_free(48 << 20);
         until_health(&world, &nodes[1], &["disk_full"]).await;
         assert!(
-            nodes[1].broker.0.readiness().is_ok(),
+            nodes[1].broker.server().readiness().is_ok(),
             "it still serves reads"
         );
         nodes[1].runtime.sim_disk().set_free(1 << 30);
@@ -118,15 +121,15 @@ fn a_replica_is_reported_as_offline_while_its_disk_fails() {
     let world = TestRuntime::new(44);
     world.block_on(async {
         let (broker, _, address) = support::start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
-        assert!(broker.0.health().is_ok());
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        assert!(broker.server().health().is_ok());
         world.sim_disk().fail_syncs(1_000);
         assert_ne!(client.produce("t", &batch_of(&["a"])).await.error_code, 0);
-        assert_eq!(broker.0.health().codes(), ["offline_replicas"]);
+        assert_eq!(broker.server().health().codes(), ["offline_replicas"]);
         world.sim_disk().end_failures();
-        until(&world, "it is healthy", || broker.0.health().is_ok()).await;
-        broker.0.stop().await.expect("the disk works again");
-        assert_eq!(broker.0.readiness().codes(), ["stopping"]);
+        until(&world, "it is healthy", || broker.server().health().is_ok()).await;
+        broker.server().stop().await.expect("the disk works again");
+        assert_eq!(broker.server().readiness().codes(), ["stopping"]);
     });
 }

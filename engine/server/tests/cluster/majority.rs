@@ -18,7 +18,7 @@ fn the_last_broker_promptly_reports_that_there_is_no_controller() {
         let last = 6 - first.0 - second.0;
         // The client is on a machine that is not killed.
         let service = world.machine(9);
-        let mut client = Client::connect(&service, &format!("10.0.0.{last}:9092")).await;
+        let mut client = KafkaClient::connect(&service, &format!("10.0.0.{last}:9092")).await;
         nodes.retain(|node| {
             let stays = node.broker.metadata().broker().0 == last;
             if !stays {

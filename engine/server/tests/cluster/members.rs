@@ -12,7 +12,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_sim_runtime::TestRuntime;
 
-use super::support::Client;
+use super::support::KafkaClient;
 use super::{Node, begin, three_with_topic};
 
 const SESSION: Duration = Duration::from_secs(6);
@@ -23,7 +23,7 @@ fn group() -> GroupId {
 
 /// Waits until the group has a coordinator, and returns its broker id.
 async fn coordinator(world: &TestRuntime) -> i32 {
-    let mut client = Client::connect(world, "10.0.0.1:9092").await;
+    let mut client = KafkaClient::connect(world, "10.0.0.1:9092").await;
     let request = FindCoordinatorRequest::default().with_key(group().0);
     loop {
         client.send(ApiKey::FindCoordinator, 2, &request).await;
@@ -36,7 +36,7 @@ async fn coordinator(world: &TestRuntime) -> i32 {
 }
 
 /// Joins the group as its only member, and returns the member id.
-async fn join(world: &TestRuntime, client: &mut Client) -> StrBytes {
+async fn join(world: &TestRuntime, client: &mut KafkaClient) -> StrBytes {
     let protocol =
         JoinGroupRequestProtocol::default().with_name(StrBytes::from_static_str("range"));
     let request = JoinGroupRequest::default()
@@ -67,7 +67,7 @@ async fn join(world: &TestRuntime, client: &mut Client) -> StrBytes {
     member
 }
 
-async fn heartbeat(client: &mut Client, member: &StrBytes) -> i16 {
+async fn heartbeat(client: &mut KafkaClient, member: &StrBytes) -> i16 {
     let request = HeartbeatRequest::default()
         .with_group_id(group())
         .with_generation_id(1)
@@ -85,7 +85,7 @@ fn members_stay_in_the_group_while_their_coordinator_has_no_quorum() {
         let number = coordinator(&world).await;
         // The client is on a machine that is not killed.
         let service = world.machine(9);
-        let mut client = Client::connect(&service, &format!("10.0.0.{number}:9092")).await;
+        let mut client = KafkaClient::connect(&service, &format!("10.0.0.{number}:9092")).await;
         let member = join(&world, &mut client).await;
         assert_eq!(heartbeat(&mut client, &member).await, 0);
         let stays = nodes.remove(usize::try_from(number - 1).expect("a node"));

@@ -7,7 +7,7 @@ use super::*;
 use crate::metrics::cluster_sum;
 
 fn servers(nodes: &[Node]) -> Vec<Server> {
-    nodes.iter().map(|it| it.broker.0.clone()).collect()
+    nodes.iter().map(|it| it.broker.server().clone()).collect()
 }
 
 #[test]
@@ -16,7 +16,7 @@ fn forwarded_requests_and_their_errors_are_counted_once() {
     world.block_on(async {
         let all = servers(&three_with_topic(&world).await);
         for node in 1..=3 {
-            let mut client = Client::connect(&world, &format!("10.0.0.{node}:9092")).await;
+            let mut client = KafkaClient::connect(&world, &format!("10.0.0.{node}:9092")).await;
             assert_eq!(
                 client.produce("t", &batch_of(&["a", "b"])).await.error_code,
                 0

@@ -43,7 +43,7 @@ fn records_survive_for(late: Duration, misplace: impl Fn(&TestRuntime)) {
             .await;
             second.broker.stop().await.expect("it stops cleanly");
             world.sleep(Duration::from_secs(5)).await;
-            let mut client = Client::connect(&world, "10.0.0.1:9092").await;
+            let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
             let read = client.read("u", 0).await;
             assert_eq!(read, [(0, "a".to_owned())], "clean stop: {is_clean}");
             drop(early);
@@ -64,7 +64,7 @@ async fn fill(world: &TestRuntime) {
         .with_replication_factor(-1)
         .with_assignments(vec![on_both(0), on_both(1)])
         .with_configs(vec![min_config("1")]);
-    let mut client = Client::connect(world, "10.0.0.1:9092").await;
+    let mut client = KafkaClient::connect(world, "10.0.0.1:9092").await;
     create(&mut client, topic).await;
     for (index, value) in [(0, "a"), (1, "b")] {
         let records = batch::write(&batch_of(&[value]), Codec::None).freeze();

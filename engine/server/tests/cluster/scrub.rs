@@ -83,7 +83,7 @@ fn rot(node: &Node, positions: &[u64]) {
 /// Reads all records from `node`, retrying after errors, and checks them against `written`. Returns
 /// the number of errors.
 async fn read_all(world: &TestRuntime, node: usize, written: &[(i64, String)]) -> u32 {
-    let mut client = Client::connect(world, &format!("10.0.0.{}:9092", node + 1)).await;
+    let mut client = KafkaClient::connect(world, &format!("10.0.0.{}:9092", node + 1)).await;
     let (limit, mut rejected, mut next) = (world.mono() + LIMIT, 0, 0);
     while next < written.len() {
         assert!(world.mono() < limit, "offset {next} stays unreadable");
@@ -246,7 +246,7 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
         let corrupt = file(&nodes[leader], FILE);
         let (here, there) = (&nodes[leader].runtime, &nodes[(leader + 1) % 3].runtime);
         let (on, here, there) = (world.clone(), here.clone(), there.clone());
-        let server = nodes[leader].broker.0.clone();
+        let server = nodes[leader].broker.server().clone();
         world.spawn("healing", async move {
             until(&on, "a repair attempt has failed", || {
                 here.marked("segment.unrepaired") > 0
@@ -262,7 +262,7 @@ fn corruption_on_all_replicas_remains_until_one_is_healthy() {
         assert_eq!(nodes[leader].runtime.marked("segment.unrepaired"), 1);
         assert!(rejected > 0, "no fetch hit the corruption");
         assert!(file(&nodes[leader], FILE) != corrupt);
-        assert!(nodes[leader].broker.0.health().is_ok());
+        assert!(nodes[leader].broker.server().health().is_ok());
     });
 }
 

@@ -18,9 +18,9 @@ const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 
 /// Creates `topic` on `broker` alone, with 100 batches of about 10,000 bytes, and lists that replica
 /// as a throttled leader and all others as throttled followers.
-async fn fill(world: &TestRuntime, topic: &str, broker: i32) -> Client {
+async fn fill(world: &TestRuntime, topic: &str, broker: i32) -> KafkaClient {
     make_on(world, &[broker], Some("1"), topic).await;
-    let mut client = Client::connect(world, &format!("10.0.0.{broker}:9092")).await;
+    let mut client = KafkaClient::connect(world, &format!("10.0.0.{broker}:9092")).await;
     let batch = batch_of(&[&"x".repeat(9_900)]);
     for _ in 0..100 {
         assert_eq!(client.produce(topic, &batch).await.error_code, 0);
@@ -31,7 +31,7 @@ async fn fill(world: &TestRuntime, topic: &str, broker: i32) -> Client {
     client
 }
 
-async fn reassign(client: &mut Client, topic: &str, replicas: &[i32]) {
+async fn reassign(client: &mut KafkaClient, topic: &str, replicas: &[i32]) {
     let replicas = replicas.iter().copied().map(WireBrokerId).collect();
     let partition = ReassignablePartition::default().with_replicas(Some(replicas));
     let topic = ReassignableTopic::default()

@@ -46,7 +46,7 @@ fn an_unreadable_replica_yields_leadership() {
             known().leader == Some(BrokerId(2))
         })
         .await;
-        let mut client = Client::connect(&world, "10.0.0.2:9092").await;
+        let mut client = KafkaClient::connect(&world, "10.0.0.2:9092").await;
         assert_eq!(client.read("u", 0).await, [(0, "a".to_owned())]);
 
         until(

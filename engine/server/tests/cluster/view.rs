@@ -40,7 +40,7 @@ async fn start(world: &TestRuntime) -> (Vec<Node>, Identity) {
 }
 
 fn view_of(nodes: &[Node], id: u32) -> ClusterView {
-    nodes[id as usize - 1].broker.0.cluster_view()
+    nodes[id as usize - 1].broker.server().cluster_view()
 }
 
 fn states(cluster: &Cluster) -> Vec<&str> {

@@ -17,16 +17,16 @@ fn voters(node: &Node) -> Vec<u32> {
 }
 
 /// Starts three voters, and returns them with a client of the first, which is the controller.
-async fn three_voters(world: &TestRuntime) -> (Vec<Node>, Client) {
+async fn three_voters(world: &TestRuntime) -> (Vec<Node>, KafkaClient) {
     let nodes = three_with_topic(world).await;
     until(world, "all vote", || voters(&nodes[0]) == [1, 2, 3]).await;
     give_control(world, &nodes, 1).await;
     // Wait until each node has seen that it is a voter, and has stopped requesting promotion.
     world.sleep(Duration::from_secs(1)).await;
-    (nodes, Client::connect(world, "10.0.0.1:9092").await)
+    (nodes, KafkaClient::connect(world, "10.0.0.1:9092").await)
 }
 
-async fn remove(client: &mut Client, id: i32, cluster: Option<&'static str>) -> i16 {
+async fn remove(client: &mut KafkaClient, id: i32, cluster: Option<&'static str>) -> i16 {
     let request = RemoveRaftVoterRequest::default()
         .with_cluster_id(cluster.map(StrBytes::from_static_str))
         .with_voter_id(id);
@@ -35,7 +35,7 @@ async fn remove(client: &mut Client, id: i32, cluster: Option<&'static str>) -> 
     response.error_code
 }
 
-async fn add(client: &mut Client, id: i32, cluster: Option<&'static str>) -> i16 {
+async fn add(client: &mut KafkaClient, id: i32, cluster: Option<&'static str>) -> i16 {
     let request = AddRaftVoterRequest::default()
         .with_cluster_id(cluster.map(StrBytes::from_static_str))
         .with_voter_id(id);
@@ -105,9 +105,9 @@ fn a_node_becomes_a_voter_again_after_a_duplicate_node_id_replaced_it() {
                 world.sim_net().block(other, 3);
             }
             let (namesake, mut config) = (world.machine(4), config(3, 3));
-            let cluster = config.cluster.as_mut().expect("a cluster config");
+            let cluster = config.broker.cluster.as_mut().expect("a cluster config");
             cluster.nodes[2].1 = "10.0.0.4:9093".to_owned();
-            let _starting = begin_as(&namesake, config);
+            let _starting = TestBroker::spawn(&namesake, config);
             until(&world, "node 3 is no voter", || voters(&nodes[0]) == [1, 2]).await;
             world.sleep(Duration::from_millis(lives_ms)).await;
             namesake.kill();

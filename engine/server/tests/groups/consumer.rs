@@ -15,9 +15,9 @@ fn a_group_and_its_settings_survive_a_crash() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     let joined = world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
-        let joined = client.beat(&joining("a", &["t"])).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        let joined = client.heartbeat(&joining("a", &["t"])).await;
         assert_eq!(
             (joined.error_code, joined.heartbeat_interval_ms),
             (0, 5_000)
@@ -41,22 +41,22 @@ fn a_group_and_its_settings_survive_a_crash() {
     let world = world.kill();
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         committed_when_loaded(&world, &mut client, "t").await;
-        let response = client.beat(&following(&joined)).await;
+        let response = client.heartbeat(&following(&joined)).await;
         assert_eq!(
             (response.member_epoch, response.heartbeat_interval_ms),
             (joined.member_epoch, 7_000)
         );
         world.sleep(Duration::from_secs(59)).await;
         assert_eq!(
-            scrape(&broker.0)
+            scrape(broker.server())
                 .await
                 .get(Metric::Groups, &["Stable", "consumer"]),
             1
         );
         world.sleep(Duration::from_secs(2)).await;
-        assert!(client.consumer_group().await.members.is_empty());
+        assert!(client.consumer_group("g").await.members.is_empty());
     });
 }
 
@@ -65,7 +65,7 @@ fn the_settings_of_the_broker_apply_from_the_next_heartbeat() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         configure(
             &mut client,
             CLUSTER,
@@ -74,16 +74,16 @@ fn the_settings_of_the_broker_apply_from_the_next_heartbeat() {
         )
         .await;
         let uniform = joining("a", &["t"]).with_server_assignor(Some(text("uniform")));
-        assert_eq!(client.beat(&uniform).await.error_code, 112);
-        assert_eq!(client.beat(&joining("a", &["t"])).await.error_code, 0);
-        assert_eq!(&*client.consumer_group().await.assignor_name, "range");
+        assert_eq!(client.heartbeat(&uniform).await.error_code, 112);
+        assert_eq!(client.heartbeat(&joining("a", &["t"])).await.error_code, 0);
+        assert_eq!(&*client.consumer_group("g").await.assignor_name, "range");
 
         configure(&mut client, CLUSTER, "group.consumer.max.size", Some("1")).await;
-        assert_eq!(client.beat(&joining("b", &["t"])).await.error_code, 81);
+        assert_eq!(client.heartbeat(&joining("b", &["t"])).await.error_code, 81);
 
         let protocols = "group.coordinator.rebalance.protocols";
         configure(&mut client, CLUSTER, protocols, Some("classic")).await;
-        assert_eq!(client.beat(&joining("a", &["t"])).await.error_code, 35);
+        assert_eq!(client.heartbeat(&joining("a", &["t"])).await.error_code, 35);
     });
 }
 
@@ -92,12 +92,12 @@ fn the_migration_policy_decides_whether_a_classic_group_is_upgraded() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let joined = join(&mut client, 5, "").await;
         let share = SyncGroupRequestAssignment::default()
             .with_member_id(joined.member_id.clone())
-            .with_assignment(support::view::assignment(&["t"], &[0]));
+            .with_assignment(support::consumer::assignment(&["t"], &[0]));
         let request = SyncGroupRequest::default()
             .with_group_id(group())
             .with_generation_id(joined.generation_id)
@@ -114,7 +114,7 @@ fn the_migration_policy_decides_whether_a_classic_group_is_upgraded() {
             )
             .await;
             assert_eq!(
-                client.beat(&joining("a", &["t"])).await.error_code,
+                client.heartbeat(&joining("a", &["t"])).await.error_code,
                 code,
                 "{policy}"
             );
@@ -128,8 +128,8 @@ fn the_memory_limit_of_a_coordinator_can_be_raised_without_a_restart() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         for (bytes, code) in [("1024", GROUP_MAX_SIZE_REACHED), ("1000000", 0)] {
             configure(
                 &mut client,
@@ -138,7 +138,10 @@ fn the_memory_limit_of_a_coordinator_can_be_raised_without_a_restart() {
                 Some(bytes),
             )
             .await;
-            assert_eq!(client.beat(&joining("a", &["t"])).await.error_code, code);
+            assert_eq!(
+                client.heartbeat(&joining("a", &["t"])).await.error_code,
+                code
+            );
         }
     });
 }

@@ -7,21 +7,20 @@ use highwater_metadata::ConfigsChange;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::state::ConfigOp;
 use highwater_server::cluster_view::{ClusterView, Group, ViewError};
+use highwater_server::metrics::Metric;
 use highwater_types::Offset;
 
 use super::transactions::Producer;
-use highwater_server::metrics::Metric;
-
 use super::*;
 use crate::support::TestBroker;
-use crate::support::view::assignment;
+use crate::support::consumer::assignment;
 
 /// A broker with the topic `t`.
 struct Lagging {
     world: TestRuntime,
     broker: TestBroker,
     address: String,
-    client: Client,
+    client: KafkaClient,
     view: ClusterView,
     who: Identity,
 }
@@ -30,11 +29,11 @@ impl Lagging {
     async fn start(world: &TestRuntime) -> Self {
         let settings = [NO_DELAY[0], ("offsets.topic.num.partitions", "2")];
         let (broker, _, address) = start_with(world, &settings).await;
-        let mut client = Client::connect(world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(world, &address).await;
+        client.auto_create("t").await;
         Self {
             world: world.clone(),
-            view: broker.0.cluster_view(),
+            view: broker.server().cluster_view(),
             who: broker.identity(Identity::ANONYMOUS),
             broker,
             address,
@@ -87,7 +86,7 @@ fn lag_in_seconds_is_the_age_of_the_first_uncommitted_record() {
         assert_eq!(it.lag_at(1).await, (Some(3), Some(200)), "inside a batch");
         assert_eq!(it.lag_at(2).await, (Some(2), Some(0)), "in the future");
         assert_eq!(it.lag_at(3).await, (Some(1), None), "no timestamp");
-        let scraped = crate::metrics::scrape(&it.broker.0).await;
+        let scraped = crate::metrics::scrape(it.broker.server()).await;
         assert_eq!(scraped.get(Metric::DroppedSeries, &["lag"]), 1);
         assert_eq!(it.lag_at(4).await, (Some(0), Some(0)));
         assert_eq!(it.lag_at(9).await, (Some(0), Some(0)), "after the end");
@@ -162,7 +161,7 @@ fn a_group_shows_its_members_and_their_partitions_without_commits() {
     let world = TestRuntime::new(5);
     world.block_on(async {
         let mut it = Lagging::start(&world).await;
-        it.client.make("u").await;
+        it.client.auto_create("u").await;
         it.produce(&[("a", it.ago(0))]).await;
         assert_eq!(it.client.commit("g", "t", 0).await, 0);
         // Neither partition 7 nor the topic `v` exists.

@@ -25,7 +25,7 @@ const CONTROL: u16 = 1 << 5;
 
 /// A TV2 producer that writes one batch per transaction.
 pub struct Producer {
-    client: Client,
+    client: KafkaClient,
     id: ProducerId,
     epoch: i16,
 }
@@ -36,7 +36,7 @@ fn transactional_id() -> TransactionalId {
 
 impl Producer {
     pub async fn init(world: &TestRuntime, address: &str) -> Self {
-        let mut client = Client::connect(world, address).await;
+        let mut client = KafkaClient::connect(world, address).await;
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(transactional_id()))
             .with_transaction_timeout_ms(10_000);
@@ -102,7 +102,7 @@ impl Producer {
 }
 
 /// Reads the topic `t` as a `read_committed` consumer. Also returns whether a transaction is open.
-async fn read_committed(client: &mut Client) -> (Vec<String>, bool) {
+async fn read_committed(client: &mut KafkaClient) -> (Vec<String>, bool) {
     let (mut values, mut from) = (Vec::new(), 0);
     loop {
         let partition = FetchPartition::default()
@@ -147,7 +147,7 @@ fn records_and_offsets_commit_together_whenever_the_power_fails() {
         world.block_on(async {
             let (_broker, _, address) = start(&world).await;
             let mut producer = Producer::init(&world, &address).await;
-            producer.client.make("t").await;
+            producer.client.auto_create("t").await;
             assert_eq!(commit(&mut producer.client, 8, "t", 0, None).await, 0);
             let transactions = async {
                 for number in 1.. {
@@ -162,7 +162,7 @@ fn records_and_offsets_commit_together_whenever_the_power_fails() {
         let world = world.power_loss(ALL_LOST);
         world.block_on(async {
             let (_broker, _, address) = start(&world).await;
-            let mut client = Client::connect(&world, &address).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
             // An open transaction times out.
             world.sleep(Duration::from_secs(12)).await;
             let offset = committed_when_loaded(&world, &mut client, "t").await;
@@ -189,7 +189,7 @@ fn a_marker_is_fsynced_before_the_transaction_completes_even_with_replicated_dur
     world.block_on(async {
         let (broker, _, address) = start_with(&world, REPLICATED).await;
         let mut producer = Producer::init(&world, &address).await;
-        producer.client.make("t").await;
+        producer.client.auto_create("t").await;
         assert_eq!(producer.produce("t", "a").await, 0);
         broker
             .partition_by_name("t", 0)
@@ -203,7 +203,7 @@ fn a_marker_is_fsynced_before_the_transaction_completes_even_with_replicated_dur
     let world = world.power_loss(ALL_LOST);
     world.block_on(async {
         let (_broker, _, address) = start_with(&world, REPLICATED).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         assert_eq!(
             read_committed(&mut client).await,
             (vec!["a".to_owned()], false)
@@ -217,8 +217,8 @@ fn a_new_instance_aborts_the_records_and_offsets_of_the_old_one_and_fences_it() 
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut old = Producer::init(&world, &address).await;
-        old.client.make("t").await;
-        old.client.make("u").await;
+        old.client.auto_create("t").await;
+        old.client.auto_create("u").await;
         assert_eq!(
             (old.produce("t", "old").await, old.commit_offset(1).await),
             (0, 0)
@@ -249,7 +249,7 @@ fn an_offset_in_an_open_transaction_is_unstable_for_those_who_require_stable_one
     world.block_on(async {
         let (_broker, _, address) = start(&world).await;
         let mut producer = Producer::init(&world, &address).await;
-        producer.client.make("t").await;
+        producer.client.auto_create("t").await;
         assert_eq!(commit(&mut producer.client, 8, "t", 3, None).await, 0);
         assert_eq!(producer.commit_offset(4).await, 0);
         let client = &mut producer.client;
@@ -272,7 +272,7 @@ fn a_transaction_completes_although_one_of_its_topics_was_deleted() {
         let (_broker, _, address) = start(&world).await;
         let mut producer = Producer::init(&world, &address).await;
         for topic in ["t", "u"] {
-            producer.client.make(topic).await;
+            producer.client.auto_create(topic).await;
             assert_eq!(producer.produce(topic, "a").await, 0);
         }
         let delete = DeleteTopicsRequest::default().with_topic_names(vec![name("u")]);
@@ -297,8 +297,8 @@ fn metrics_count_transactions_by_outcome_and_show_the_open_one() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     world.block_on(async {
         let (broker, _, address) = start_with(&world, NO_DELAY).await;
-        let mut client = Client::connect(&world, &address).await;
-        client.make("t").await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
         let mut producer = Producer::init(&world, &address).await;
         for commit in [true, true, true, false, false] {
             assert_eq!(producer.produce("t", "v").await, 0);
@@ -306,7 +306,7 @@ fn metrics_count_transactions_by_outcome_and_show_the_open_one() {
         }
         assert_eq!(producer.produce("t", "v").await, 0);
         world.sleep(Duration::from_secs(4)).await;
-        let open = scrape(&broker.0).await;
+        let open = scrape(broker.server()).await;
         assert_eq!(open.get(Metric::TransactionsOpen, &[]), 1);
         assert_eq!(open.get(Metric::TransactionOldest, &[]), 4);
         let offsets = [Metric::LastStable, Metric::HighWatermark];
@@ -314,7 +314,7 @@ fn metrics_count_transactions_by_outcome_and_show_the_open_one() {
 
         world.sleep(Duration::from_secs(10)).await;
         assert_eq!(client.read("t", 0).await.len(), 12, "with the markers");
-        let after = scrape(&broker.0).await;
+        let after = scrape(broker.server()).await;
         let outcomes = ["committed", "aborted", "timed_out"];
         assert_eq!(
             outcomes.map(|it| after.get(Metric::Transactions, &[it])),

@@ -192,7 +192,7 @@ fn a_resumed_session_skips_denied_resends_and_backlog_and_releases_their_packet_
         world.allow("alice", Read, "#").await;
         let mut alice = world.connect(1, stored("alice", "c")).await;
         alice.subscribe(&["#"], 2).await;
-        alice.acknowledges = false;
+        alice.stop_acknowledging();
         for (topic, qos) in [("a", 2), ("a", 1), ("b", 1)] {
             world.publish(&[topic], qos, false).await;
             assert_eq!(alice.next().await, topic);

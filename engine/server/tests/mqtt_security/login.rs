@@ -5,7 +5,7 @@ use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Property, Reason, ReasonCode, Version};
 use highwater_sasl::{ScramClient, ScramHash};
 
-use super::client::{Client, clean, encoded, message, stored, with_will};
+use super::client::{MqttClient, clean, encoded, message, stored, with_will};
 use super::{
     CERTIFICATE_PORT, OPEN_PORT, OPEN_WEBSOCKET_PORT, PASSWORD, SASL_PORT, SASL_WEBSOCKET_PORT,
     SCRAM_ONLY_PORT, World, on,
@@ -20,7 +20,7 @@ fn authentication(method: &str, data: &[u8]) -> BytesMut {
     ])
 }
 
-async fn send_auth(client: &mut Client, reason: ReasonCode, data: &[u8]) -> String {
+async fn send_auth(client: &mut MqttClient, reason: ReasonCode, data: &[u8]) -> String {
     let properties = authentication(SCRAM, data);
     let properties = Properties::from_encoded(&properties);
     client
@@ -30,7 +30,7 @@ async fn send_auth(client: &mut Client, reason: ReasonCode, data: &[u8]) -> Stri
 }
 
 /// Sends the CONNECT that starts a SCRAM exchange, and returns the response.
-async fn start(world: &World, port: u16, method: &str) -> (Client, ScramClient, String) {
+async fn start(world: &World, port: u16, method: &str) -> (MqttClient, ScramClient, String) {
     let (scram, first) = ScramClient::start(ScramHash::Sha256, "alice", [1; 24]);
     let properties = authentication(method, &first);
     // The user name and password of the CONNECT do not count.
@@ -43,10 +43,15 @@ async fn start(world: &World, port: u16, method: &str) -> (Client, ScramClient, 
 }
 
 /// Sends the proof, and returns the response and whether it has the server's signature.
-async fn finish(client: &mut Client, scram: ScramClient, password: &[u8]) -> (String, bool) {
-    let (signature, last) = scram.respond(&client.data, password).expect("it is valid");
+async fn finish(client: &mut MqttClient, scram: ScramClient, password: &[u8]) -> (String, bool) {
+    let (signature, last) = scram
+        .respond(client.authentication_data(), password)
+        .expect("it is valid");
     let response = send_auth(client, ReasonCode::CONTINUE_AUTHENTICATION, &last).await;
-    (response, signature.verify(&client.data).is_ok())
+    (
+        response,
+        signature.verify(client.authentication_data()).is_ok(),
+    )
 }
 
 #[test]
@@ -131,7 +136,9 @@ fn no_step_of_scram_can_be_skipped_replayed_or_replaced() {
             assert_eq!(start(world, port, method).await.2, "CONNACK 8c");
         }
         let (mut client, scram, _) = start(world, SASL_PORT, SCRAM).await;
-        let (_, proof) = scram.respond(&client.data, PASSWORD).expect("it is valid");
+        let (_, proof) = scram
+            .respond(client.authentication_data(), PASSWORD)
+            .expect("it is valid");
         client.publish("a", 1, 1).await;
         assert_eq!(client.rest().await, ["CONNACK 82", "closed"]);
 

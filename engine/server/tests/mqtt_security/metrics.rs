@@ -12,7 +12,7 @@ fn messages_sessions_and_failed_logins_are_counted_once_in_the_cluster() {
     on_both(async |world| {
         let sum = async |metric, labels: &[&str]| cluster_sum(&world.servers, metric, labels).await;
         let mut subscriber = world.connect(1, stored("admin", "slow")).await;
-        subscriber.acknowledges = false;
+        subscriber.stop_acknowledging();
         subscriber.subscribe(&["a/#", "b"], 1).await;
         world.publish(&["a/1", "a/2", "c"], 1, true).await;
         world.publish(&["b"], 2, false).await;

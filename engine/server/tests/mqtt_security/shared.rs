@@ -4,12 +4,12 @@ use bytes::BytesMut;
 use highwater_metadata::acl::Operation::Read;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Unsubscribe, UnsubscribeFilters};
 
-use super::client::{Client, clean, stored};
+use super::client::{MqttClient, clean, stored};
 use super::{World, on_both};
 
 const FILTER: &str = "$share/g/#";
 
-async fn join(world: &World, node: usize, connect: Connect<'_>) -> Client {
+async fn join(world: &World, node: usize, connect: Connect<'_>) -> MqttClient {
     world.allow("*", Read, "#").await;
     world.allow("*", Read, "group:g").await;
     let mut client = world.connect(node, connect).await;
@@ -42,7 +42,7 @@ fn a_message_waits_for_a_member_that_may_read_it() {
 fn assigned_messages_go_to_another_member_after_a_revocation() {
     on_both(async |world| {
         let mut bob = join(world, 2, stored("bob", "b")).await;
-        bob.acknowledges = false;
+        bob.stop_acknowledging();
         world
             .publish(&["secret", "public", "secret"], 1, false)
             .await;
@@ -62,7 +62,7 @@ fn a_member_returns_the_unsent_messages_that_it_may_not_read() {
         world.deny("bob", Read, "secret").await;
         let mut alice = join(world, 1, clean("alice", "a")).await;
         let mut bob = join(world, 2, stored("bob", "b")).await;
-        alice.acknowledges = false;
+        alice.stop_acknowledging();
         world.publish(&["secret"; 5], 1, false).await;
         assert_eq!(alice.rest().await.len(), 5);
         let mut admin = join(world, 3, clean("admin", "c")).await;

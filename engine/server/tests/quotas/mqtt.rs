@@ -1,14 +1,10 @@
 //! The same quotas on MQTT 3.1.1 connections.
 
-use std::sync::Arc;
-
-use bytes::{Bytes, BytesMut};
-use highwater_metadata::settings::{Protocol, SettingsLimits, StaticSettings};
-use highwater_runtime::{Reader, Writer};
+use bytes::Bytes;
+use highwater_protocol_mqtt::Version;
+use highwater_testkit::{Connector, MqttConnection};
 
 use super::*;
-
-const ADDRESS: &str = "127.0.0.1:1883";
 
 const CONNECT: u8 = 0x10;
 const CONNACK: u8 = 0x20;
@@ -20,34 +16,15 @@ const SUBACK: u8 = 0x90;
 const PINGREQ: u8 = 0xc0;
 const PINGRESP: u8 = 0xd0;
 
-async fn listen(it: &Fixture) {
-    let statics = StaticSettings::parse([("mqtt.listeners", ADDRESS)], SettingsLimits::default());
-    let settings = statics.expect("valid").listener_settings().expect("valid");
-    let mut listeners = settings.listeners.into_iter();
-    let listener = listeners.find(|it| it.protocol == Protocol::Mqtt);
-    let socket = it.world.net().listen(ADDRESS).await.expect("a free port");
-    let listeners = vec![(Arc::new(listener.expect("it is configured")), socket)];
-    let serve = it.broker.0.clone().serve(listeners);
-    it.world.spawn("serve", serve);
-}
+/// A client that encodes its packets itself, because the tests depend on their exact sizes.
+struct RawClient(MqttConnection);
 
-struct MqttClient {
-    reader: Reader,
-    writer: Writer,
-    input: BytesMut,
-}
-
-impl MqttClient {
+impl RawClient {
     /// Connects with a client id of one character.
     async fn connect(it: &Fixture, id: u8, keep_alive_s: u8) -> Self {
-        let connected = it.world.net().connect(ADDRESS, SECOND).await;
-        let (reader, writer) = connected.expect("the broker listens");
-        let input = BytesMut::new();
-        let mut client = Self {
-            reader,
-            writer,
-            input,
-        };
+        let (connector, address) = (Connector::of(&it.world), it.broker.mqtt_address());
+        let connected = MqttConnection::connect(&connector, &address, Version::V311, SECOND).await;
+        let mut client = Self(connected.expect("the broker listens"));
         let body = [&b"\0\x04MQTT\x04\x02\0"[..], &[keep_alive_s, 0, 1, id]].concat();
         client.send(CONNECT, &body).await;
         assert_eq!(client.receive().await, (CONNACK, vec![0, 0].into()));
@@ -60,8 +37,8 @@ impl MqttClient {
             len @ ..128 => vec![first, len as u8],
             len => vec![first, len as u8 | 0x80, (len >> 7) as u8],
         };
-        let mut parts = vec![[&header, body].concat().into()];
-        self.writer.write_all(&mut parts).await.expect("it is open");
+        let packet = [&header, body].concat().into();
+        self.0.write(packet).await.expect("it is open");
     }
 
     /// Publishes a packet of 1,000 bytes to the topic `m`; its last byte is `number`.
@@ -70,21 +47,15 @@ impl MqttClient {
         self.send(first, &body).await;
     }
 
-    /// The first byte and the body of the next packet.
+    /// The first byte and the body of the next packet, which has less than 16 KiB.
     async fn receive(&mut self) -> (u8, Bytes) {
         loop {
-            let lens = match self.input[..] {
-                [_, low @ ..128, ..] => Some((2, usize::from(low))),
-                [_, low, high, ..] => Some((3, usize::from(low & 0x7f) + (usize::from(high) << 7))),
-                _ => None,
-            };
-            if let Some((header, body)) = lens.filter(|it| it.0 + it.1 <= self.input.len()) {
-                let packet = self.input.split_to(header + body).freeze();
-                return (packet[0], packet.slice(header..));
+            if let Some(packet) = self.0.next_packet().expect("the header is valid") {
+                let header_len = if packet[1] < 128 { 2 } else { 3 };
+                return (packet[0], packet.slice(header_len..));
             }
-            self.input.reserve(1 << 10);
-            let read = self.reader.read(&mut self.input).await;
-            assert!(matches!(read, Ok(1..)), "the broker closed the connection");
+            let has_read = self.0.read(60 * SECOND).await.expect("it is open");
+            assert!(has_read, "the broker sent nothing for a minute");
         }
     }
 }
@@ -92,9 +63,8 @@ impl MqttClient {
 #[test]
 fn a_paused_publisher_outlives_its_keep_alive_and_hears_from_the_broker_within_it() {
     with_broker(async |it| {
-        listen(it).await;
         set_quota(&mut it.admin, ("client-id", Some("p")), PRODUCE, Some(100)).await;
-        let (mut client, began) = (MqttClient::connect(it, b'p', 2).await, it.world.mono());
+        let (mut client, began) = (RawClient::connect(it, b'p', 2).await, it.world.mono());
         for number in 1..=4 {
             client.publish(PUBLISH_QOS_1, number).await;
         }
@@ -112,12 +82,11 @@ fn a_paused_publisher_outlives_its_keep_alive_and_hears_from_the_broker_within_i
 #[test]
 fn neither_another_protocol_nor_a_new_connection_escapes_a_debt() {
     with_broker(async |it| {
-        listen(it).await;
         set_quota(&mut it.admin, ANONYMOUS, PRODUCE, Some(1_000)).await;
         let began = it.world.mono();
         produce(&mut it.client("kafka").await).await;
         for (id, seconds) in [(b'a', 8), (b'b', 9), (b'c', 10)] {
-            let mut client = MqttClient::connect(it, id, 0).await;
+            let mut client = RawClient::connect(it, id, 0).await;
             client.publish(PUBLISH_QOS_1, 1).await;
             assert_eq!(client.receive().await.0, PUBACK);
             assert_eq!((it.world.mono() - began).as_secs(), seconds);
@@ -128,12 +97,11 @@ fn neither_another_protocol_nor_a_new_connection_escapes_a_debt() {
 #[test]
 fn deliveries_are_paced_in_order_and_do_not_delay_a_ping() {
     with_broker(async |it| {
-        listen(it).await;
         set_quota(&mut it.admin, ("client-id", Some("s")), CONSUME, Some(500)).await;
-        let mut subscriber = MqttClient::connect(it, b's', 0).await;
+        let mut subscriber = RawClient::connect(it, b's', 0).await;
         subscriber.send(SUBSCRIBE, b"\0\x01\0\x01m\0").await;
         assert_eq!(subscriber.receive().await.0, SUBACK);
-        let (mut publisher, began) = (MqttClient::connect(it, b'p', 0).await, it.world.mono());
+        let (mut publisher, began) = (RawClient::connect(it, b'p', 0).await, it.world.mono());
         for number in 0..20 {
             publisher.publish(PUBLISH, number).await;
         }

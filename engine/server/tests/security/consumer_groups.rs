@@ -4,10 +4,10 @@ use super::*;
 use crate::support::consumer::{following, joining};
 
 /// `ann` may read the group `g` and the topic `open`, but not the topic `secret`.
-async fn ann_and_admin(secured: &Secured) -> (Client, Client) {
+async fn ann_and_admin(secured: &Secured) -> (KafkaClient, KafkaClient) {
     let mut admin = secured.log_in("admin").await;
-    admin.make("open").await;
-    admin.make("secret").await;
+    admin.auto_create("open").await;
+    admin.auto_create("secret").await;
     secured.allow_ann(Operation::Read, "open").await;
     secured
         .allow_ann_on(Operation::Read, ResourceType::Group, "g")
@@ -21,12 +21,12 @@ fn a_regular_expression_matches_a_topic_once_the_member_may_describe_it() {
     world.block_on(async {
         let secured = Secured::start(&world, &[]).await;
         let (mut ann, _) = ann_and_admin(&secured).await;
-        let by_name = ann.beat(&joining("a", &["open", "secret"])).await;
+        let by_name = ann.heartbeat(&joining("a", &["open", "secret"])).await;
         assert_eq!(by_name.error_code, TOPIC_AUTHORIZATION_FAILED);
 
         let regex = Some(StrBytes::from_static_str("open|secret"));
         let joined = ann
-            .beat(&joining("a", &[]).with_subscribed_topic_regex(regex))
+            .heartbeat(&joining("a", &[]).with_subscribed_topic_regex(regex))
             .await;
         assert_eq!(
             joined.assignment.as_ref().unwrap().topic_partitions.len(),
@@ -36,7 +36,7 @@ fn a_regular_expression_matches_a_topic_once_the_member_may_describe_it() {
         secured.allow_ann(Operation::Describe, "secret").await;
         // The coordinator limits how often it evaluates a regular expression.
         world.sleep(Duration::from_secs(20)).await;
-        let response = ann.beat(&following(&joined)).await;
+        let response = ann.heartbeat(&following(&joined)).await;
         assert_eq!(response.assignment.unwrap().topic_partitions.len(), 2);
     });
 }
@@ -47,11 +47,11 @@ fn a_group_that_is_assigned_a_hidden_topic_is_not_described() {
     world.block_on(async {
         let secured = Secured::start(&world, &[]).await;
         let (mut ann, mut admin) = ann_and_admin(&secured).await;
-        ann.beat(&joining("a", &["open"])).await;
-        assert_eq!(ann.consumer_group().await.members.len(), 1);
+        ann.heartbeat(&joining("a", &["open"])).await;
+        assert_eq!(ann.consumer_group("g").await.members.len(), 1);
 
-        admin.beat(&joining("b", &["secret"])).await;
-        let group = ann.consumer_group().await;
+        admin.heartbeat(&joining("b", &["secret"])).await;
+        let group = ann.consumer_group("g").await;
         assert_eq!(
             (group.error_code, group.members.len()),
             (TOPIC_AUTHORIZATION_FAILED, 0)

@@ -64,8 +64,8 @@ fn random_request(secured: &Secured, key: ApiKey, version: i16) -> Bytes {
 }
 
 /// Creates a topic with a record, a group with an offset and a transactional id, all called `name`.
-async fn populate(admin: &mut Client, name: &'static str) {
-    admin.make(name).await;
+async fn populate(admin: &mut KafkaClient, name: &'static str) {
+    admin.auto_create(name).await;
     assert_eq!(
         admin.produce(name, &batch_of(&[HIDDEN])).await.error_code,
         0

@@ -26,7 +26,7 @@ fn a_session_ends_when_its_users_credential_is_changed_or_deleted() {
         let world = TestRuntime::new(1);
         world.block_on(async {
             let secured = Secured::start(&world, &[]).await;
-            let logins = &*secured.broker.0.logins();
+            let logins = &*secured.broker.server().logins();
             let (admin, ann) = (
                 token_of(logins, "admin").await,
                 token_of(logins, "ann").await,
@@ -47,7 +47,7 @@ fn a_session_expires_with_the_limit_on_reauthentication() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let secured = Secured::start(&world, &[("connections.max.reauth.ms", "10000")]).await;
-        let logins = &*secured.broker.0.logins();
+        let logins = &*secured.broker.server().logins();
         let token = token_of(logins, "ann").await;
         world.sleep(Duration::from_secs(9)).await;
         assert!(is_valid(logins, &token));
@@ -61,7 +61,7 @@ fn many_logins_displace_only_the_oldest_session_of_the_same_user() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let secured = Secured::start(&world, &[]).await;
-        let logins = &*secured.broker.0.logins();
+        let logins = &*secured.broker.server().logins();
         let mut tokens = vec![token_of(logins, "admin").await];
         for _ in 0..33 {
             world.sleep(Duration::from_millis(1)).await;
@@ -76,7 +76,7 @@ fn many_logins_displace_only_the_oldest_session_of_the_same_user() {
 fn a_wrong_password_gets_no_session_and_is_delayed() {
     let world = TestRuntime::new(1);
     world.block_on(async {
-        let logins = Secured::start(&world, &[]).await.broker.0.logins();
+        let logins = Secured::start(&world, &[]).await.broker.server().logins();
         let began = world.mono();
         assert!(logins.log_in(peer(), "ann", b"wrong").await.is_err());
         assert!(world.mono() - began >= Duration::from_millis(100));

@@ -4,7 +4,7 @@ use highwater_metadata::acl::CLUSTER_NAME;
 use highwater_server::cluster_view::ViewError;
 
 use super::*;
-use crate::support::view::assignment;
+use crate::support::consumer::assignment;
 
 async fn allow(secured: &Secured, operation: Operation, kind: ResourceType, name: &str) {
     let acl = Arc::new(Acl {
@@ -25,7 +25,7 @@ async fn start(world: &TestRuntime) -> Secured {
     let secured = Secured::start(world, &[("offsets.topic.num.partitions", "2")]).await;
     let mut admin = secured.log_in("admin").await;
     for topic in ["t", "secret"] {
-        admin.make(topic).await;
+        admin.auto_create(topic).await;
         admin.produce(topic, &batch_of(&["a", "b"])).await;
         for group in ["g", "hidden"] {
             assert_eq!(admin.commit(group, topic, 0).await, 0);
@@ -45,7 +45,7 @@ fn other_topics_and_groups_are_neither_named_nor_counted() {
     world.block_on(async {
         let secured = start(&world).await;
         let (view, ann) = (
-            secured.broker.0.cluster_view(),
+            secured.broker.server().cluster_view(),
             secured.broker.identity("ann"),
         );
         let cluster = view.cluster(&ann).await;
@@ -104,7 +104,7 @@ fn a_denial_is_logged_and_does_not_reveal_whether_the_resource_exists() {
     world.block_on(async {
         let secured = start(&world).await;
         let (view, ann) = (
-            secured.broker.0.cluster_view(),
+            secured.broker.server().cluster_view(),
             secured.broker.identity("ann"),
         );
         for (topic, group) in [("secret", "hidden"), ("absent", "absent")] {
@@ -127,7 +127,7 @@ fn settings_sizes_and_broker_status_need_their_own_rights() {
     world.block_on(async {
         let secured = start(&world).await;
         let (view, ann) = (
-            secured.broker.0.cluster_view(),
+            secured.broker.server().cluster_view(),
             secured.broker.identity("ann"),
         );
         let shown = async || {

@@ -1,13 +1,12 @@
-//! Requests of members of consumer groups (KIP-848).
+//! Heartbeats and assignments of members of consumer groups.
 
-use highwater_protocol_kafka::message::messages::consumer_group_describe_response::DescribedGroup;
+use bytes::{BufMut, Bytes};
+use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, GroupId,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId,
 };
-use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 
-use super::{Client, name};
+use super::name;
 
 const GROUP: GroupId = GroupId(StrBytes::from_static_str("g"));
 
@@ -29,24 +28,16 @@ pub fn following(response: &ConsumerGroupHeartbeatResponse) -> ConsumerGroupHear
         .with_member_epoch(response.member_epoch)
 }
 
-impl Client {
-    pub async fn beat(
-        &mut self,
-        request: &ConsumerGroupHeartbeatRequest,
-    ) -> ConsumerGroupHeartbeatResponse {
-        self.send(ApiKey::ConsumerGroupHeartbeat, 1, request).await;
-        self.receive(ApiKey::ConsumerGroupHeartbeat, 1).await
+/// A consumer's assignment of `partitions` in each of `topics`.
+pub fn assignment(topics: &[&str], partitions: &[i32]) -> Bytes {
+    let mut bytes = vec![0, 0];
+    bytes.put_i32(topics.len() as i32);
+    for topic in topics {
+        bytes.put_i16(topic.len() as i16);
+        bytes.put_slice(topic.as_bytes());
+        bytes.put_i32(partitions.len() as i32);
+        partitions.iter().for_each(|it| bytes.put_i32(*it));
     }
-
-    /// Describes the group `g`.
-    pub async fn consumer_group(&mut self) -> DescribedGroup {
-        let (api, request) = (
-            ApiKey::ConsumerGroupDescribe,
-            ConsumerGroupDescribeRequest::default(),
-        );
-        self.send(api, 1, &request.with_group_ids(vec![GROUP]))
-            .await;
-        let mut response: ConsumerGroupDescribeResponse = self.receive(api, 1).await;
-        response.groups.remove(0)
-    }
+    bytes.put_i32(-1);
+    bytes.into()
 }

@@ -12,7 +12,7 @@ use highwater_protocol_kafka::message::messages::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::Client;
+use super::KafkaClient;
 
 /// The types of config resources.
 pub const TOPIC: i8 = 2;
@@ -23,7 +23,12 @@ fn text(text: &str) -> StrBytes {
 }
 
 /// Sets or deletes one setting of a resource.
-pub async fn configure(client: &mut Client, resource: (i8, &str), key: &str, value: Option<&str>) {
+pub async fn configure(
+    client: &mut KafkaClient,
+    resource: (i8, &str),
+    key: &str,
+    value: Option<&str>,
+) {
     let config = AlterableConfig::default()
         .with_name(text(key))
         .with_config_operation(value.is_none().into())
@@ -54,7 +59,7 @@ pub fn entry(entity: (&str, Option<&str>), key: &str, value: Option<f64>) -> Ent
 }
 
 /// Returns the error code of each entry.
-pub async fn alter_quotas(client: &mut Client, entries: Vec<EntryData>) -> Vec<i16> {
+pub async fn alter_quotas(client: &mut KafkaClient, entries: Vec<EntryData>) -> Vec<i16> {
     let request = AlterClientQuotasRequest::default().with_entries(entries);
     client.send(ApiKey::AlterClientQuotas, 1, &request).await;
     let response: AlterClientQuotasResponse = client.receive(ApiKey::AlterClientQuotas, 1).await;
@@ -63,7 +68,7 @@ pub async fn alter_quotas(client: &mut Client, entries: Vec<EntryData>) -> Vec<i
 
 /// Sets or deletes one quota.
 pub async fn set_quota(
-    client: &mut Client,
+    client: &mut KafkaClient,
     entity: (&str, Option<&str>),
     key: &str,
     value: Option<u32>,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
@@ -15,7 +16,6 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use super::Group;
 use super::member::Member;
 use super::subscription::partitions_of;
-use crate::client::ClientError;
 use crate::history::ownership::PartitionId;
 use crate::workload::{Workload, wire};
 

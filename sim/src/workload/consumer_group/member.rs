@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Request, StrBytes};
 use rand_chacha::ChaCha8Rng;
@@ -16,7 +17,6 @@ use rand_chacha::rand_core::RngCore;
 
 use super::subscription::{NAMED_COUNT, SUBSCRIPTIONS, Subscription};
 use super::{Group, Joined, classic, heartbeat};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;

@@ -2,6 +2,7 @@
 //! `check/groups.rs` judges the offsets that they read.
 
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -13,7 +14,6 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::member::{self, Holding, Member};
 use super::{FENCED_INSTANCE_ID, GROUP_ID_NOT_FOUND};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{GroupCommit, GroupRead, Outcome, TopicPartition};
 use crate::plan::CONSUMER_GROUP;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -12,7 +13,6 @@ use kafka_protocol::messages::{
 };
 
 use super::{Inspected, Inspector, NAME, only};
-use crate::client::ClientError;
 use crate::exemption::Exemption;
 use crate::history::TopicPartition;
 use crate::workload::commits::{commit_request, committed};

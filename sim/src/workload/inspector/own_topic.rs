@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use highwater_metadata::state::Topic;
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -19,7 +20,6 @@ use kafka_protocol::messages::{
 
 use super::cluster::TOPIC_RESOURCE;
 use super::{Inspected, Inspector, NAME, only};
-use crate::client::ClientError;
 use crate::exec;
 use crate::workload::admin;
 use crate::workload::wire::{text, topic};

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::FetchRequest;
 use rand_chacha::ChaCha8Rng;
 
 use super::fetch::{self, OFFSET_OUT_OF_RANGE, READ_COMMITTED};
 use super::{below, pause, plan_of};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::plan::ReaderPlan;

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_testkit::ClientError;
+
 use super::fetch::{self, OFFSET_OUT_OF_RANGE};
 use super::{RETRY_BACKOFF, plan_of};
 use crate::check::keyed::subscribers;
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::TRANSACTIONAL_IDS;
 use crate::watch::KeyIndex;
-use crate::workload::Workload;
 use crate::workload::commits::stable_offset;
-use crate::workload::deposed;
 use crate::workload::route::Router;
+use crate::workload::{Workload, deposed};
 
 /// Timeout for each step. It exceeds every transaction timeout and `delete.retention.ms`.
 const LIMIT: Duration = Duration::from_secs(30);

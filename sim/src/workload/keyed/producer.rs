@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::{
     InitProducerIdRequest, ProduceRequest, ProduceResponse, TransactionalId,
 };
@@ -14,7 +15,6 @@ use kafka_protocol::records::Compression;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Interrupted, RETRY_BACKOFF};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::keyed::{KeyedRecord, ProducerEpoch};

@@ -7,14 +7,13 @@ use highwater_protocol_mqtt::{
     Connect, Packet, Properties, Publish, Sender, Subscribe, SubscribeFilters, Version,
 };
 use highwater_sim_runtime::stream;
+use highwater_testkit::{ClientError, MqttConnection};
 
 use super::{below, pause};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::keyed::Subscription;
 use crate::history::{Failure, MQTT_TOPIC};
 use crate::process::MQTT_PORT;
-use crate::workload::mqtt::Socket;
 use crate::workload::{Phase, Workload};
 
 /// The encoded filter `#` at QoS 0.
@@ -48,7 +47,8 @@ async fn subscribe(
     subscription: &mut Option<usize>,
 ) -> Result<(), ClientError> {
     let (address, limit) = (format!("10.0.0.{node}:{MQTT_PORT}"), workload.timeouts().0);
-    let mut socket = Socket::connect(&workload.net, &address, Version::V311, limit).await?;
+    let mut socket =
+        MqttConnection::connect(&workload.connector, &address, Version::V311, limit).await?;
     socket.send(Packet::Connect(Connect {
         version: socket.version,
         is_bridge: false,

@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -20,7 +21,6 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::producer::{CONCURRENT_TRANSACTIONS, FENCING_ERRORS};
 use super::{Interrupted, KeyedProducer, below};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::TopicPartition;
 use crate::history::keyed::{EpochGrant, ProducerEpoch, Transaction, TransactionState};

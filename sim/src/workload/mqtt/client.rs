@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
 use highwater_sim_runtime::stream;
+use highwater_testkit::{ClientError, MqttConnection};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::connection::ClientConnection;
 use super::message::one_of;
 use super::publisher::Publisher;
-use super::socket::Socket;
 use super::subscriber::Subscriber;
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::mqtt::{Connection, Session};
 use crate::plan::MqttClientPlan;
@@ -48,7 +47,7 @@ pub(super) struct Context<'a> {
     /// The client's name in the trace and in [`Workload::busy`].
     pub name: &'a str,
     pub rng: &'a mut ChaCha8Rng,
-    pub socket: Socket,
+    pub socket: MqttConnection,
     /// The connection's index in the history.
     pub connection: usize,
     /// When the client leaves for good; `Duration::MAX` for never.
@@ -130,8 +129,13 @@ impl MqttClient {
         let version = self.plan.version.unwrap_or(version);
         let incarnation = workload.cluster.node(node).disk().incarnation();
         let address = format!("10.0.0.{node}:{port}");
-        let socket =
-            Socket::connect(&workload.net, &address, version, workload.timeouts().0).await?;
+        let socket = MqttConnection::connect(
+            &workload.connector,
+            &address,
+            version,
+            workload.timeouts().0,
+        )
+        .await?;
         let connection = {
             let connections = &mut workload.history.borrow_mut().mqtt.connections;
             connections.push(Connection {

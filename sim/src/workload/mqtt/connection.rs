@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{Packet, QoS, ReasonCode, Sender};
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 
 use super::client::{ClientState, Context};
 use super::message::one_of;
 use super::protocol_violation;
 use super::traps::TRAP_INTERVAL;
 use crate::check::mqtt::expiry;
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::mqtt::{End, KEEP_ALIVE};
 use crate::history::{Failure, MQTT_TOPIC};

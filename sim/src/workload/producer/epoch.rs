@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProducerId};
 use kafka_protocol::records::Compression;
 use rand_chacha::rand_core::RngCore;
 
 use super::{Batch, NONE, Producer, produce_request};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::clients::Expected;

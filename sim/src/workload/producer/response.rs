@@ -1,9 +1,9 @@
 //! How a producer handles and checks the responses to its batches.
 
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::ProduceResponse;
 
 use super::{InFlightRequest, NONE, Producer};
-use crate::client::ClientError;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};

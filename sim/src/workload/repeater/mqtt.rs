@@ -9,15 +9,15 @@ use highwater_protocol_mqtt::{
     SubscribeFilters, SubscriptionOptions, Version,
 };
 use highwater_sim_runtime::stream;
+use highwater_testkit::{ClientError, MqttConnection};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::{Ledger, PAUSE, REPEAT_COUNT};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::Failure;
 use crate::process::MQTT_PORT;
-use crate::workload::mqtt::{Socket, one_of};
+use crate::workload::mqtt::one_of;
 use crate::workload::{Phase, Workload};
 
 pub(super) const NAME: &str = "mqtt-repeater";
@@ -30,7 +30,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Connection<'a> {
     workload: &'a Workload,
-    socket: Socket,
+    socket: MqttConnection,
     /// The payload that is being repeated, and how often it was received.
     payload: String,
     received_count: usize,
@@ -83,8 +83,13 @@ impl<'a> Connection<'a> {
     /// Connects and subscribes. MQTT 3.1.1 has no negative acknowledgements to tell apart.
     async fn open(workload: &'a Workload, node: u64) -> Result<Self, ClientError> {
         let (address, version) = (format!("10.0.0.{node}:{MQTT_PORT}"), Version::V311);
-        let socket =
-            Socket::connect(&workload.net, &address, version, workload.timeouts().0).await?;
+        let socket = MqttConnection::connect(
+            &workload.connector,
+            &address,
+            version,
+            workload.timeouts().0,
+        )
+        .await?;
         let mut this = Self {
             workload,
             socket,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Permission;
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -25,7 +26,6 @@ use super::checker::Checker;
 use super::model::{Change, Entry, Outcome, PRESENT, QUOTA_KEYS, Value, View};
 use super::users::{ITERATIONS, PASSWORD_COUNT, User};
 use super::{any_broker, check_address, one_of, only, pause};
-use crate::client::ClientError;
 use crate::exec;
 use crate::process::PORT;
 use crate::workload::route::Router;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_sasl::Mechanism;
+use highwater_testkit::{ClientError, KafkaConnection};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
@@ -16,7 +17,6 @@ use kafka_protocol::records::Compression;
 use super::checker::Checker;
 use super::login::{Login, Recording};
 use super::{SASL_PORT, only, sasl_host};
-use crate::client::{Client, ClientError};
 use crate::exec;
 use crate::history::{ReadRecord, SentRecord, TopicPartition};
 use crate::workload::consumer::{FetchPosition, fetch_topic};
@@ -39,7 +39,7 @@ pub enum LoginResult {
 /// After any error, the connection must not be used again.
 pub struct Connection {
     checker: Rc<Checker>,
-    client: Client,
+    client: KafkaConnection,
     pub node: u8,
     /// When the response to the last login arrived; `None` before the first.
     pub logged_in_at: Option<Duration>,
@@ -49,7 +49,9 @@ impl Connection {
     /// Connects to the broker `node` with the client id `name`.
     pub async fn open(checker: &Rc<Checker>, node: u8, name: &str) -> Result<Self, ClientError> {
         let (workload, address) = (&checker.workload, format!("10.0.0.{node}:{SASL_PORT}"));
-        let client = Client::connect(&workload.net, &address, name, workload.timeouts().0).await?;
+        let client =
+            KafkaConnection::connect(&workload.connector, &address, name, workload.timeouts().0)
+                .await?;
         Ok(Self {
             checker: Rc::clone(checker),
             client,

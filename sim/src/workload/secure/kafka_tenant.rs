@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Operation;
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::MetadataRequest;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -20,7 +21,6 @@ use super::login::{Login, Recording};
 use super::model::Window;
 use super::users::User;
 use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of, pause};
-use crate::client::ClientError;
 use crate::exec;
 use crate::workload::{Phase, is_retriable};
 

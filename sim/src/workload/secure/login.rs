@@ -2,13 +2,13 @@
 
 use highwater_sasl::{Mechanism, ScramClient, ServerSignature, plain_message};
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
 use super::checker::Checker;
 use super::model::{Entry, Window};
 use super::users::{PASSWORD_COUNT, User};
-use crate::client::ClientError;
 use crate::workload::Phase;
 
 /// The client's two messages of a SCRAM exchange that succeeded, as an eavesdropper has them.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use rand_chacha::ChaCha8Rng;
 
 use super::checker::Checker;
@@ -20,7 +21,6 @@ use super::model::{Entry, Window};
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
 use super::{QUOTA_TOPIC, leader_of, pause};
-use crate::client::ClientError;
 use crate::exec;
 use crate::workload::Phase;
 

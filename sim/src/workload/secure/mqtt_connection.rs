@@ -11,6 +11,7 @@ use highwater_protocol_mqtt::{
     SubAck, Subscribe, SubscribeFilters, SubscriptionOptions, Version, Will,
 };
 use highwater_sasl::Mechanism;
+use highwater_testkit::ClientError;
 
 use super::acls::{Access, Resource};
 use super::checker::Checker;
@@ -18,9 +19,7 @@ use super::login::{Login, Recording};
 use super::model::Window;
 use super::users::User;
 use super::{MQTT_SASL_PORT, MQTT_TOPIC};
-use crate::client::ClientError;
 use crate::exec;
-use crate::workload::mqtt::Socket;
 
 /// Longer than a connection lasts, so the client needs no PINGREQ.
 const KEEP_ALIVE_S: u16 = 10;
@@ -41,7 +40,7 @@ pub struct MqttConnection {
     /// The name of the client in the trace.
     name: String,
     pub node: u8,
-    socket: Socket,
+    socket: highwater_testkit::MqttConnection,
     /// Starts before CONNECT.
     window: Window,
     /// The login that is in progress.
@@ -75,8 +74,13 @@ impl MqttConnection {
         version: Version,
     ) -> Result<Self, ClientError> {
         let (workload, address) = (&checker.workload, format!("10.0.0.{node}:{MQTT_SASL_PORT}"));
-        let socket =
-            Socket::connect(&workload.net, &address, version, workload.timeouts().0).await?;
+        let socket = highwater_testkit::MqttConnection::connect(
+            &workload.connector,
+            &address,
+            version,
+            workload.timeouts().0,
+        )
+        .await?;
         Ok(Self {
             checker: Rc::clone(checker),
             user,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -16,7 +17,6 @@ use super::login::{Login, Recording};
 use super::mqtt_connection::{ConnectOptions, MqttConnection};
 use super::users::User;
 use super::{MQTT_TOPIC, any_broker, one_of, pause};
-use crate::client::ClientError;
 use crate::exec;
 use crate::workload::Phase;
 

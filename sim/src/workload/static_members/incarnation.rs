@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest,
@@ -11,7 +12,6 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::GROUP;
-use crate::client::ClientError;
 use crate::workload::commits::commit_request;
 use crate::workload::group::join_request;
 use crate::workload::route::{Coordinator, Router};

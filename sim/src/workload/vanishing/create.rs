@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use highwater_testkit::{ClientError, KafkaConnection};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, ConsumerGroupHeartbeatRequest, GroupId,
@@ -11,7 +12,6 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::SESSION_TIMEOUT;
 use super::leftover::{Leftover, active_segment_start, open_fetch_session};
-use crate::client::{Client, ClientError};
 use crate::exec;
 use crate::history::{CONSUMER_GROUP_TOPIC, EPOCH_MS, topic_name};
 use crate::plan::{CONSUMER_GROUP, Expiring, GroupProtocol};
@@ -83,7 +83,9 @@ pub(super) async fn leave_behind(
         },
         Expiring::Connection => {
             let (address, limits) = (format!("10.0.0.{node}:{PORT}"), client.workload.timeouts());
-            let mut idle = Client::connect(&client.workload.net, &address, &name, limits.0).await?;
+            let mut idle =
+                KafkaConnection::connect(&client.workload.connector, &address, &name, limits.0)
+                    .await?;
             idle.call(0, &ApiVersionsRequest::default(), limits.1)
                 .await?;
             Leftover::Connection(idle)

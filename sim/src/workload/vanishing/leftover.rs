@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use highwater_testkit::{ClientError, KafkaConnection};
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::{
     ApiVersionsRequest, ConsumerGroupDescribeRequest, DescribeGroupsRequest,
@@ -9,7 +10,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::client::{Client, ClientError};
 use crate::history::ReadRecord;
 use crate::plan::Expiring;
 use crate::workload::consumer_group::GROUP_ID_NOT_FOUND;
@@ -46,7 +46,7 @@ pub(super) enum Leftover {
         node: u8,
         id: i32,
     },
-    Connection(Client),
+    Connection(KafkaConnection),
     ActiveSegment {
         offset: i64,
         is_first: bool,

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 
 use super::connect::expiry_interval;
 use super::{ClientConnection, Stop};
-use crate::client::ClientError;
 use crate::exec;
 use crate::history::Failure;
 use crate::history::mqtt::{End, KEEP_ALIVE};

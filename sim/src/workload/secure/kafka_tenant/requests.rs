@@ -2,6 +2,7 @@
 
 use highwater_metadata::acl::Operation;
 use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -14,7 +15,6 @@ use kafka_protocol::messages::{
 use rand_chacha::rand_core::RngCore;
 
 use super::KafkaTenant;
-use crate::client::ClientError;
 use crate::exec;
 use crate::workload::secure::acls::Resource;
 use crate::workload::secure::connection::Connection;

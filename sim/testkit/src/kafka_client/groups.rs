@@ -1,36 +1,28 @@
-//! Sets up groups for the tests of the cluster view.
+//! The requests of a [`KafkaClient`] to a group coordinator.
 
-use bytes::{BufMut, Bytes};
-use highwater_metadata::acl::Identity;
-use highwater_protocol_kafka::message::messages::join_group_request::JoinGroupRequestProtocol;
-use highwater_protocol_kafka::message::messages::offset_commit_request::{
+use bytes::Bytes;
+use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use highwater_protocol_kafka::message::messages::sync_group_request::SyncGroupRequestAssignment;
-use highwater_protocol_kafka::message::messages::{
-    GroupId, JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, OffsetCommitResponse,
-    SyncGroupRequest, SyncGroupResponse,
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    ApiKey, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId, JoinGroupRequest,
+    JoinGroupResponse, OffsetCommitRequest, OffsetCommitResponse, SyncGroupRequest,
+    SyncGroupResponse,
 };
-use highwater_protocol_kafka::message::{ApiKey, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, TestBroker, name};
+use super::{KafkaClient, topic_name};
 
-fn group_id(group: &str) -> GroupId {
-    GroupId(StrBytes::from_string(group.to_owned()))
-}
-
-impl TestBroker {
-    pub fn identity(&self, user: &str) -> Identity {
-        self.0.security().identity(user, [127, 0, 0, 1].into())
-    }
-}
-
-impl Client {
+impl KafkaClient {
     /// Commits `offset` in partition 0 for a group without members. Returns the error code.
     pub async fn commit(&mut self, group: &str, topic: &str, offset: i64) -> i16 {
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default()
-            .with_name(name(topic))
+            .with_name(topic_name(topic))
             .with_partitions(vec![partition]);
         let request = OffsetCommitRequest::default()
             .with_group_id(group_id(group))
@@ -66,18 +58,26 @@ impl Client {
         assert_eq!(synced.error_code, 0);
         joined.member_id.to_string()
     }
+
+    /// Sends a heartbeat of the consumer protocol (KIP-848), and returns the response.
+    pub async fn heartbeat(
+        &mut self,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> ConsumerGroupHeartbeatResponse {
+        self.send(ApiKey::ConsumerGroupHeartbeat, 1, request).await;
+        self.receive(ApiKey::ConsumerGroupHeartbeat, 1).await
+    }
+
+    /// Describes a group that uses the consumer protocol.
+    pub async fn consumer_group(&mut self, group: &str) -> DescribedGroup {
+        let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(group)]);
+        let api = ApiKey::ConsumerGroupDescribe;
+        self.send(api, 1, &request).await;
+        let mut response: ConsumerGroupDescribeResponse = self.receive(api, 1).await;
+        response.groups.remove(0)
+    }
 }
 
-/// A consumer's assignment of `partitions` in each of `topics`.
-pub fn assignment(topics: &[&str], partitions: &[i32]) -> Bytes {
-    let mut bytes = vec![0, 0];
-    bytes.put_i32(topics.len() as i32);
-    for topic in topics {
-        bytes.put_i16(topic.len() as i16);
-        bytes.put_slice(topic.as_bytes());
-        bytes.put_i32(partitions.len() as i32);
-        partitions.iter().for_each(|it| bytes.put_i32(*it));
-    }
-    bytes.put_i32(-1);
-    bytes.into()
+fn group_id(group: &str) -> GroupId {
+    GroupId(StrBytes::from_string(group.to_owned()))
 }
