@@ -3,10 +3,11 @@
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use highwater_runtime::Lock;
 use highwater_sim_runtime::VirtualClock;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::time::TimeHandle;
@@ -100,11 +101,11 @@ pub struct Sleep {
 }
 
 /// The waker that the timer calls; `None` once the sleep is dropped.
-struct Alarm(Mutex<Option<Waker>>);
+struct Alarm(Lock<Option<Waker>>);
 
 impl Alarm {
     fn lock(&self) -> MutexGuard<'_, Option<Waker>> {
-        self.0.lock().expect("changing a waker never panics")
+        self.0.lock()
     }
 
     fn take(&self) -> Option<Waker> {
@@ -133,7 +134,7 @@ impl Future for Sleep {
             }
             return Poll::Pending;
         }
-        let alarm = Arc::new(Alarm(Mutex::new(Some(cx.waker().clone()))));
+        let alarm = Arc::new(Alarm(Lock::new(Some(cx.waker().clone()))));
         let waker = Waker::from(Arc::clone(&alarm));
         self.alarm = Some(alarm);
         Pin::new(&mut self.timer).poll(&mut Context::from_waker(&waker))

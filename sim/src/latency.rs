@@ -1,9 +1,10 @@
 //! The latency model of a simulated storage device: exponentially distributed, with device-wide
 //! stalls.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_runtime::Lock;
 use highwater_sim_runtime::{DiskOp, Latency, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -12,7 +13,7 @@ use crate::exec;
 
 /// The current latency of one device. Clones share the same state.
 #[derive(Clone)]
-pub struct Device(Arc<Mutex<State>>);
+pub struct Device(Arc<Lock<State>>);
 
 struct State {
     rng: ChaCha8Rng,
@@ -26,7 +27,7 @@ impl Device {
     /// Creates a device for the run `seed` with a mean fsync latency of `mean`.
     pub fn new(seed: u64, mean: Duration) -> Self {
         let rng = stream(seed, "disk.latency");
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Lock::new(State {
             rng,
             mean,
             stalled_until: Duration::ZERO,
@@ -35,17 +36,17 @@ impl Device {
 
     /// Sets the mean fsync latency.
     pub fn set_mean(&self, mean: Duration) {
-        self.0.lock().expect("no step panics").mean = mean;
+        self.0.lock().mean = mean;
     }
 
     /// Stalls the device: no operation completes for `duration` from now.
     pub fn stall(&self, duration: Duration) {
-        self.0.lock().expect("no step panics").stalled_until = exec::now() + duration;
+        self.0.lock().stalled_until = exec::now() + duration;
     }
 
     /// Ends any stall and sets the mean fsync latency to `mean`.
     pub fn heal(&self, mean: Duration) {
-        let mut state = self.0.lock().expect("no step panics");
+        let mut state = self.0.lock();
         state.stalled_until = Duration::ZERO;
         state.mean = mean;
     }
@@ -58,7 +59,7 @@ impl Device {
             Box::pin(async move {
                 exec::sleep(device.time(op)).await;
                 loop {
-                    let until = device.0.lock().expect("no step panics").stalled_until;
+                    let until = device.0.lock().stalled_until;
                     let Some(rest) = until.checked_sub(exec::now()) else {
                         return;
                     };
@@ -73,7 +74,7 @@ impl Device {
 
     /// Draws the latency of `op`.
     fn time(&self, op: DiskOp) -> Duration {
-        let mut state = self.0.lock().expect("no step panics");
+        let mut state = self.0.lock();
         let bytes = match op {
             DiskOp::Sync { bytes } | DiskOp::Fetch { bytes } => bytes,
             DiskOp::SyncDir => 0,

@@ -2,9 +2,10 @@
 //! API key.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use highwater_runtime::Lock;
 use highwater_sim_runtime::{Delivery, Framing, InFlightMessage, SimNet};
 
 use crate::exec;
@@ -32,7 +33,7 @@ const RESEND_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// The active message faults. Clones share the same state.
 #[derive(Clone)]
-pub struct MessageFaults(Arc<Mutex<State>>);
+pub struct MessageFaults(Arc<Lock<State>>);
 
 struct State {
     trace: Trace,
@@ -64,7 +65,7 @@ impl MessageFaults {
         marks: &Marks,
         quorum: Inbox,
     ) -> Self {
-        let strays = Self(Arc::new(Mutex::new(State {
+        let strays = Self(Arc::new(Lock::new(State {
             trace: trace.clone(),
             marks: marks.clone(),
             all: Vec::new(),
@@ -101,7 +102,7 @@ impl MessageFaults {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.0.lock()
     }
 
     /// Activates a fault for the messages that match `message`. `from` limits it to one sending

@@ -1,13 +1,13 @@
 //! A simulated broker machine: its disk, network endpoint, process and power state.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
-use highwater_runtime::DiskBackend;
+use highwater_runtime::{DiskBackend, Lock};
 use highwater_sim_runtime::{DiskEvent, Faults, Image, SimDisk, SimNet, Tear};
 
 use crate::exec::{self, Machine};
@@ -59,17 +59,17 @@ struct Inner {
     machine_state: MachineState,
     trace: Trace,
     marks: Marks,
-    disk: Mutex<SimDisk>,
-    copy: Mutex<Option<Image>>,
+    disk: Lock<SimDisk>,
+    copy: Lock<Option<Image>>,
     /// The corrupt files because of which the broker may fail to start.
-    fatal_files: Mutex<Vec<String>>,
+    fatal_files: Lock<Vec<String>>,
     /// The losses that the disk does not count itself.
-    losses: Mutex<DataLosses>,
-    disk_number: Mutex<u32>,
-    status: Mutex<Status>,
-    broker: Mutex<Option<SimBroker>>,
-    stop: Mutex<Stop>,
-    machine: Mutex<Option<Machine>>,
+    losses: Lock<DataLosses>,
+    disk_number: Lock<u32>,
+    status: Lock<Status>,
+    broker: Lock<Option<SimBroker>>,
+    stop: Lock<Stop>,
+    machine: Lock<Option<Machine>>,
 }
 
 /// Whether a shutdown was requested, and the waker of the task that waits for the request.
@@ -132,15 +132,15 @@ impl Node {
             machine_state: MachineState::default(),
             trace,
             marks,
-            disk: Mutex::new(disk),
-            copy: Mutex::default(),
-            fatal_files: Mutex::default(),
-            losses: Mutex::default(),
-            disk_number: Mutex::default(),
-            status: Mutex::new(Status::Down),
-            broker: Mutex::new(None),
-            stop: Mutex::default(),
-            machine: Mutex::new(None),
+            disk: Lock::new(disk),
+            copy: Lock::default(),
+            fatal_files: Lock::default(),
+            losses: Lock::default(),
+            disk_number: Lock::default(),
+            status: Lock::new(Status::Down),
+            broker: Lock::new(None),
+            stop: Lock::default(),
+            machine: Lock::new(None),
         };
         Self {
             inner: Arc::new(inner),
@@ -169,12 +169,12 @@ impl Node {
 
     /// The disk handle of the latest process.
     pub fn disk(&self) -> SimDisk {
-        lock(&self.inner.disk).clone()
+        self.inner.disk.lock().clone()
     }
 
     /// The state of the broker process.
     pub fn status(&self) -> Status {
-        lock(&self.inner.status).clone()
+        self.inner.status.lock().clone()
     }
 
     /// This machine's handle to the network.
@@ -184,7 +184,7 @@ impl Node {
 
     /// The broker, while it is up. Callers must only inspect it.
     pub fn broker(&self) -> Option<SimBroker> {
-        lock(&self.inner.broker).clone()
+        self.inner.broker.lock().clone()
     }
 
     fn trace_line(&self, what: String) {
@@ -198,10 +198,10 @@ impl Node {
     fn set(&self, status: Status) {
         self.trace_line(format!("{status:?}"));
         if status != Status::Up {
-            let gone = lock(&self.inner.broker).take();
+            let gone = self.inner.broker.lock().take();
             drop(gone);
         }
-        *lock(&self.inner.status) = status;
+        *self.inner.status.lock() = status;
     }
 
     /// Starts the process, which must not be running.
@@ -213,15 +213,15 @@ impl Node {
             self.replace_disk();
         }
         self.inner.net.power_on();
-        if lock(&self.inner.machine).is_some() {
+        if self.inner.machine.lock().is_some() {
             self.apply_mutant();
             if !self.trusts_page_cache() {
                 self.note_unverifiable_start();
             }
         }
         // Set immediately, so that no other task also starts the process.
-        *lock(&self.inner.status) = Status::Starting;
-        let mut machine = lock(&self.inner.machine);
+        *self.inner.status.lock() = Status::Starting;
+        let mut machine = self.inner.machine.lock();
         if let Some(machine) = &*machine {
             machine.restart();
             return;
@@ -247,17 +247,17 @@ impl Node {
     /// Records that the next process cannot tell whether it has lost unsynced records. In a
     /// cluster it then gives way to other replicas, even to one that really has.
     pub fn note_unverifiable_start(&self) {
-        lock(&self.inner.losses).page_caches += u64::from(self.inner.plan.brokers > 1);
+        self.inner.losses.lock().page_caches += u64::from(self.inner.plan.brokers > 1);
     }
 
     /// Records that a fault destroys fsynced data.
     pub fn note_disk_loss(&self) {
-        lock(&self.inner.losses).disks += 1;
+        self.inner.losses.lock().disks += 1;
     }
 
     /// How often this machine may have lost data so far.
     pub fn data_losses(&self) -> DataLosses {
-        let (noted, counts) = (*lock(&self.inner.losses), self.disk().counts());
+        let (noted, counts) = (*self.inner.losses.lock(), self.disk().counts());
         DataLosses {
             page_caches: noted.page_caches + counts.power_losses,
             failed_syncs: counts.syncs_failed,
@@ -296,9 +296,9 @@ impl Node {
     /// Runs one incarnation of the process, from startup to exit.
     async fn run(self) {
         self.set(Status::Starting);
-        *lock(&self.inner.stop) = Stop::default();
+        *self.inner.stop.lock() = Stop::default();
         let disk = {
-            let mut disk = lock(&self.inner.disk);
+            let mut disk = self.inner.disk.lock();
             *disk = disk.reboot();
             disk.clone()
         };
@@ -323,7 +323,7 @@ impl Node {
 
     /// Marks the process as up.
     pub fn set_up(&self, broker: &SimBroker) {
-        *lock(&self.inner.broker) = Some(Arc::clone(broker));
+        *self.inner.broker.lock() = Some(Arc::clone(broker));
         self.set(Status::Up);
     }
 
@@ -334,7 +334,7 @@ impl Node {
 
     /// Requests a clean shutdown.
     pub fn stop(&self) {
-        let mut stop = lock(&self.inner.stop);
+        let mut stop = self.inner.stop.lock();
         stop.requested = true;
         if let Some(waits) = stop.waker.take() {
             waits.wake();
@@ -344,14 +344,14 @@ impl Node {
     /// Whether the process is up, has not been asked to shut down, and is in `incarnation`.
     pub fn is_serving(&self, incarnation: u64) -> bool {
         self.status() == Status::Up
-            && !lock(&self.inner.stop).requested
+            && !self.inner.stop.lock().requested
             && self.disk().incarnation() == incarnation
     }
 
     /// Completes when a shutdown is requested.
     pub async fn stop_requested(&self) {
         poll_fn(|cx| {
-            let mut stop = lock(&self.inner.stop);
+            let mut stop = self.inner.stop.lock();
             if stop.requested {
                 return Poll::Ready(());
             }
@@ -401,39 +401,39 @@ impl Node {
     /// Replaces the disk with an empty one. The machine must be down.
     pub fn replace_disk(&self) {
         self.trace_line("disk replaced with an empty one".to_owned());
-        lock(&self.inner.fatal_files).clear();
+        self.inner.fatal_files.lock().clear();
         self.note_disk_loss();
-        *lock(&self.inner.disk_number) += 1;
+        *self.inner.disk_number.lock() += 1;
         self.disk().wipe();
     }
 
     /// Records that the broker may fail to start, because the file `path` is corrupt.
     pub fn expect_failed_start(&self, path: &str) {
-        lock(&self.inner.fatal_files).push(path.to_owned());
+        self.inner.fatal_files.lock().push(path.to_owned());
     }
 
     /// Whether the process has failed to start, with an error that names such a file.
     fn has_reported_corrupt_file(&self) -> bool {
-        let files = lock(&self.inner.fatal_files);
+        let files = self.inner.fatal_files.lock();
         matches!(self.status(), Status::Ended(why) if files.iter().any(|path| why.contains(path)))
     }
 
     /// How often the disk was replaced or restored from a copy.
     pub fn disk_number(&self) -> u32 {
-        *lock(&self.inner.disk_number)
+        *self.inner.disk_number.lock()
     }
 
     /// Copies the disk, for [`Node::restore_disk_copy`].
     pub fn copy_disk(&self) {
-        *lock(&self.inner.copy) = Some(self.disk().image());
+        *self.inner.copy.lock() = Some(self.disk().image());
     }
 
     /// Restores the disk from the copy, if there is one. The machine must be down.
     pub fn restore_disk_copy(&self) {
-        if let Some(copy) = lock(&self.inner.copy).take() {
+        if let Some(copy) = self.inner.copy.lock().take() {
             self.trace_line("disk restored from an old copy".to_owned());
             self.note_disk_loss();
-            *lock(&self.inner.disk_number) += 1;
+            *self.inner.disk_number.lock() += 1;
             self.disk().restore(copy);
         }
     }
@@ -465,7 +465,7 @@ impl Node {
     }
 
     fn machine(&self, act: impl FnOnce(&Machine)) {
-        if let Some(machine) = &*lock(&self.inner.machine) {
+        if let Some(machine) = &*self.inner.machine.lock() {
             act(machine);
         }
     }
@@ -489,8 +489,4 @@ impl Node {
         }
         self.status() == Status::Up
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the lock is not poisoned")
 }

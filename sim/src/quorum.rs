@@ -14,9 +14,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Poll, Waker};
 
+use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 use highwater_sim_runtime::InFlightMessage;
 
@@ -41,7 +42,7 @@ pub struct QuorumObserver {
 
 /// The messages that were sent and not checked yet. Clones share the same queue.
 #[derive(Clone, Default)]
-pub struct Inbox(Arc<Mutex<Queue>>);
+pub struct Inbox(Arc<Lock<Queue>>);
 
 #[derive(Default)]
 struct Queue {
@@ -111,7 +112,7 @@ impl Inbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.0.lock()
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{Disk, Kv, KvError, LogEvent, Net, Pool, Runtime, RuntimeBackend};
+use highwater_runtime::{Disk, Kv, KvError, Lock, LogEvent, Net, Pool, Runtime, RuntimeBackend};
 use highwater_sim_runtime::{SimDisk, SimKv, SimNet, chance, stream};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -71,13 +71,13 @@ struct Suspended {
 /// Machine state other than the disk that outlives a process. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct MachineState {
-    suspended: Arc<Mutex<Suspended>>,
+    suspended: Arc<Lock<Suspended>>,
     /// The suspends that have ended.
-    suspends: Arc<Mutex<Vec<Range<Duration>>>>,
+    suspends: Arc<Lock<Vec<Range<Duration>>>>,
     /// The injected wall clock offset, in milliseconds.
     stepped_ms: Arc<AtomicI64>,
     /// The earlier offsets, each with the time at which it ended.
-    past_steps_ms: Arc<Mutex<Vec<(Duration, i64)>>>,
+    past_steps_ms: Arc<Lock<Vec<(Duration, i64)>>>,
     /// Set when the faults end. Disables all buggify sites.
     buggify_disabled: Arc<AtomicBool>,
 }
@@ -87,10 +87,7 @@ impl MachineState {
     /// that changed it.
     pub fn step_wall_ms(&self, to: i64) -> bool {
         let from = self.stepped_ms.swap(to, Ordering::Relaxed);
-        let mut past = self
-            .past_steps_ms
-            .lock()
-            .expect("reading clocks never panics");
+        let mut past = self.past_steps_ms.lock();
         past.push((exec::now(), from));
         from != to
     }
@@ -98,10 +95,7 @@ impl MachineState {
     /// The least and the greatest injected wall clock offset from `since` on, in milliseconds.
     pub fn wall_steps_ms(&self, since: Duration) -> (i64, i64) {
         let current = self.stepped_ms.load(Ordering::Relaxed);
-        let past = self
-            .past_steps_ms
-            .lock()
-            .expect("reading clocks never panics");
+        let past = self.past_steps_ms.lock();
         let past = past.iter().filter(|(until, _)| *until >= since);
         past.fold((current, current), |(least, most), (_, ms)| {
             (least.min(*ms), most.max(*ms))
@@ -110,11 +104,11 @@ impl MachineState {
 
     /// Suspends or resumes the machine's monotonic clock.
     pub fn suspend(&self, is_suspended: bool) {
-        let mut suspended = self.suspended.lock().expect("reading clocks never panics");
+        let mut suspended = self.suspended.lock();
         let now = exec::now();
         if let Some(since) = suspended.since.take() {
             suspended.before += now - since;
-            let mut suspends = self.suspends.lock().expect("reading clocks never panics");
+            let mut suspends = self.suspends.lock();
             suspends.push(since..now);
         }
         suspended.since = is_suspended.then_some(now);
@@ -122,14 +116,14 @@ impl MachineState {
 
     /// Virtual time in which the machine was not suspended.
     fn awake(&self) -> Duration {
-        let suspended = *self.suspended.lock().expect("reading clocks never panics");
+        let suspended = *self.suspended.lock();
         suspended.since.unwrap_or_else(exec::now) - suspended.before
     }
 
     /// The part of the virtual time `span` in which the machine was not suspended.
     pub fn awake_during(&self, span: Range<Duration>) -> Duration {
-        let suspended = *self.suspended.lock().expect("reading clocks never panics");
-        let suspends = self.suspends.lock().expect("reading clocks never panics");
+        let suspended = *self.suspended.lock();
+        let suspends = self.suspends.lock();
         let current = suspended.since.map(|since| since..Duration::MAX);
         let overlap = |one: &Range<Duration>| {
             let (start, end) = (one.start.max(span.start), one.end.min(span.end));
@@ -171,14 +165,14 @@ struct Process {
     seed: u64,
     /// The process's start time, in virtual time excluding suspends.
     started: Duration,
-    draws: Mutex<BTreeMap<&'static str, ChaCha8Rng>>,
-    sites: Mutex<BTreeMap<&'static str, Option<ChaCha8Rng>>>,
+    draws: Lock<BTreeMap<&'static str, ChaCha8Rng>>,
+    sites: Lock<BTreeMap<&'static str, Option<ChaCha8Rng>>>,
 }
 
 /// The counts of coverage events in a run. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Marks {
-    counts: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+    counts: Arc<Lock<BTreeMap<&'static str, u64>>>,
     /// The faults that wait for a mark of the engine.
     pub(crate) traps: MarkTraps,
 }
@@ -186,7 +180,7 @@ pub struct Marks {
 impl Marks {
     /// Increments the count of `event` and returns the new count.
     pub fn add(&self, event: &'static str) -> u64 {
-        let mut counts = self.counts.lock().expect("counting never panics");
+        let mut counts = self.counts.lock();
         let count = counts.entry(event).or_default();
         *count += 1;
         *count
@@ -194,13 +188,13 @@ impl Marks {
 
     /// The count of `event`.
     pub fn count(&self, event: &str) -> u64 {
-        let counts = self.counts.lock().expect("counting never panics");
+        let counts = self.counts.lock();
         counts.get(event).copied().unwrap_or(0)
     }
 
     /// All counts.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
-        self.counts.lock().expect("counting never panics").clone()
+        self.counts.lock().clone()
     }
 }
 
@@ -218,8 +212,8 @@ impl ProcessEnv {
             seed: seed_of(self.seed, self.node).wrapping_add(start),
             started: self.machine_state.awake(),
             env: self,
-            draws: Mutex::new(BTreeMap::new()),
-            sites: Mutex::new(BTreeMap::new()),
+            draws: Lock::new(BTreeMap::new()),
+            sites: Lock::new(BTreeMap::new()),
         };
         Runtime::new(process, disk, net)
     }
@@ -254,7 +248,7 @@ impl RuntimeBackend for Process {
     }
 
     fn draw(&self, name: &'static str) -> u64 {
-        let mut draws = self.draws.lock().expect("drawing never panics");
+        let mut draws = self.draws.lock();
         draws
             .entry(name)
             .or_insert_with(|| stream(self.seed, name))
@@ -313,7 +307,7 @@ impl RuntimeBackend for Process {
         {
             return false;
         }
-        let mut sites = self.sites.lock().expect("drawing never panics");
+        let mut sites = self.sites.lock();
         let rng = sites.entry(site).or_insert_with(|| {
             let mut rng = stream(self.seed, site);
             chance(&mut rng, 250).then_some(rng)

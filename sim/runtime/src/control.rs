@@ -4,7 +4,9 @@
 //! dead incarnation.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use highwater_runtime::Lock;
 
 use crate::disk::SimDisk;
 use crate::faults::{
@@ -34,7 +36,7 @@ impl SimDisk {
     /// Creates an empty disk whose I/O completes immediately.
     pub fn new(seed: u64) -> Self {
         Self {
-            state: Arc::new(Mutex::new(State::new(seed))),
+            state: Arc::new(Lock::new(State::new(seed))),
             latency: None,
             incarnation: 1,
         }

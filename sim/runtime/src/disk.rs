@@ -1,10 +1,10 @@
 //! The simulated data directory, as seen by one incarnation of a process.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use highwater_runtime::{
-    DirEntry, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend,
+    DirEntry, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend, Lock,
 };
 
 use crate::faults::{DiskOp, Latency};
@@ -18,7 +18,7 @@ use crate::state::{State, error, failed};
 /// incarnation.
 #[derive(Clone)]
 pub struct SimDisk {
-    pub(crate) state: Arc<Mutex<State>>,
+    pub(crate) state: Arc<Lock<State>>,
     pub(crate) latency: Option<Latency>,
     pub(crate) incarnation: u64,
 }
@@ -39,7 +39,7 @@ struct OpenFile {
 
 impl SimDisk {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the disk lock is not poisoned")
+        self.state.lock()
     }
 
     /// Locks the state; fails if this incarnation is dead.

@@ -4,9 +4,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
+
+use highwater_runtime::Lock;
 
 use crate::net::VirtualClock;
 
@@ -29,7 +31,7 @@ pub(crate) struct Executor {
     /// The process that owns the tasks spawned through this handle. Its death drops only those
     /// tasks.
     process: u64,
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Lock<Inner>>,
 }
 
 #[derive(Default)]
@@ -42,12 +44,12 @@ struct Inner {
 
 struct TaskWaker {
     task: u64,
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Lock<Inner>>,
 }
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        let mut inner = self.inner.lock().expect("the lock is not poisoned");
+        let mut inner = self.inner.lock();
         if !inner.ready.contains(&self.task) {
             inner.ready.push_back(self.task);
         }
@@ -67,7 +69,7 @@ impl Executor {
         Self {
             id,
             process: MAIN,
-            inner: Arc::new(Mutex::new(inner)),
+            inner: Arc::new(Lock::new(inner)),
         }
     }
 
@@ -84,7 +86,7 @@ impl Executor {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("the lock is not poisoned")
+        self.inner.lock()
     }
 
     fn waker(&self, task: u64) -> Waker {

@@ -19,11 +19,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{DiskBackend, DiskErrorKind, File, KvBackend, KvError, KvOp};
+use highwater_runtime::{DiskBackend, DiskErrorKind, File, KvBackend, KvError, KvOp, Lock};
 
 use crate::disk::SimDisk;
 use crate::rng::chance;
@@ -37,7 +37,7 @@ pub struct SimKv {
     disk: SimDisk,
     file: File,
     dir: String,
-    store: Arc<Mutex<Store>>,
+    store: Arc<Lock<Store>>,
 }
 
 struct Store {
@@ -98,7 +98,7 @@ impl SimKv {
             disk: disk.clone(),
             file,
             dir: dir.to_owned(),
-            store: Arc::new(Mutex::new(store)),
+            store: Arc::new(Lock::new(store)),
         })
     }
 
@@ -117,7 +117,7 @@ impl SimKv {
     }
 
     fn lock(&self) -> MutexGuard<'_, Store> {
-        self.store.lock().expect("the store lock is not poisoned")
+        self.store.lock()
     }
 
     /// Fails if this incarnation is dead.

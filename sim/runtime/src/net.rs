@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::{Future, poll_fn};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_runtime::{
-    Listener, ListenerBackend, NetBackend, NetError, NetFuture, Reader, Writer,
+    Listener, ListenerBackend, Lock, NetBackend, NetError, NetFuture, Reader, Writer,
 };
 use rand_chacha::ChaCha8Rng;
 
@@ -57,7 +57,7 @@ pub struct NetFaults {
 #[derive(Clone)]
 pub(crate) struct Fabric {
     pace: Arc<dyn VirtualClock>,
-    state: Arc<Mutex<FabricState>>,
+    state: Arc<Lock<FabricState>>,
 }
 
 struct FabricState {
@@ -157,7 +157,7 @@ struct Port {
 
 impl Fabric {
     fn lock(&self) -> MutexGuard<'_, FabricState> {
-        self.state.lock().expect("the network lock is not poisoned")
+        self.state.lock()
     }
 
     pub fn now(&self) -> Duration {
@@ -224,7 +224,7 @@ impl SimNet {
         Self {
             fabric: Fabric {
                 pace,
-                state: Arc::new(Mutex::new(state)),
+                state: Arc::new(Lock::new(state)),
             },
             machine: 1,
         }

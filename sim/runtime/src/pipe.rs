@@ -1,13 +1,13 @@
 //! One direction of a simulated TCP connection: in-flight segments, window, FIN and reset.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{NetError, Reader, ReaderBackend, Writer, WriterBackend};
+use highwater_runtime::{Lock, NetError, Reader, ReaderBackend, Writer, WriterBackend};
 
 use crate::net::{Delivery, Fabric, Tap};
 
@@ -65,11 +65,11 @@ impl Pipe {
 
 /// A direction shared by its two ends.
 #[derive(Clone, Default)]
-pub(crate) struct SharedPipe(Arc<Mutex<Pipe>>);
+pub(crate) struct SharedPipe(Arc<Lock<Pipe>>);
 
 impl SharedPipe {
     fn lock(&self) -> MutexGuard<'_, Pipe> {
-        self.0.lock().expect("the pipe lock is not poisoned")
+        self.0.lock()
     }
 
     /// Resets the connection.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{Disk, Kv, KvError, LogEvent, Net, Pool, Runtime, RuntimeBackend};
+use highwater_runtime::{Disk, Kv, KvError, Lock, LogEvent, Net, Pool, Runtime, RuntimeBackend};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -38,7 +38,7 @@ struct Process {
     started: Duration,
     disk: SimDisk,
     net: SimNet,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Lock<Shared>>,
 }
 
 struct Shared {
@@ -105,7 +105,7 @@ impl TestRuntime {
             started,
             disk,
             net,
-            shared: Arc::new(Mutex::new(shared)),
+            shared: Arc::new(Lock::new(shared)),
         })
     }
 
@@ -201,9 +201,7 @@ impl std::ops::Deref for TestRuntime {
 
 impl Process {
     fn lock(&self) -> std::sync::MutexGuard<'_, Shared> {
-        self.shared
-            .lock()
-            .expect("the test runtime's lock is not poisoned")
+        self.shared.lock()
     }
 }
 

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 
+use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 use highwater_sim_runtime::stream;
 use rand_chacha::ChaCha8Rng;
@@ -25,7 +26,7 @@ const ODDS: u64 = 10;
 
 /// The faults of a run that wait for a mark. Clones share the same state.
 #[derive(Clone, Default)]
-pub struct MarkTraps(Arc<Mutex<State>>);
+pub struct MarkTraps(Arc<Lock<State>>);
 
 #[derive(Default)]
 struct State {
@@ -67,7 +68,7 @@ impl MarkTraps {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.0.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Mutex;
 
+use highwater_runtime::Lock;
 use highwater_sasl::{Credential, ScramHash};
 
 /// The passwords of a user are numbered from 0, which is the one in `sasl.initial.users`. The admin
@@ -62,8 +62,8 @@ impl User {
 
     /// SCRAM's `SaltedPassword`. Cached for all runs of the process, because it takes milliseconds.
     pub fn salted_password(self, number: u64) -> Vec<u8> {
-        static CACHE: Mutex<BTreeMap<(User, u64), Vec<u8>>> = Mutex::new(BTreeMap::new());
-        let mut cache = CACHE.lock().expect("hashing never panics");
+        static CACHE: Lock<BTreeMap<(User, u64), Vec<u8>>> = Lock::new(BTreeMap::new());
+        let mut cache = CACHE.lock();
         let salted = cache.entry((self, number)).or_insert_with(|| {
             let (password, salt) = (self.password(number), self.salt(number));
             (self.hash()).salted_password(password.as_bytes(), salt.as_bytes(), ITERATIONS)
