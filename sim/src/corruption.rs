@@ -8,6 +8,7 @@ use highwater_record::{Flags, FrameView, SegmentHeader};
 use highwater_runtime::DiskBackend;
 use highwater_sim_runtime::SimDisk;
 use highwater_types::{Offset, Position, SegmentNo};
+use serde::{Deserialize, Serialize};
 
 pub use file::{FileCorruption, is_needed_to_start};
 pub use range::CorruptRange;
@@ -30,14 +31,16 @@ pub enum Corruption {
 }
 
 /// A set of files that a broker reads at startup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Files {
     /// Files that can be rebuilt from the segments: checkpoints, producer snapshots,
     /// `partition.meta` and the index store. `partition.meta` is excluded if clients call
     /// DeleteRecords, because it holds the only copy of the log start offset.
+    #[serde(rename = "unreadable-index")]
     Index,
     /// The newest journal of the metadata quorum. It holds the only copy of this broker's votes;
     /// without it the broker needs an empty disk.
+    #[serde(rename = "unreadable-quorum")]
     Quorum,
 }
 

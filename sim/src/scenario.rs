@@ -3,20 +3,21 @@
 //! A scenario must pass under many schedules. Each run randomizes everything that the file leaves
 //! unspecified, from task order to fsync latency.
 
+mod at;
 mod cluster;
 mod consumer_group;
 mod document;
+pub(crate) mod fault_keys;
 mod fields;
+mod key_reader;
 mod keyed;
 mod mqtt;
-mod selectors;
-mod steps;
+mod target;
 mod write;
 
 use std::time::Duration;
 
 use highwater_metadata::settings::{SettingsLimits, effective_broker_keys};
-use highwater_sim_runtime::Tear;
 use kafka_protocol::messages::ApiKey;
 
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
@@ -28,12 +29,6 @@ use fields::Fields;
 
 /// The default number of schedules.
 const SCHEDULES: u64 = 25;
-
-/// The default for which unsynced data survives a power loss.
-const TEAR: Tear = Tear {
-    unit: 7,
-    keep_percent: 50,
-};
 
 /// The values of a producer's `codec`, in the order of [`CODECS`].
 const CODEC_NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -94,8 +89,8 @@ impl Scenario {
         plan.secure = file.table("secure")?.map(|it| secure(&it)).transpose()?;
         for step in file.tables("at")? {
             match plan.brokers {
-                1 => plan.sequential_faults.push(steps::sequential(&step)?),
-                _ => plan.steps.push(steps::step(&step)?),
+                1 => plan.sequential_faults.push(at::read_sequential(&step)?),
+                _ => plan.steps.push(at::read_step(&step)?),
             }
         }
         plan.minority_fails = match file.text("heal")?.as_deref() {
@@ -326,13 +321,6 @@ fn secure(fields: &Fields<'_>) -> Result<SecurePlan, String> {
         quota: fields.flag("quota")?.unwrap_or(false),
     };
     fields.done().map(|()| plan)
-}
-
-/// Parses a partition name such as `t0-2`.
-fn parse_partition(text: &str) -> Result<TopicPartition, String> {
-    TopicPartition::parse(text).ok_or_else(|| {
-        format!("{text:?} is not a partition: expected t0-0, mqtt.messages-1 or similar")
-    })
 }
 
 #[cfg(test)]

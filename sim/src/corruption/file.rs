@@ -6,22 +6,27 @@ use std::fmt;
 
 use highwater_runtime::DiskBackend;
 use highwater_sim_runtime::SimDisk;
+use serde::{Deserialize, Serialize};
 
 use super::CorruptRange;
 
 /// Selects a file and a position in it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileCorruption {
     /// A pattern for the path, in which one `*` matches anything.
     pub file: String,
     /// Whether only the highest-numbered file of each kind in a directory matches, such as the
     /// active segment.
+    #[serde(default)]
     pub newest: bool,
     /// Selects one of the kinds of files that match, and then one file of that kind.
+    #[serde(default)]
     pub pick: u64,
     /// The number of bytes after the corrupt one, modulo the length of the file.
+    #[serde(default)]
     pub from_end: u64,
     /// Whether the sector becomes unreadable. Otherwise a bit is flipped.
+    #[serde(default)]
     pub unreadable: bool,
 }
 

@@ -4,34 +4,48 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{CrashPoint, Tear, chance};
 use rand_chacha::ChaCha8Rng;
+use serde::{Deserialize, Serialize};
 
 use super::{MarkFault, Qos2Step, pick, pick_ms};
 use crate::corruption::{Corruption, FileCorruption, Files};
+use crate::scenario::fault_keys::{
+    ClockKeys, CorruptionKeys, CrashKeys, CrashPointKeys, TearKeys, Via, ms, number,
+};
 
-/// A fault of one machine.
-#[derive(Clone, Debug)]
+/// A fault of one machine. The `serde` attributes define its keys and defaults in scenario files.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Fault {
     /// The process is killed and restarted after `down`.
     Kill {
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
     /// The machine loses power and restarts after `down`.
+    #[serde(rename = "power-loss")]
     Power {
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
         /// Which unsynced data survives.
+        #[serde(with = "Via::<TearKeys>")]
         tear: Tear,
     },
     /// The machine loses power right after the next disk operation that matches `trap`.
+    #[serde(rename = "power-loss-at")]
     PowerAt {
         /// The disk operation to wait for.
+        #[serde(with = "Via::<CrashPointKeys>")]
         trap: CrashPoint,
         /// How long to wait for that operation.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         limit: Duration,
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
         /// Which unsynced data survives.
+        #[serde(with = "Via::<TearKeys>")]
         tear: Tear,
     },
     /// A crash when a stored MQTT session on this broker reaches a step of the QoS 2 exchange.
@@ -39,76 +53,102 @@ pub enum Fault {
         /// The step to wait for.
         step: Qos2Step,
         /// How long to wait for that step.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         limit: Duration,
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
         /// Which unsynced data survives a power loss. With `None`, the process is killed instead.
+        #[serde(with = "Via::<CrashKeys>")]
         tear: Option<Tear>,
     },
     /// A crash or an I/O error at a coverage mark of this broker.
+    #[serde(skip)]
     AtMark(MarkFault),
     /// The next `count` fsyncs fail.
     FailSyncs {
         /// Number of failures.
+        #[serde(default = "number::<1, _>")]
         count: u32,
     },
     /// The disk stalls: no fsync completes.
     Stall {
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// Fsyncs are slow.
+    #[serde(rename = "slow-disk")]
     Slow {
         /// Mean fsync latency during the fault.
+        #[serde(default = "ms::<200>")]
         mean: Duration,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// The disk is nearly full.
+    #[serde(rename = "disk-full")]
     Full {
         /// Remaining space, in bytes.
+        #[serde(default = "number::<1_000, _>")]
         free: u64,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// The disk is nearly full, and the machine loses power halfway through the fault.
+    #[serde(rename = "disk-full-power-loss")]
     FullPower {
         /// Remaining space, in bytes.
+        #[serde(default = "number::<100, _>")]
         free: u64,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
         /// Which unsynced data survives.
+        #[serde(with = "Via::<TearKeys>")]
         tear: Tear,
     },
     /// All connections of the broker are reset.
     Reset,
     /// The next `count` fsyncs fail with ENOSPC, because an append does not reserve its space.
+    #[serde(rename = "fail-syncs-disk-full")]
     NoSpaceOnSync {
         /// Number of failures.
+        #[serde(default = "number::<1, _>")]
         count: u32,
     },
     /// The next `count` directory fsyncs fail.
     FailDirSyncs {
         /// Number of failures.
+        #[serde(default = "number::<1, _>")]
         count: u32,
     },
     /// The next `count` appends fail after a partial write.
     FailAppends {
         /// Number of failures.
+        #[serde(default = "number::<1, _>")]
         count: u32,
     },
     /// The next `count` reads fail.
     FailReads {
         /// Number of failures.
+        #[serde(default = "number::<1, _>")]
         count: u32,
     },
     /// The process is killed, and the index store and the newest checkpoint file are corrupted.
+    #[serde(rename = "corrupt-index")]
     CorruptKv,
     /// The process is killed, and an old sealed segment is corrupted before it restarts.
+    #[serde(rename = "bit-rot", alias = "misdirect-write")]
+    #[serde(alias = "unreadable-segment", alias = "stale-read")]
     CorruptSegment {
         /// The kind of corruption.
+        #[serde(with = "Via::<CorruptionKeys>")]
         how: Corruption,
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
     /// The broker crashes, and any one file is corrupted before it restarts.
@@ -116,59 +156,76 @@ pub enum Fault {
         /// The file and the position.
         what: FileCorruption,
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
         /// Which unsynced data survives a power loss. With `None`, the process is killed instead.
+        #[serde(with = "Via::<CrashKeys>")]
         tear: Option<Tear>,
     },
     /// The process is killed, and some files get an unreadable sector before it restarts.
+    #[serde(rename = "unreadable-index", alias = "unreadable-quorum")]
     UnreadableFiles {
         /// The affected files.
+        #[serde(rename = "do")]
         what: Files,
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
     /// The process is shut down cleanly and restarted.
     Stop {
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
     /// The process is paused, as by SIGSTOP.
     Pause {
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// The machine is suspended. Its monotonic clock stops while its wall clock runs on, so leases
     /// do not expire.
     Suspend {
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// The wall clock jumps.
+    #[serde(rename = "clock")]
     ClockStep {
         /// The new offset from the original wall clock, in milliseconds.
+        #[serde(with = "Via::<ClockKeys>")]
         by_ms: i64,
     },
     /// The disk is replaced with an empty one.
     Wipe {
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
     /// The process is shut down cleanly, and the oldest segment of each log is deleted before it
     /// restarts.
     LoseLogHead {
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
     /// The process is shut down cleanly, and the directories of two partitions are swapped.
+    #[serde(rename = "swap-directories")]
     SwapDirs {
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
     /// The disk is restored from an old copy. That is outside the fault model.
+    #[serde(rename = "stale-disk")]
     OldDisk {
         /// The age of the copy.
+        #[serde(default = "ms::<2_000>")]
         age: Duration,
         /// The downtime.
+        #[serde(default = "ms::<300>")]
         down: Duration,
     },
 }

@@ -4,9 +4,13 @@
 use std::time::Duration;
 
 use highwater_sim_runtime::Tear;
+use serde::{Deserialize, Serialize};
 
 use super::{DiskChange, Fault, MarkFault, Plan};
 use crate::history::TopicPartition;
+use crate::scenario::fault_keys::{
+    BlackoutKeys, ColdStartKeys, CrashKeys, MessageKeys, TearKeys, Via, ms, number,
+};
 
 /// A scheduled cluster fault.
 #[derive(Clone, Debug)]
@@ -18,7 +22,8 @@ pub struct Step {
 }
 
 /// The broker that a fault targets, resolved at injection time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub enum Target {
     /// The broker with this number.
     Node(u8),
@@ -41,9 +46,11 @@ pub enum Target {
 }
 
 /// The remote ends of the links that a network fault affects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub enum Peers {
     /// All other brokers.
+    #[default]
     Others,
     /// The clients.
     Clients,
@@ -54,9 +61,11 @@ pub enum Peers {
 }
 
 /// The direction of a link fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Direction {
     /// Both directions.
+    #[default]
     Both,
     /// Traffic that the target sends.
     Out,
@@ -64,10 +73,12 @@ pub enum Direction {
     In,
 }
 
-/// A cluster fault.
-#[derive(Clone, Debug)]
+/// A cluster fault. The `serde` attributes define its keys and defaults in scenario files.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Action {
     /// A fault of one machine.
+    #[serde(skip)]
     Machine {
         /// The target broker.
         target: Target,
@@ -77,12 +88,16 @@ pub enum Action {
     /// A broker is isolated: its links are blocked.
     Isolate {
         /// The target broker.
+        #[serde(rename = "node")]
         target: Target,
         /// The other ends of the links.
+        #[serde(default)]
         from: Peers,
         /// The affected direction.
+        #[serde(default)]
         direction: Direction,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// A network partition separates `group` from all other brokers.
@@ -90,85 +105,113 @@ pub enum Action {
         /// The brokers on one side.
         group: Vec<Target>,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// A partial network partition: the other brokers form two halves that can reach the target but
     /// not each other.
     Bridge {
         /// The broker that both halves reach.
+        #[serde(rename = "node")]
         target: Target,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// A broker's links are slow.
     SlowLinks {
         /// The target broker.
+        #[serde(rename = "node")]
         target: Target,
         /// The other ends of the links.
+        #[serde(default)]
         from: Peers,
         /// The affected direction.
+        #[serde(default)]
         direction: Direction,
         /// The latency multiplier.
+        #[serde(default = "number::<50, _>")]
         times: u64,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// New connections to a broker hang. Established connections keep working.
     Hang {
         /// The target broker.
+        #[serde(rename = "node")]
         target: Target,
         /// The duration of the fault.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
     },
     /// Individual messages are delayed, dropped or duplicated.
+    #[serde(rename = "message", with = "Via::<MessageKeys>")]
     Messages(MessageRule),
     /// Nodes of the metadata quorum crash right after they have requested or granted a vote. Other
     /// faults must cause the election.
     CrashVoters {
         /// Number of vote requests and grants that pass first.
+        #[serde(default)]
         skip: u32,
         /// Maximum number of crashes, one after the other.
+        #[serde(default = "number::<1, _>")]
         count: u32,
         /// How long the fault waits for votes.
+        #[serde(rename = "for", default = "ms::<2_000>")]
         lasts: Duration,
         /// The downtime of each node.
+        #[serde(default = "ms::<20>")]
         down: Duration,
         /// Which unsynced data survives a power loss. With `None`, the process is killed instead.
+        #[serde(with = "Via::<CrashKeys>")]
         tear: Option<Tear>,
     },
     /// A rolling restart of all brokers.
+    #[serde(rename = "rolling-restart")]
     Roll {
         /// The downtime of each broker.
+        #[serde(default = "ms::<100>")]
         down: Duration,
     },
     /// All machines lose power at the same time.
     Outage {
         /// The time until the first broker starts.
+        #[serde(default = "ms::<300>")]
         down: Duration,
         /// The interval between broker startups.
+        #[serde(default)]
         stagger: Duration,
         /// Which unsynced data survives.
+        #[serde(with = "Via::<TearKeys>")]
         tear: Tear,
     },
     /// All brokers shut down cleanly. An old copy is taken at an earlier clean shutdown.
     ColdStart {
         /// The broker that starts first.
+        #[serde(rename = "node")]
         target: Target,
         /// What happens to its disk.
+        #[serde(with = "Via::<ColdStartKeys>")]
         disk: DiskChange,
         /// The interval between broker startups.
+        #[serde(default = "ms::<1_000>")]
         ahead: Duration,
     },
     /// All machines lose power, and one disk is bad. An old copy is taken from the running broker.
     Blackout {
         /// The broker that starts first.
+        #[serde(rename = "node")]
         target: Target,
         /// What happens to its disk.
+        #[serde(with = "Via::<BlackoutKeys>")]
         disk: DiskChange,
         /// The interval between broker startups.
+        #[serde(default = "ms::<1_000>")]
         ahead: Duration,
     },
     /// A crash or an I/O error of the first broker that reaches a coverage mark.
+    #[serde(skip)]
     AtMark(MarkFault),
 }
 

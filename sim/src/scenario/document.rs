@@ -19,15 +19,15 @@ pub(super) struct Table {
     /// The header line, such as `[[at]]`. Empty for the top level.
     pub header: &'static str,
     /// The keys in file order. Those of nested tables are dotted.
-    pub entries: Vec<(&'static str, Value)>,
+    pub entries: Vec<(String, Value)>,
 }
 
 /// The position of a key in a [`Document`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Key {
+pub struct Key<'a> {
     table: usize,
     /// The key's name.
-    pub name: &'static str,
+    pub name: &'a str,
 }
 
 /// The value of a key.
@@ -53,8 +53,7 @@ impl Document {
     pub fn without_defaults(mut self) -> Self {
         let expanded = |document: &Self| document.plan(0).map(|plan| Self::of(&plan));
         let full = expanded(&self);
-        let keys: Vec<Key> = self.entries().map(|(key, _)| key).collect();
-        for key in keys {
+        for (key, _) in self.clone().entries() {
             let mut shorter = self.clone();
             shorter.remove(key);
             if expanded(&shorter) == full {
@@ -65,7 +64,7 @@ impl Document {
     }
 
     /// All keys with their values, in file order.
-    pub fn entries(&self) -> impl Iterator<Item = (Key, &Value)> {
+    pub fn entries(&self) -> impl Iterator<Item = (Key<'_>, &Value)> {
         self.tables.iter().enumerate().flat_map(|(table, one)| {
             let entries = one.entries.iter();
             entries.map(move |(name, value)| (Key { table, name }, value))
@@ -73,15 +72,15 @@ impl Document {
     }
 
     /// Removes `key`, so that its default applies.
-    pub fn remove(&mut self, key: Key) {
+    pub fn remove(&mut self, key: Key<'_>) {
         let entries = &mut self.tables[key.table].entries;
-        entries.retain(|(name, _)| *name != key.name);
+        entries.retain(|(name, _)| name != key.name);
     }
 
     /// Replaces the value of `key`.
-    pub fn set(&mut self, key: Key, value: Value) {
+    pub fn set(&mut self, key: Key<'_>, value: Value) {
         let mut entries = self.tables[key.table].entries.iter_mut();
-        let entry = entries.find(|(name, _)| *name == key.name);
+        let entry = entries.find(|(name, _)| name == key.name);
         entry.expect("the key is in the document").1 = value;
     }
 
@@ -132,18 +131,19 @@ impl Table {
     }
 
     /// Adds a number or a boolean.
-    pub fn plain(mut self, key: &'static str, value: impl fmt::Display) -> Self {
-        self.entries.push((key, Value::Toml(value.to_string())));
+    pub fn plain(mut self, key: &str, value: impl fmt::Display) -> Self {
+        self.entries
+            .push((key.to_owned(), Value::Toml(value.to_string())));
         self
     }
 
     /// Adds a string.
-    pub fn text(self, key: &'static str, value: impl fmt::Display) -> Self {
+    pub fn text(self, key: &str, value: impl fmt::Display) -> Self {
         self.plain(key, toml::Value::String(value.to_string()))
     }
 
-    pub fn time(mut self, key: &'static str, time: Duration) -> Self {
-        self.entries.push((key, Value::Time(time)));
+    pub fn time(mut self, key: &str, time: Duration) -> Self {
+        self.entries.push((key.to_owned(), Value::Time(time)));
         self
     }
 

@@ -23,7 +23,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn value(&self, key: &'static str) -> Option<&'a Value> {
+    /// Whether the table has `key`. Unlike the other methods, this does not make the key known.
+    pub fn has(&self, key: &str) -> bool {
+        self.table.contains_key(key)
+    }
+
+    pub fn value(&self, key: &'static str) -> Option<&'a Value> {
         self.known_keys.borrow_mut().push(key);
         self.table.get(key)
     }

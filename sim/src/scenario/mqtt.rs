@@ -5,7 +5,6 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{QoS, Version};
 
 use super::fields::Fields;
-use super::steps::parse_target;
 use crate::plan::{
     MqttClientPlan, MqttPlan, Plan, PublishPlan, SessionPlan, SharePlan, SubscribePlan, TopicPlan,
 };
@@ -25,7 +24,7 @@ pub(super) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
     let template = MqttClientPlan {
         client_id: String::new(),
         version,
-        node: node.map(|text| parse_target(&text)).transpose()?,
+        node: node.map(TryInto::try_into).transpose()?,
         lifetime_max: client.time("lifetime")?,
         reconnect_max: (client.time("reconnect")?).unwrap_or(Duration::from_millis(200)),
         vanishes_after: client.time("vanishes")?,

@@ -1,13 +1,11 @@
 //! Writes a plan as a scenario document: the inverse of the parser.
 
-mod steps;
-
 use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
 
 use super::document::{Document, Table};
-use super::{CODEC_NAMES, consumer_group};
+use super::{CODEC_NAMES, at, consumer_group};
 use crate::history::{MQTT_TOPIC, topic_name};
 use crate::plan::{
     Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
@@ -61,8 +59,8 @@ impl Document {
         let mqtt_clients = plan.mqtt.iter().flat_map(|mqtt| &mqtt.clients);
         tables.extend(mqtt_clients.map(mqtt_client));
         tables.extend(plan.keyed.iter().flat_map(keyed_clients));
-        tables.extend(plan.sequential_faults.iter().map(steps::sequential));
-        tables.extend(plan.steps.iter().map(steps::step));
+        tables.extend(plan.sequential_faults.iter().map(at::write_sequential));
+        tables.extend(plan.steps.iter().map(at::write_step));
         let limit = plan.unavailability_max;
         tables.push(Table::new("[expect]").optional("max_unavailable", limit, Table::time));
         Self { tables }

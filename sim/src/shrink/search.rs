@@ -192,7 +192,7 @@ impl<'a> Search<'a> {
 
     fn restore_defaults(&mut self) {
         let base = Document::of(&self.best).without_defaults();
-        let is_optional = |key: &Key| {
+        let is_optional = |key: &Key<'_>| {
             let mut document = base.clone();
             document.remove(*key);
             !STRUCTURAL_KEYS.contains(&key.name) && document.plan(0).is_ok()
