@@ -9,16 +9,19 @@ compile_error!(
 
 mod check;
 pub mod cli;
-pub mod client;
 mod converge;
 mod corruption;
 pub mod doctor;
 mod exec;
 pub mod exemption;
+pub mod groups;
 pub mod history;
 pub mod hunt;
+pub mod keyed;
 mod latency;
+pub mod log;
 pub mod message_fault;
+pub mod mqtt;
 pub mod mutant;
 mod nemesis;
 mod node;
@@ -32,6 +35,7 @@ pub mod report;
 pub mod run;
 pub mod runtime;
 pub mod scenario;
+mod security;
 mod shrink;
 pub mod story;
 pub mod swarm;

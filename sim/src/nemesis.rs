@@ -11,14 +11,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 
 use crate::exec;
 use crate::history::Failure;
+use crate::log::clients::operator;
 use crate::node::{Node, Status};
 use crate::plan::{Fault, SequentialFault};
 use crate::trace::Event;
-use crate::workload::{Workload, operator};
+use crate::workload::Workload;
 
 pub use activity::{FaultActivity, Scope};
 pub use marks::MarkTraps;

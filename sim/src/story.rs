@@ -1,15 +1,14 @@
 //! Scripted runs for snapshot tests: a failover, and in [`keyed`] compaction and transactions. Each
 //! leaves the same records on each replica's disk under every schedule.
 
-pub mod keyed;
-mod replica;
+pub(crate) mod replica;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_runtime::task::select_biased;
-use highwater_sim_disk::Tear;
+use highwater_sim_runtime::Tear;
 use highwater_types::TopicId;
 
 use self::replica::Replica;
@@ -61,7 +60,7 @@ pub fn isolate_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
 }
 
 /// Builds the cluster of `plan` and runs `script`.
-fn tell<T: Send + 'static>(
+pub(crate) fn tell<T: Send + 'static>(
     plan: Plan,
     script: impl AsyncFnOnce(&Rc<Workload>) -> T + Send + 'static,
 ) -> T {

@@ -159,7 +159,7 @@ fn handle_discover(ctx: &BrokerContext) -> Reply {
 
 #[cfg(test)]
 mod tests {
-    use highwater_sim_disk::TestRuntime;
+    use highwater_sim_runtime::TestRuntime;
 
     use super::*;
 

@@ -1,13 +1,12 @@
 //! Writes a plan as a scenario document: the inverse of the parser.
 
-mod steps;
-
 use std::time::Duration;
 
 use highwater_protocol_mqtt::Version;
 
 use super::document::{Document, Table};
-use super::{CODEC_NAMES, consumer_group};
+use super::{CODEC_NAMES, at};
+use crate::groups;
 use crate::history::{MQTT_TOPIC, topic_name};
 use crate::plan::{
     Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
@@ -57,12 +56,12 @@ impl Document {
             .map(|kind| format!("[{:?}]", kind.name()));
         tables.extend(leaves.map(|kind| client("vanishing").plain("leaves", kind)));
         let group = plan.clients.consumer_group.iter();
-        tables.extend(group.flat_map(consumer_group::tables));
+        tables.extend(group.flat_map(groups::scenario::tables));
         let mqtt_clients = plan.mqtt.iter().flat_map(|mqtt| &mqtt.clients);
         tables.extend(mqtt_clients.map(mqtt_client));
         tables.extend(plan.keyed.iter().flat_map(keyed_clients));
-        tables.extend(plan.sequential_faults.iter().map(steps::sequential));
-        tables.extend(plan.steps.iter().map(steps::step));
+        tables.extend(plan.sequential_faults.iter().map(at::write_sequential));
+        tables.extend(plan.steps.iter().map(at::write_step));
         let limit = plan.unavailability_max;
         tables.push(Table::new("[expect]").optional("max_unavailable", limit, Table::time));
         Self { tables }

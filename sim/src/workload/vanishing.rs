@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_metadata::settings::{SettingsLimits, broker_key};
-use highwater_sim_disk::stream;
+use highwater_sim_runtime::stream;
 use rand_chacha::rand_core::RngCore;
 
 use super::direct::DirectClient;
@@ -47,7 +47,7 @@ pub(super) fn start(workload: &Rc<Workload>) {
 }
 
 /// The settings of the topic of `kind`; `None` if it needs no topic.
-pub(super) fn topic_settings(plan: &Plan, kind: Expiring) -> Option<Vec<(&'static str, String)>> {
+pub(crate) fn topic_settings(plan: &Plan, kind: Expiring) -> Option<Vec<(&'static str, String)>> {
     let key = match kind {
         Expiring::Transaction | Expiring::ProducerId => return Some(Vec::new()),
         Expiring::ActiveSegment => "segment.ms",

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -12,10 +13,9 @@ use kafka_protocol::messages::{
 };
 
 use super::{Inspected, Inspector, NAME, only};
-use crate::client::ClientError;
 use crate::exemption::Exemption;
+use crate::groups::clients::commits::{commit_request, committed};
 use crate::history::TopicPartition;
-use crate::workload::commits::{commit_request, committed};
 use crate::workload::deposed::excuses_coordinator;
 use crate::workload::route::Coordinator;
 use crate::workload::wire::{group, text, topic};

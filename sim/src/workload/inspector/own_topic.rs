@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_metadata::state::Topic;
-use highwater_sim_disk::chance;
+use highwater_sim_runtime::chance;
+use highwater_testkit::ClientError;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -19,9 +20,8 @@ use kafka_protocol::messages::{
 
 use super::cluster::TOPIC_RESOURCE;
 use super::{Inspected, Inspector, NAME, only};
-use crate::client::ClientError;
 use crate::exec;
-use crate::workload::admin;
+use crate::log::clients::admin;
 use crate::workload::wire::{text, topic};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
