@@ -93,7 +93,8 @@ impl FaultActivity {
             let counts = node.disk().counts();
             let failed = counts.syncs_failed + counts.reads_failed + counts.appends_failed;
             let before = state.failed_operations.insert(node.number(), failed);
-            if before.unwrap_or(0) != failed || node.status() != Status::Up {
+            let is_down = node.status() != Status::Up || node.disk().is_frozen();
+            if before.unwrap_or(0) != failed || is_down {
                 (state.last_active).insert(Scope::Machine(node.number()), now);
             }
         }

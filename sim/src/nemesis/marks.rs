@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 use std::sync::{Arc, MutexGuard};
 
 use highwater_runtime::Lock;
@@ -41,7 +42,7 @@ struct Trap {
     rng: ChaCha8Rng,
     /// How often each mark has occurred while the fault waited.
     passed: BTreeMap<&'static str, u64>,
-    on_hit: oneshot::Sender<MarkHit>,
+    on_hit: oneshot::Sender<(MarkHit, Duration)>,
 }
 
 impl MarkTraps {
@@ -53,7 +54,7 @@ impl MarkTraps {
         let found = traps.find_map(|(at, trap)| Some((at, trap.try_hit(node, mark, nth)?)));
         if let Some((at, hit)) = found {
             state.hits.push(hit);
-            let _ = state.waiting.remove(at).on_hit.send(hit);
+            let _ = state.waiting.remove(at).on_hit.send((hit, exec::now()));
         }
     }
 
@@ -116,14 +117,15 @@ pub(super) fn arm(workload: &Rc<Workload>, index: usize, plan: &MarkFault, nodes
     });
     let (workload, mut plan) = (Rc::clone(workload), plan.clone());
     exec::spawn(async move {
-        let Ok(MarkHit { node, mark, .. }) = hit.await else {
+        let Ok((MarkHit { node, mark, .. }, began)) = hit.await else {
             return;
         };
         plan.mark = Some(mark.to_owned());
         trace_fault(&workload, format!("broker {node}: {plan}"));
         (workload.trace).record(|recording| recording.add_machine_fault(node, &plan.fault));
         workload.faults.count_effective(plan.kind());
-        let index = workload.history.borrow_mut().begin_fault(exec::now());
+        // Clients may have seen their connections close before this task runs.
+        let index = workload.history.borrow_mut().begin_fault(began);
         let rest = complete(&workload, workload.cluster.node(node), &plan.fault);
         workload.faults.during(Scope::Machine(node), rest).await;
         workload.history.borrow_mut().faults[index].end = exec::now();

@@ -20,6 +20,9 @@ pub struct Commits {
     records: BTreeMap<Key, BTreeMap<u64, (RecordSummary, u8)>>,
     /// The highest committed end offset of each partition.
     ends: BTreeMap<Key, u64>,
+    /// The offset below which each replica may have compacted. The replica itself forgets it when it
+    /// loses its `partition.meta`.
+    rewritten_ends: BTreeMap<(u8, Key), u64>,
     /// The read position in each replica, with the broker incarnation that it belongs to.
     cursors: BTreeMap<(u8, Key), (u64, Cursor)>,
 }
@@ -37,6 +40,10 @@ impl Commits {
     ) -> Result<Vec<Batch>, Failure> {
         let (node, key) = (replica.node.number(), replica.key);
         let start = replica.node.disk().incarnation();
+        let reported = (replica.partition).with_log(|log| log.pending_compaction().end().0);
+        let rewritten_end = self.rewritten_ends.entry((node, key)).or_default();
+        *rewritten_end = reported.max(*rewritten_end);
+        let rewritten_end = *rewritten_end;
         let cursor = self.cursors.entry((node, key)).or_default();
         if cursor.0 != start {
             // The broker may have rewritten its files after a restart.
@@ -55,9 +62,6 @@ impl Commits {
         let to = replica.offsets.high_watermark;
         let mut batches = Vec::new();
         let seed = replica.partition.with_log(|log| log.crc_seed());
-        let rewritten_end = replica
-            .partition
-            .with_log(|log| log.pending_compaction().end().0);
         read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, stored| {
             batches.push(batch);
             if is_compacted {

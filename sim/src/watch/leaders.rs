@@ -66,15 +66,16 @@ impl Leaders {
             ));
         }
         let is_losing = |place| !super::must_be_durable(workload, place);
-        if high_watermark < known.high_watermark && !replica.topic_partition.is_some_and(is_losing)
-        {
+        let is_losing = replica.topic_partition.is_some_and(is_losing);
+        if high_watermark < known.high_watermark && !is_losing {
             let (before, now) = (known.high_watermark, high_watermark);
             return Err(Failure::safety(
                 "high watermark monotonicity: it never decreases on a leader within an epoch",
                 format!("{name} on broker {node} in epoch {epoch}: {now} after {before}"),
             ));
         }
-        known.high_watermark = high_watermark;
+        // The loss may show only when the log is reopened, after the fault has ended.
+        known.high_watermark = if is_losing { 0 } else { high_watermark };
         let newest = replica.partition.with_log(|log| log.epoch_newest());
         if newest != Some(epoch) && replica.is_online {
             return Err(Failure::safety(

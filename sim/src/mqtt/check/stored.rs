@@ -104,6 +104,10 @@ fn check_order(
         } else if message.origin == Origin::Will(connection) {
             wills.insert(connection, message);
             continue;
+        } else if message.is_resent && evidence.is_loss_reported(place) {
+            // A client may repeat a QoS 2 PUBLISH after later ones. If the first copy was lost, the
+            // repetition is stored where it was sent.
+            continue;
         } else if last.get(&connection) > Some(index)
             || message.qos == QoS::ExactlyOnce && last_qos2.insert(session, *index) > Some(*index)
         {

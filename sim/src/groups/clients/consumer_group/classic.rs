@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::member::{self, Ending, Member};
+use super::subscription::{NAMED_COUNT, SUBSCRIPTIONS};
 use super::{FENCED_INSTANCE_ID, embedded};
 use crate::exec;
 use crate::groups::clients::group::{
@@ -33,6 +34,9 @@ struct Process<'a> {
     /// its subscription may differ or its predecessor may have owed the group one. The process
     /// therefore rejoins once after the faults.
     owes_rebalance: bool,
+    /// As the leader of a classic group: the partition count that it last assigned. Like Kafka's
+    /// consumer, the leader rejoins when that changes.
+    assigned_count: Option<usize>,
 }
 
 /// Runs a process of the member until it ends.
@@ -43,6 +47,7 @@ pub(super) async fn run(member: &mut Member) {
         must_join: true,
         join_count: 0,
         owes_rebalance: member.plan.is_static,
+        assigned_count: None,
         member,
     };
     let ending = loop {
@@ -54,6 +59,13 @@ pub(super) async fn run(member: &mut Member) {
     if ending == Ending::Leave && !process.member.id.is_empty() {
         process.leave().await;
     }
+}
+
+/// The partitions of all topics that a member can name in its subscription.
+fn partition_count(member: &Member) -> usize {
+    let subscriptions = SUBSCRIPTIONS[..NAMED_COUNT].iter();
+    let counts = subscriptions.map(|it| it.partitions(&member.workload).len());
+    counts.sum()
 }
 
 impl Process<'_> {
@@ -72,6 +84,7 @@ impl Process<'_> {
         exec::sleep((self.member.sent + interval).saturating_sub(exec::now())).await;
         self.heartbeat().await;
         self.must_join |= self.member.maybe_resubscribe();
+        self.must_join |= (self.assigned_count).is_some_and(|it| it != partition_count(self.member));
         self.must_join |= !self.member.has_faults() && std::mem::take(&mut self.owes_rebalance);
     }
 
@@ -177,6 +190,7 @@ impl Process<'_> {
             .with_generation_id(joined.generation_id)
             .with_member_id(member.id.clone())
             .with_group_instance_id(member.instance_id());
+        self.assigned_count = (joined.leader == member.id).then(|| partition_count(member));
         if joined.leader == member.id && !joined.skip_assignment {
             let assigned = embedded::assign(&member.group, &joined.members);
             request.assignments = assigned.map_err(|it| workload.log_error(&name, &it)).ok()?;
