@@ -1,8 +1,8 @@
 //! The leader epoch cache: the start offset of each leader epoch in a log (KIP-101).
 //!
-//! Kafka: `LeaderEpochFileCache` (kafka rules 27-31). Epochs and offsets both increase strictly.
-//! The list is stored in `partition.meta`, which is written before offsets of a new epoch count as
-//! synced.
+//! Kafka: `LeaderEpochFileCache` (KIP-101, KAFKA-7415, KIP-279). Epochs and offsets both increase
+//! strictly. The list is stored in `partition.meta`, which is written before offsets of a new epoch
+//! count as synced.
 
 use bytes::{BufMut, BytesMut};
 use highwater_types::{EpochEnd, LeaderEpoch, Offset};
@@ -26,8 +26,8 @@ impl LeaderEpochCache {
         &self.entries
     }
 
-    /// Records that `epoch` begins at `start` and drops conflicting entries (kafka rule 27).
-    /// Returns whether the list changed.
+    /// Records that `epoch` begins at `start` and drops conflicting entries (KIP-101). Returns
+    /// whether the list changed.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if let Some((newest, known)) = self.entries.last()
             && *newest == epoch
@@ -102,8 +102,8 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Removes the entries that start at or after the new log end `end` (kafka rule 30). Returns
-    /// whether the list changed.
+    /// Removes the entries that start at or after the new log end `end` (KIP-101). Returns whether
+    /// the list changed.
     ///
     /// An entry that starts exactly at `end` is removed because no record has its epoch.
     pub(crate) fn truncate_end(&mut self, end: Offset) -> bool {
@@ -113,15 +113,15 @@ impl LeaderEpochCache {
     }
 
     /// Removes the entries that start after `end`, when recovery finds a shorter log. An entry at
-    /// `end` is kept: its leader has not appended yet (kafka rule 28).
+    /// `end` is kept: its leader has not appended yet (KAFKA-7415).
     pub(crate) fn clamp_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start <= end);
         self.entries.len() != before
     }
 
-    /// Removes the entries before the new log start `start` (kafka rule 30). Returns whether the
-    /// list changed.
+    /// Removes the entries before the new log start `start` (KIP-101). Returns whether the list
+    /// changed.
     ///
     /// The epoch of the record before `start` is kept. Another replica's log may end at `start`
     /// with a different last record. That divergence must be detected, because its producer state
@@ -141,8 +141,8 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Returns the end offset of the largest epoch `<= asked` (KIP-279, kafka rule 31). The newest
-    /// epoch ends at `log_end`.
+    /// Returns the end offset of the largest epoch `<= asked` (KIP-279). The newest epoch ends at
+    /// `log_end`.
     ///
     /// Returns `None` if `requested` is newer than all entries or the list is empty. If `requested`
     /// is older than all entries, returns `requested` with the start offset of the oldest entry.

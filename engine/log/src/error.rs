@@ -119,8 +119,8 @@ pub enum ReplicaError {
         /// The batch's epoch.
         found: LeaderEpoch,
     },
-    /// A batch has a newer epoch than the followed leader, so a later leader wrote it (kafka rule
-    /// 37). Discard the response.
+    /// A batch has a newer epoch than the followed leader, so a later leader wrote it
+    /// (KAFKA-18991). Discard the response.
     #[error("the leader of epoch {epoch_max} sent a batch of the newer epoch {found}")]
     NewEpoch {
         /// The epoch of the followed leader.

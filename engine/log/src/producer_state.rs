@@ -1,9 +1,9 @@
 //! Idempotent producer state (KIP-98): detects duplicate batches and rejects sequence gaps.
 //!
-//! Kafka: `ProducerStateManager` (kafka rules 71-80; kafka items 2, 3, 16 and 18). The state is
-//! derived from the log: snapshots hold the last five batches of each producer, and replay adds the
-//! rest. Idle time is summed from the monotonic clock, so that neither old record timestamps nor a
-//! step of the wall clock expire a producer.
+//! Kafka: `ProducerStateManager` (KIP-98, KAFKA-15591, KIP-854). The state is derived from the log:
+//! snapshots hold the last five batches of each producer, and replay adds the rest. Idle time is
+//! summed from the monotonic clock, so that neither old record timestamps nor a step of the wall
+//! clock expire a producer.
 
 mod page;
 mod snapshot;
@@ -20,7 +20,7 @@ pub(crate) use snapshot::{Snapshot, decode, encode};
 pub use transactions::AbortedTransaction;
 pub(crate) use transactions::{AbortIndex, Transactions};
 
-/// The number of batches retained per producer; clients keep no more in flight (kafka rule 73).
+/// The number of batches retained per producer; clients keep no more in flight (KIP-98).
 pub(crate) const WINDOW: usize = 5;
 const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);
 /// The maximum number of producers with a tracked rejection. A hostile client can invent ids.
@@ -120,7 +120,7 @@ pub enum ProducerRejection {
         got: i32,
     },
     /// The batch is not transactional, but its producer has an open transaction and must end it
-    /// first (kafka item 37).
+    /// first.
     #[error("producer {} has an open transaction and sent a batch outside of it", .0.0)]
     OutsideTransaction(ProducerId),
 }
@@ -208,8 +208,8 @@ impl RejectedBatch {
     }
 
     /// Records that the given batch was also rejected. Returns false if the first rejected batch is
-    /// no longer expected: more batches arrived without it than a client can have in flight (kafka
-    /// rule 73), so it was appended elsewhere or abandoned.
+    /// no longer expected: more batches arrived without it than a client can have in flight
+    /// (KIP-98), so it was appended elsewhere or abandoned.
     #[must_use]
     pub fn record_rejection(&mut self, place: &Producer) -> bool {
         if !self.blocks(place) {
@@ -313,8 +313,8 @@ impl ProducerState {
             // A new producer must start at sequence 0. Its first batch may have been rejected, and
             // later in-flight batches must not overtake it.
             None if batch.id > self.forgotten && batch.first_sequence > 0 => return refuse(0),
-            // As in Kafka, a producer without state may continue at any sequence number (kafka rule
-            // 77), but it must not overtake its rejected batch.
+            // As in Kafka, a producer without state may continue at any sequence number
+            // (KAFKA-15591), but it must not overtake its rejected batch.
             None => {
                 let rejected = self.rejected.get(&batch.id);
                 return match rejected {
@@ -360,7 +360,7 @@ impl ProducerState {
     }
 
     /// Validates a batch that passed [`ProducerState::check`] against its producer's transaction
-    /// (kafka rule 85, kafka item 37).
+    /// (KIP-98).
     pub(crate) fn check_transaction(&self, facts: &BatchFacts) -> Result<(), ProducerRejection> {
         let Some(Producer { id, .. }) = facts.producer else {
             return Ok(());
@@ -469,7 +469,7 @@ impl ProducerState {
     }
 
     /// Removes producers that were idle for longer than `expiry_ms` at the monotonic time `mono_ms`
-    /// (kafka rule 78). Returns their number.
+    /// (KIP-854). Returns their number.
     pub(crate) fn expire(&mut self, mono_ms: u64, expiry_ms: u64) -> usize {
         for entry in self.entries.values_mut() {
             let since_ms = entry.counted_at_ms.replace(mono_ms).unwrap_or(mono_ms);
@@ -508,7 +508,7 @@ pub(crate) fn incoming(facts: &BatchFacts) -> Option<Incoming> {
     })
 }
 
-/// The sequence number after `last`, wrapping as Kafka does (kafka rule 75).
+/// The sequence number after `last`, wrapping as Kafka does (KIP-98).
 fn next(last: i32) -> i32 {
     last.checked_add(1).unwrap_or(0)
 }

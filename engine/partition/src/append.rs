@@ -35,7 +35,7 @@ pub struct Appended {
     /// The offset after its last record.
     pub end_offset: Offset,
     /// The append time in ms; `None` under CreateTime. For a duplicate always the stored batch's
-    /// largest timestamp (kafka item 15).
+    /// largest timestamp.
     pub append_time: Option<i64>,
     /// The log start offset.
     pub log_start: Offset,
@@ -86,7 +86,7 @@ impl Partition {
         }
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
-        // A duplicate is acknowledged only once its original is committed (kafka rule 51).
+        // A duplicate is acknowledged only once its original is committed.
         let own = state.local_offsets().counted(state.config.fsync);
         plant!(AckBeforeReplicas => let acks = if acks == Acks::All { Acks::None } else { acks });
         let ack = match acks {
@@ -286,8 +286,7 @@ impl State {
         }
         let (committed, end) = (self.offsets.high_watermark, self.log.end());
         match self.isr_shortfall() {
-            // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS; kafka rule
-            // 49).
+            // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS).
             Some((in_sync, min)) if acks == Acks::All => {
                 Err(ProduceError::NotEnoughReplicas { in_sync, min })
             }

@@ -1,4 +1,4 @@
-//! DeleteRecords: advances the log start offset on request (KIP-107; kafka rule 92).
+//! DeleteRecords: advances the log start offset on request (KIP-107).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ const NO_SPACE: &str = "no space on the disk to make the new log start durable";
 impl Partition {
     /// Deletes the records before `to` (`None`: the high watermark) and waits up to `limit` for all
     /// ISR members to do the same. Returns the low watermark, their smallest log start offset. A
-    /// `to` below the log start offset succeeds and changes nothing (kafka item 24). The new log
-    /// start offset is durable on return.
+    /// `to` below the log start offset succeeds and changes nothing. The new log start offset is
+    /// durable on return.
     ///
     /// # Errors
     /// - [`OffsetError::OutOfRange`] if `to` is above the high watermark.

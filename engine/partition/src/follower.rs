@@ -78,7 +78,7 @@ impl Partition {
     }
 
     /// Applies a fetch response from the leader of `epoch`. Ignores responses from another epoch,
-    /// and records that do not start at the local log end offset (kafka rule 37).
+    /// and records that do not start at the local log end offset (KAFKA-18991).
     pub fn apply_fetch_result(self: &Arc<Self>, epoch: LeaderEpoch, update: FetchResult) {
         let mut state = self.lock();
         let is_current = state.epoch == epoch;
@@ -213,9 +213,9 @@ impl Partition {
         });
     }
 
-    /// Adopts the leader's high watermark and log start offset, bounded by the local log end (kafka
-    /// rule 11). Returns whether the log start offset was adopted and is durable. If not,
-    /// subscribers are notified once it is, or when a retry is due.
+    /// Adopts the leader's high watermark and log start offset, bounded by the local log end.
+    /// Returns whether the log start offset was adopted and is durable. If not, subscribers are
+    /// notified once it is, or when a retry is due.
     fn adopt_leader_offsets(
         self: &Arc<Self>,
         state: &mut State,

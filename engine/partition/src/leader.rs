@@ -15,7 +15,7 @@ impl Partition {
     /// Records the fetch position of follower `broker`. Returns whether the follower may now be
     /// ready to join the ISR.
     ///
-    /// A position from another leader epoch is ignored (KIP-320; kafka rule 33).
+    /// A position from another leader epoch is ignored (KIP-320).
     pub fn update_follower(
         &self,
         broker: BrokerId,
@@ -26,8 +26,8 @@ impl Partition {
         let (now, end) = (self.runtime.mono(), state.log.end());
         let agrees = state.agrees_with(position);
         if state.epoch != position.leader_epoch || !agrees || position.requests_log_start() {
-            // A diverged log does not count, however long it is (kafka rule 34). Neither does a log
-            // that lost its head, until the follower has learned whether the leader still has those
+            // A diverged log does not count, however long it is (KIP-595). Neither does a log that
+            // lost its head, until the follower has learned whether the leader still has those
             // records.
             return false;
         }

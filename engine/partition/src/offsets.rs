@@ -2,8 +2,8 @@
 
 use highwater_types::Offset;
 
-/// A partition's watermarks. Invariant: `start <= last_stable <= high_watermark <= end` (kafka rule
-/// 8).
+/// A partition's watermarks. Invariant: `start <= last_stable <= high_watermark <= end`
+/// (KAFKA-9491).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offsets {
     /// The log start offset: the first readable offset.

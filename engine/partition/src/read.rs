@@ -46,7 +46,7 @@ pub type EpochFence = Option<LeaderEpoch>;
 pub struct ReadBudget {
     /// The maximum number of bytes, measured in the stored format.
     pub max_bytes: usize,
-    /// Returns the first batch even if it exceeds `max_bytes` (KIP-74; kafka rule 63).
+    /// Returns the first batch even if it exceeds `max_bytes` (KIP-74).
     pub at_least_one: bool,
     /// Allows the read to be served from the tail cache, with the producer's original compression.
     pub tail: bool,
@@ -344,7 +344,7 @@ impl Partition {
     }
 
     /// Returns the end offset of the largest epoch `<= asked`, or `None` if it is unknown. Serves
-    /// OffsetForLeaderEpoch (KIP-101, KIP-279; kafka rule 31).
+    /// OffsetForLeaderEpoch (KIP-101, KIP-279).
     ///
     /// # Errors
     /// [`OffsetError`] when the caller's own epoch is not current.
@@ -415,7 +415,7 @@ impl Drop for Parked {
 
 impl State {
     /// Whether the high watermark is still below the start of this leader's epoch, so that a
-    /// previous leader may have committed more (KIP-207; kafka rule 99).
+    /// previous leader may have committed more (KIP-207).
     pub(crate) fn may_lack_commits(&self) -> bool {
         let committed = self.offsets.high_watermark;
         let result =
@@ -424,7 +424,7 @@ impl State {
     }
 
     /// Returns the watermarks if this broker serves reads and the caller's leader epoch is current
-    /// (KIP-320; kafka rules 32 and 33). An offline leader still serves committed records.
+    /// (KIP-320). An offline leader still serves committed records.
     pub(crate) fn readable(
         &self,
         fence: EpochFence,

@@ -80,7 +80,7 @@ impl Partition {
         state.is_in_sync = wanted.in_sync.contains(&self.me.0);
         if state.began_uncleanly() {
             // Producers whose records were lost continue with their next sequence number, so accept
-            // any sequence from an unknown producer (kafka rule 77).
+            // any sequence from an unknown producer (KAFKA-15591).
             state.log.expect_old_producers(ProducerId(i64::MAX));
         }
         if leads {
@@ -255,7 +255,7 @@ impl Partition {
     }
 
     /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
-    /// their producers continue with their next sequence number (kafka rule 77).
+    /// their producers continue with their next sequence number (KAFKA-15591).
     pub(crate) fn report_unsynced_loss(&self, state: &mut State, end: Offset) {
         state.log.expect_old_producers(ProducerId(i64::MAX));
         error!(

@@ -138,7 +138,7 @@ impl Partition {
     }
 
     /// Recomputes the last stable offset after the high watermark or the log changed other than by
-    /// an append (kafka rule 12).
+    /// an append (KIP-98).
     pub(crate) fn update_last_stable(&self, state: &mut State) {
         let first = state.log.first_unstable(state.offsets.high_watermark);
         plant!(OpenTransactionIsStable => let first = None);

@@ -2,7 +2,7 @@
 //!
 //! A transactional batch that the coordinator does not know about would never get a marker, and
 //! would hold back the last stable offset forever. So before the first batch of a transaction, the
-//! leader asks the coordinator (KIP-890, kafka rule 89). Kafka: `VerificationGuard`.
+//! leader asks the coordinator (KIP-890). Kafka: `VerificationGuard`.
 //!
 //! ```text
 //!          begin              complete                 marker

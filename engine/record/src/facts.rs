@@ -171,7 +171,7 @@ impl BatchFacts {
     }
 
     /// Returns the sequence number of the batch's last offset. As in Kafka, sequence numbers wrap
-    /// from `i32::MAX` to 0 (kafka rule 75).
+    /// from `i32::MAX` to 0 (KIP-98).
     #[must_use]
     pub fn last_sequence(&self) -> Option<i32> {
         let producer = self.producer?;

@@ -152,8 +152,7 @@ impl LeaderState {
         &self.isr_state
     }
 
-    /// Whether the ISR is smaller than `min_in_sync`, capped at the replication factor (kafka rule
-    /// 10).
+    /// Whether the ISR is smaller than `min_in_sync`, capped at the replication factor.
     ///
     /// Also true while the ELR is not empty. The controller may see a different
     /// `min.insync.replicas` than this broker, temporarily or permanently. While it relies on
@@ -172,7 +171,7 @@ impl LeaderState {
     /// Records the offsets from a follower's fetch and updates its caught-up time. `log_end` is the
     /// leader's current log end offset.
     ///
-    /// Source: Kafka's `Replica.updateFetchState`; kafka rule 41.
+    /// Source: Kafka's `Replica.updateFetchState`.
     pub fn update_follower(
         &mut self,
         broker: BrokerId,
@@ -228,8 +227,7 @@ impl LeaderState {
     /// maximal ISR has not fetched yet.
     ///
     /// The result is the smallest end offset in the maximal ISR. A caught-up follower that is about
-    /// to join also counts; under load it would otherwise never reach the high watermark (kafka
-    /// rule 9).
+    /// to join also counts; under load it would otherwise never reach the high watermark (KIP-966).
     #[must_use]
     pub fn committed(
         &self,
@@ -263,7 +261,7 @@ impl LeaderState {
     /// got no response is retried unchanged.
     ///
     /// A member is removed when it has not been caught up for longer than `lag_max`. A follower is
-    /// added when all of these hold (kafka rules 42 and 43):
+    /// added when all of these hold (KIP-903):
     /// - it would not be removed again immediately;
     /// - it has reached the high watermark and the start offset of this leader epoch;
     /// - its log start offset is at least the leader's;
@@ -355,7 +353,7 @@ impl LeaderState {
     }
 
     /// Handles a rejected AlterIsr request: reverts to the committed ISR, and decides again after a
-    /// backoff (kafka rule 46).
+    /// backoff (KIP-841).
     pub fn on_rejected(&mut self, now: Duration) {
         self.pending_isr = None;
         self.retry_at = Some(now + ALTER_ISR_BACKOFF);

@@ -11,7 +11,7 @@ use highwater_types::{EpochEnd, Offset};
 /// The result is at most `log_end`. The follower then fetches again with its latest remaining
 /// epoch. Each round leaves it with an older epoch, so the process terminates.
 ///
-/// Source: KIP-101, KIP-279; kafka rule 36.
+/// Source: KIP-101, KIP-279.
 #[must_use]
 pub fn truncation_offset(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offset) -> Offset {
     match own {
@@ -41,7 +41,7 @@ mod tests {
             Offset(self.0.iter().map(|(_, count)| count).sum())
         }
 
-        /// Like OffsetForLeaderEpoch (kafka rule 31): an epoch older than all records is returned
+        /// Like OffsetForLeaderEpoch (KIP-279): an epoch older than all records is returned
         /// unchanged.
         fn end_for(&self, requested: LeaderEpoch) -> Option<EpochEnd> {
             let newest = self.0.last()?.0;

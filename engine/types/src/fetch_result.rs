@@ -26,11 +26,10 @@ pub enum FetchResult {
         bytes: Bytes,
     },
     /// The follower's log has diverged. Carries the leader's largest epoch at or below the
-    /// follower's latest one, and its end offset on the leader (KIP-595 `DivergingEpoch`; kafka
-    /// rule 34).
+    /// follower's latest one, and its end offset on the leader (KIP-595 `DivergingEpoch`).
     Diverged(EpochEnd),
-    /// The fetch offset is outside the leader's log (kafka rule 39), or the leader does not know
-    /// the follower's latest epoch.
+    /// The fetch offset is outside the leader's log, or the leader does not know the follower's
+    /// latest epoch.
     OutOfRange {
         /// The leader's log start offset.
         start: Offset,

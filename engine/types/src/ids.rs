@@ -69,7 +69,7 @@ impl fmt::Display for SegmentNo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(pub i64);
 
-/// An idempotent producer's epoch. Kafka accepts -1 together with a producer id (kafka item 16).
+/// An idempotent producer's epoch. Kafka accepts -1 together with a producer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerEpoch(pub i16);
 

@@ -1,5 +1,5 @@
-//! ISR shrink: a follower that stays behind for `replica.lag.time.max.ms` leaves the ISR, so that it
-//! no longer delays acks=all. Source: kafka rules 41 and 42.
+//! ISR shrink: a follower that stays behind for `replica.lag.time.max.ms` leaves the ISR, so that
+//! it no longer delays acks=all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! No early deletion: each advance of a leader's log start offset is justified by a DeleteRecords
-//! request, by `retention.bytes` or by `retention.ms`. Source: kafka rules 92 and 93.
+//! request, by `retention.bytes` or by `retention.ms`. Source: KIP-107, KAFKA-5634.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

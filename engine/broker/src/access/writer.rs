@@ -28,7 +28,7 @@ use super::{Router, encode_batch, next_producer_id, unavailable};
 use receipt::Outcome;
 pub use receipt::{Completer, DeliveryFailed, Receipt};
 
-/// The leader detects duplicates of a producer's last five batches (kafka rule 73).
+/// The leader detects duplicates of a producer's last five batches (KIP-98).
 const IN_FLIGHT_MAX: usize = 5;
 
 /// A batch takes no more records once it has this many bytes.
@@ -372,7 +372,7 @@ fn send_to(
 }
 
 /// The producer fields of the batch that follows `batch`. Sequence numbers wrap from `i32::MAX` to
-/// 0 (kafka rule 75).
+/// 0 (KIP-98).
 fn after(producer: Producer, batch: &StagedBatch) -> Producer {
     let next = producer
         .base_sequence

@@ -108,8 +108,8 @@ impl LogManager {
                 let is_only_replica = topic.partitions[index].replicas.len() == 1;
                 if topic.partitions[index].unclean > LeaderEpoch(0) || forgot && is_only_replica {
                     // Producers whose records were lost in an unclean election, or with the page
-                    // cache, may not have written since. They continue their old sequence (kafka
-                    // rule 77).
+                    // cache, may not have written since. They continue their old sequence
+                    // (KAFKA-15591).
                     log.expect_old_producers(ProducerId(i64::MAX));
                 }
                 log.set_next_producer_id(ctx.metadata.state().next_producer_id());

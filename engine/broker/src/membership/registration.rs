@@ -119,7 +119,7 @@ impl Membership {
     }
 
     /// Registers with the controller and waits until this node has applied that commit. Its
-    /// metadata has then caught up, so no client is served stale metadata (kafka rule 130).
+    /// metadata has then caught up, so no client is served stale metadata (KIP-631).
     ///
     /// Returns when the successful request was sent. A lease may start at that time only once the
     /// broker has given up the leaderships that it had before.

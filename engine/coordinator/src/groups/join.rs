@@ -1,7 +1,7 @@
 //! JoinGroup handling: admitting members, and starting and completing rebalances.
 //!
 //! Source: KIP-62 (rebalance timeout), KIP-134 (initial delay), KIP-345 (static members), KIP-394
-//! (MEMBER_ID_REQUIRED), KIP-814 (skipped assignment); kafka rules 101-103.
+//! (MEMBER_ID_REQUIRED), KIP-814 (skipped assignment).
 
 use std::sync::Arc;
 

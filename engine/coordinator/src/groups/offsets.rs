@@ -1,6 +1,6 @@
 //! Committed offsets: OffsetCommit validation, deletion and expiry.
 //!
-//! Source: KIP-211 (expiry); kafka rules 104-106, kafka item 39.
+//! Source: KIP-211 (expiry).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

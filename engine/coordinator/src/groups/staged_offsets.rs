@@ -1,7 +1,7 @@
 //! Offsets that were committed in a transaction that has not ended yet (KIP-447).
 //!
 //! Of two commits for one partition, the one whose record is later in the log wins, wherever the
-//! markers are (kafka item 33). Compaction keeps that same record.
+//! markers are. Compaction keeps that same record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

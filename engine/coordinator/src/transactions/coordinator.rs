@@ -256,7 +256,7 @@ impl TransactionCoordinator {
                 })
             }));
         }
-        // An open transaction times out (kafka rule 87); in any other state the id expires.
+        // An open transaction times out (KIP-98); in any other state the id expires.
         let is_open = state.state == TransactionState::Ongoing;
         let next = is_open.then(|| state.fenced(Some(state.producer)));
         entry.due_ms = Some(now.mono_ms + RETRY_MS);

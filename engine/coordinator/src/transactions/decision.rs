@@ -1,6 +1,6 @@
 //! The rules of the transaction protocol: what a request does to the state of its transactional id.
 //!
-//! Source: kafka rules 82 to 84, 87, 90 and 91; kafka items 34 to 38.
+//! Source: KIP-360, KIP-98, KIP-890.
 
 use std::collections::BTreeSet;
 

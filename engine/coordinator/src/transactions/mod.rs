@@ -4,7 +4,7 @@
 //! It serves both versions of the protocol: in TV1 the client adds partitions itself, and in TV2
 //! partition leaders add them and every transaction gets a new epoch.
 //!
-//! Source: KIP-98, KIP-360, KIP-890; kafka rules 81 to 91.
+//! Source: KIP-98, KIP-360, KIP-890.
 
 mod coordinator;
 mod decision;

@@ -139,7 +139,7 @@ impl WireCode for ProduceError {
             Self::NotLeader => ResponseError::NotLeaderOrFollower,
             Self::NotEnoughReplicas { .. } => ResponseError::NotEnoughReplicas,
             Self::Offline(_) => ResponseError::KafkaStorageError,
-            // Every producer retries this without refreshing its metadata (kafka rule 52).
+            // Every producer retries this without refreshing its metadata (KIP-890).
             Self::Unverified => ResponseError::NotEnoughReplicas,
             Self::LateMarker => ResponseError::TransactionCoordinatorFenced,
         }

@@ -89,7 +89,7 @@ pub(crate) fn add_produce_leader_hints(
     response.node_endpoints = endpoints.collect();
 }
 
-/// Like [`Broker::hint_producer`], for Fetch. Also covers FENCED_LEADER_EPOCH (kafka item 27).
+/// Like [`Broker::hint_producer`], for Fetch. Also covers FENCED_LEADER_EPOCH (KIP-951).
 pub(crate) fn add_fetch_leader_hints(
     broker: &Broker,
     listener: &str,

@@ -7,7 +7,7 @@
 //! Nothing else is decoded before the login has succeeded: any other request closes the connection.
 //! A client whose session has a lifetime repeats the exchange on its connection before that ends.
 //!
-//! Source: KIP-43, KIP-152, KIP-368; kafka rule 117.
+//! Source: KIP-43, KIP-152, KIP-368.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -274,7 +274,7 @@ impl Exchange<'_> {
     }
 }
 
-/// The response to SaslHandshake outside a login. The connection stays open (kafka item 46).
+/// The response to SaslHandshake outside a login. The connection stays open.
 pub(crate) fn handshake_error() -> SaslHandshakeResponse {
     SaslHandshakeResponse::default().with_error_code(ResponseError::IllegalSaslState.code())
 }

@@ -1,10 +1,10 @@
 //! Tracks idempotent producers' batches that were rejected with a retriable error.
 //!
 //! A broker may reject one batch because it is not the leader yet, and be the leader when the next
-//! in-flight batch arrives. Kafka rejects that batch with OUT_OF_ORDER_SEQUENCE_NUMBER (kafka rule
-//! 75). librdkafka then bumps its producer epoch for all partitions and resends every
-//! unacknowledged batch, which duplicates those that a former leader had stored. So a sequence gap
-//! caused by this broker gets the same retriable error that caused it.
+//! in-flight batch arrives. Kafka rejects that batch with OUT_OF_ORDER_SEQUENCE_NUMBER (KIP-98).
+//! librdkafka then bumps its producer epoch for all partitions and resends every unacknowledged
+//! batch, which duplicates those that a former leader had stored. So a sequence gap caused by this
+//! broker gets the same retriable error that caused it.
 
 use std::collections::BTreeMap;
 

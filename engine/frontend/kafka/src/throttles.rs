@@ -1,5 +1,5 @@
 //! Applies the client quotas to a connection. A throttled client gets its response at once, with
-//! `throttle_time_ms`, and its connection is then muted for that time (KIP-219; kafka rule 116).
+//! `throttle_time_ms`, and its connection is then muted for that time (KIP-219).
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Decides what a pass keeps of each batch (kafka rules 94 to 96).
+//! Decides what a pass keeps of each batch.
 
 use std::collections::BTreeMap;
 

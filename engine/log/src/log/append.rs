@@ -112,8 +112,8 @@ impl Log {
         self.producers.record_rejection(place);
     }
 
-    /// Records that leader epoch `epoch` starts at the log end offset (KIP-101, kafka rule 28).
-    /// Durable after the next sync job.
+    /// Records that leader epoch `epoch` starts at the log end offset (KIP-101). Durable after the
+    /// next sync job.
     ///
     /// # Errors
     /// [`AppendError::StaleEpoch`] if the log has a newer epoch; nothing changed.

@@ -51,7 +51,7 @@ impl Log {
 
     /// Lets producers with ids up to `newest` continue at any sequence number if this log has no
     /// state for them. They may have written earlier, for example to a deleted topic of the same
-    /// name. Kafka also accepts any sequence from an unknown producer (kafka rule 77).
+    /// name. Kafka also accepts any sequence from an unknown producer (KAFKA-15591).
     pub fn expect_old_producers(&mut self, newest: ProducerId) {
         self.producers.forget_up_to(newest);
     }

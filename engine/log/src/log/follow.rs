@@ -12,8 +12,7 @@ use crate::producer_state::ProducerState;
 
 impl Log {
     /// Discards all records, epochs and producer state, and resets the log to `start`. Used when
-    /// the leader's log starts after this log's end. Kafka: `truncateFullyAndStartAt` (kafka rule
-    /// 39).
+    /// the leader's log starts after this log's end. Kafka: `truncateFullyAndStartAt`.
     ///
     /// A crash before the next sync job succeeds leaves the old log, a prefix of it, or an empty
     /// log, so appends are blocked until then.

@@ -116,7 +116,7 @@ impl Log {
             log.recover(&files, &mut recovery)?;
         }
         if log.end() < log.start {
-            // The log ends before its start offset: reset it to an empty log there (kafka rule 24).
+            // The log ends before its start offset: reset it to an empty log there.
             log.reset_segments(log.next_segment, log.start, now_ms)?;
         }
         log.load_epochs(meta.as_ref(), &mut recovery);

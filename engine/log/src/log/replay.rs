@@ -26,7 +26,7 @@ enum Step<'a> {
 
 impl Log {
     /// Loads the newest producer snapshot that matches the log. The replay continues from its
-    /// offset (kafka rule 25).
+    /// offset (KIP-98).
     pub(super) fn load_producers(
         &mut self,
         files: &Files,

@@ -97,7 +97,7 @@ impl Log {
     /// only at the format's limits, regardless of its settings.
     ///
     /// An empty log may continue at an offset after its end, and accepts a batch that contains its
-    /// log start offset (kafka rule 38).
+    /// log start offset.
     ///
     /// Every frame is verified before anything is written. No batch may have an epoch newer than
     /// `epoch_max`, the followed leader's epoch. `now_ms` is the wall-clock time.

@@ -1,4 +1,4 @@
-//! Retention: deletes whole segments, oldest first (kafka rule 93), and expires idle producers.
+//! Retention: deletes whole segments, oldest first (KAFKA-5634), and expires idle producers.
 //!
 //! A deleted segment leaves the log immediately. Its file is removed later, once the delay has
 //! passed and `partition.meta` with the new log start offset is durable. A power loss may restore

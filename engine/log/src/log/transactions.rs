@@ -37,7 +37,7 @@ impl Log {
     }
 
     /// The first offset of the oldest transaction that is open or whose marker is not below
-    /// `high_watermark`. It bounds the last stable offset (kafka rule 12).
+    /// `high_watermark`. It bounds the last stable offset (KIP-98).
     pub fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
         self.producers.transactions.first_unstable(high_watermark)
     }
@@ -50,7 +50,7 @@ impl Log {
     }
 
     /// Returns the aborted transactions that overlap `[from, end)`, ordered by marker offset. `end`
-    /// must not exceed the last stable offset. Kafka: `collectAbortedTransactions` (kafka rule 65).
+    /// must not exceed the last stable offset. Kafka: `collectAbortedTransactions` (KIP-98).
     ///
     /// # Errors
     /// [`ReadError::TransactionsUnknown`]: transactional batches in the reported range must not be

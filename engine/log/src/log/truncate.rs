@@ -50,9 +50,9 @@ impl Log {
     ///
     /// If that is before the log start, the log is reset to an empty log at `end`: see
     /// [`Log::reset_to`]. If compaction has relied on the records after `end`, the log is reset to
-    /// its start. Epochs that start at or after the new end are removed even if no record
-    /// is (kafka rule 30). Durable after the next sync job. Appends may usually continue before
-    /// then, and are rejected when that is unsafe.
+    /// its start. Epochs that start at or after the new end are removed even if no record is
+    /// (KIP-101). Durable after the next sync job. Appends may usually continue before then, and
+    /// are rejected when that is unsafe.
     ///
     /// The caller must have dropped every [`crate::ReadSlice`] that extends past `end`, because the
     /// files are shortened either immediately or when a sync job finishes.

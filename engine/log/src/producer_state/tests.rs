@@ -1,4 +1,5 @@
-//! Tests of sequence and epoch validation (kafka rules 72-80), expiry and the snapshot format.
+//! Tests of sequence and epoch validation (KIP-98, KAFKA-15591, KIP-854), expiry and the snapshot
+//! format.
 
 use highwater_record::{BatchFacts, BatchHead, BatchKind, Producer};
 use highwater_types::LeaderEpoch;

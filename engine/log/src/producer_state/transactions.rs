@@ -3,9 +3,8 @@
 //! ```text
 //!            first transactional batch          marker           high watermark passes the marker
 //!  (none) -----------------------------> open ----------> ended ---------------------------------> (none)
-//! ```
-//! Open and ended transactions hold back the last stable offset (kafka rule 12). An abort marker
-//! also adds an entry to the [`AbortIndex`].
+//! ``` Open and ended transactions hold back the last stable offset (KIP-98). An abort marker also
+//! adds an entry to the [`AbortIndex`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -147,7 +146,7 @@ impl Transactions {
         if head.facts.transactional_producer().is_some() {
             return self.begin(producer.id, offset);
         }
-        // A marker for a producer without an open transaction is legal (kafka rule 85).
+        // A marker for a producer without an open transaction is legal (KIP-98).
         if let Some(marker) = head.facts.marker
             && let Some(first_offset) = self.open.remove(&producer.id)
         {

@@ -52,7 +52,7 @@ impl Quotas {
     }
 
     /// The most specific quota for `key` that applies to a client, and the entity that has it. Each
-    /// key is resolved separately (kafka rule 115).
+    /// key is resolved separately (KIP-55).
     #[must_use]
     pub fn for_client(
         &self,

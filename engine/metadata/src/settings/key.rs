@@ -64,8 +64,8 @@ pub struct Synonym {
 /// Bounds that differ between production and tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SettingsLimits {
-    /// The minimum `segment.bytes`. It is 1 MiB in production, as in Kafka (kafka rule 20).
-    /// Simulations and tests lower it to get many small segments.
+    /// The minimum `segment.bytes`. It is 1 MiB in production, as in Kafka. Simulations and tests
+    /// lower it to get many small segments.
     pub segment_bytes_min: i64,
     /// The length of a minute in `offsets.retention.minutes` and in the eviction time of fetch
     /// sessions. A simulation lasts only seconds.

@@ -2,8 +2,7 @@
 //!
 //! ```text
 //! topic override > per-broker dynamic > cluster-wide dynamic > file and command line > default
-//! ```
-//! Source: KIP-226 for the order, KIP-524 for synonyms (kafka rule 120).
+//! ``` Source: KIP-226 for the order, KIP-524 for synonyms.
 
 use super::error::SettingError;
 use super::key::{Key, SettingsLimits, Synonym};

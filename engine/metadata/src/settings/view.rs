@@ -180,7 +180,7 @@ pub struct BrokerSettings {
     pub connections_max: u32,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_session_slots: u32,
-    /// The idle time after which a fetch session may be evicted (kafka rule 69).
+    /// The idle time after which a fetch session may be evicted (KIP-227).
     pub fetch_session_eviction_ms: u64,
     /// The settings of the MQTT front end.
     pub mqtt: MqttSettings,

@@ -8,7 +8,7 @@ use super::MetadataState;
 use super::elect::{BrokerStatus, ElectionContext};
 use super::record::{MetadataRecord, PartitionState};
 
-/// Why the controller rejected an ISR change (kafka rule 45).
+/// Why the controller rejected an ISR change (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum AlterIsrError {
     /// No such partition: it was deleted.

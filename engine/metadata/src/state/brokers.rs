@@ -149,7 +149,7 @@ impl MetadataState {
     ///
     /// If it was their only member, the best remaining copy forms the ISR: the broker's own after
     /// [`Loss::Partial`], another replica's after [`Loss::Total`]. After [`Loss::Unreadable`] the
-    /// partition waits for the broker. Source: KIP-966; kafka rule 58.
+    /// partition waits for the broker. Source: KIP-966.
     #[must_use]
     pub fn remove_lost_replicas(
         &self,

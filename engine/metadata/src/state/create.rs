@@ -11,7 +11,7 @@ use super::names::{check_topic_name, folded};
 use super::record::{MetadataRecord, PartitionState, Topic};
 use crate::settings::{Configs, Durability, SettingsLimits};
 
-/// Limits on partition counts, so that oversized requests are rejected up front (kafka item 8).
+/// Limits on partition counts, so that oversized requests are rejected up front.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The largest number of partitions of one topic.
@@ -118,7 +118,7 @@ impl MetadataState {
     /// Returns the record that creates topic `new` with the unused id `id`.
     ///
     /// # Errors
-    /// [`CreateTopicError`]; nothing is created. Source: kafka rules 122 and 123.
+    /// [`CreateTopicError`]; nothing is created.
     pub fn create_topic(
         &self,
         new: &NewTopic,

@@ -11,7 +11,7 @@
 //! `unverified`).
 //!
 //! If none of these is alive and `unclean.leader.election.enable` is set, another live replica is
-//! elected and committed records may be lost. Source: KIP-966; kafka rules 53 to 59.
+//! elected and committed records may be lost. Source: KIP-966.
 
 use std::borrow::Cow;
 
@@ -66,7 +66,7 @@ pub enum Election {
     To(BrokerId),
 }
 
-/// Why a requested election was not held (kafka rule 55).
+/// Why a requested election was not held (KIP-460).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ElectError {
     /// There is no such partition.

@@ -209,7 +209,7 @@ impl MetadataState {
         }
     }
 
-    /// Returns the record that allocates the next block of producer ids (KIP-730; kafka rule 71).
+    /// Returns the record that allocates the next block of producer ids (KIP-730).
     ///
     /// # Panics
     /// When 2^63 ids are used up: at a million a second that takes 290,000 years.

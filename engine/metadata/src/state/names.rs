@@ -5,7 +5,7 @@ use super::error::NameError;
 /// Kafka's limit, which leaves room for the partition index in a directory name.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// Validates the name of a new topic as Kafka's `Topic.validate` does (kafka rule 122).
+/// Validates the name of a new topic as Kafka's `Topic.validate` does.
 ///
 /// # Errors
 /// [`NameError`], whose text says what is wrong.

@@ -12,8 +12,7 @@ impl MetadataState {
     /// lists the replicas of each new partition.
     ///
     /// # Errors
-    /// [`CreatePartitionsError`]; nothing changes. An empty list of assignments is also rejected
-    /// (kafka item 44).
+    /// [`CreatePartitionsError`]; nothing changes. An empty list of assignments is also rejected.
     pub fn create_partitions(
         &self,
         name: &str,

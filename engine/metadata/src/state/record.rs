@@ -254,7 +254,7 @@ pub struct PartitionState {
     pub leader: Option<BrokerId>,
     /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch, incremented on every change to this state (kafka rule 47).
+    /// The partition epoch, incremented on every change to this state (KIP-497).
     pub partition_epoch: u32,
     /// The brokers that hold the partition; the first one is the preferred leader.
     pub replicas: Vec<BrokerId>,
@@ -276,7 +276,7 @@ pub struct PartitionState {
     /// `replicas`.
     pub removing: Vec<BrokerId>,
     /// The leader epoch of the latest unclean election; 0 if there was none. Records committed in
-    /// older epochs may be lost from that leader's log end offset on (kafka rule 54).
+    /// older epochs may be lost from that leader's log end offset on (KIP-704).
     pub unclean: LeaderEpoch,
 }
 

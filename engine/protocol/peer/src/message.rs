@@ -344,7 +344,7 @@ pub struct SegmentFetch {
 }
 
 /// Why the controller rejected an ISR change; modelled on the error codes of Kafka's AlterPartition
-/// (kafka rule 45).
+/// (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterIsrErrorCode {
     /// No such partition: it was deleted.

@@ -152,7 +152,7 @@ impl Application {
         let ended = client.end(commits).await;
         match late_batch {
             batch if is_v2 => self.late_batch = batch,
-            // Without verification (kafka rule 89), this batch would join the next transaction.
+            // Without verification (KIP-890), this batch would join the next transaction.
             Some(batch) => {
                 let is_usable = client.producer.send_late(batch).await;
                 if !is_usable {

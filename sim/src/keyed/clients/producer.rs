@@ -156,7 +156,7 @@ impl KeyedProducer {
     }
 
     /// Queues a batch for [`KeyedProducer::flush`]; see [`KeyedProducer::batch`]. At most five
-    /// batches of a partition may be queued (kafka rule 73).
+    /// batches of a partition may be queued (KIP-98).
     pub fn queue(&mut self, place: TopicPartition, records: &[(String, bool)], padding: usize) {
         let batch = self.batch(place, records, padding);
         self.queue.push(batch);

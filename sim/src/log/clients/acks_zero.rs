@@ -1,4 +1,4 @@
-//! A producer with acks=0 (kafka rule 48): it gets no response, and an error closes its connection.
+//! A producer with acks=0: it gets no response, and an error closes its connection.
 //!
 //! A broker handles the requests of a connection in order, so the client follows its acks=0
 //! requests with one that has a response. If the broker responded to an acks=0 request, the

@@ -1,5 +1,5 @@
-//! Epoch fencing: a broker rejects a Fetch with a stale leader epoch (KIP-320; kafka rule 33), even
-//! if only the first request of the fetch session carried the epoch.
+//! Epoch fencing: a broker rejects a Fetch with a stale leader epoch (KIP-320), even if only the
+//! first request of the fetch session carried the epoch.
 
 use kafka_protocol::messages::FetchResponse;
 

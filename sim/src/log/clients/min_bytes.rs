@@ -1,4 +1,4 @@
-//! A consumer with a `min_bytes` above 1, which checks when the broker responds (kafka rule 62).
+//! A consumer with a `min_bytes` above 1, which checks when the broker responds.
 
 use std::collections::VecDeque;
 use std::rc::Rc;

@@ -130,7 +130,7 @@ impl Inspector {
             listed(replicas),
             ids(&known.replicas),
         );
-        // Without a leader, fenced ISR members are reported in the ELR (kafka rule 59).
+        // Without a leader, fenced ISR members are reported in the ELR (KIP-966).
         if known.leader.is_some() {
             self.expect_equal(&format!("{what}, ISR"), listed(isr), ids(&known.in_sync));
         }

@@ -123,7 +123,7 @@ fn batches(
     batch_bytes: usize,
     now_ms: i64,
 ) -> Vec<StagedBatch> {
-    // Without a sequence number, the log checks only the epoch (kafka rule 80).
+    // Without a sequence number, the log checks only the epoch (KIP-98).
     let producer = producer.map(|ProducerIdAndEpoch { id, epoch }| Producer {
         id,
         epoch,

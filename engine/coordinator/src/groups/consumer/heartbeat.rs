@@ -91,7 +91,7 @@ impl ConsumerHeartbeat {
     }
 
     /// Whether this request's epoch is the member's, or the member has only lost the response that
-    /// carried its current epoch (kafka rule 108).
+    /// carried its current epoch (KIP-848).
     fn has_valid_epoch(&self, member: &Consumer) -> bool {
         let owns_only_assigned = || {
             let assigned = member.assignment();

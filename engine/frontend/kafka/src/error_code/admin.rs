@@ -145,7 +145,7 @@ impl WireCode for QuotaError {
     }
 }
 
-/// Returns the error code for a rejected filter of DescribeClientQuotas (kafka item 47).
+/// Returns the error code for a rejected filter of DescribeClientQuotas (KIP-546).
 pub(crate) fn quota_filter(error: &QuotaError) -> ResponseError {
     match error {
         QuotaError::UnknownEntityType(_) => ResponseError::UnsupportedVersion,
@@ -170,7 +170,7 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
 }
 
 /// Returns the error code for a rejected broker setting. Kafka returns INVALID_REQUEST where a
-/// topic setting gets INVALID_CONFIG (kafka item 45).
+/// topic setting gets INVALID_CONFIG.
 pub(crate) fn broker_config(error: &AlterConfigError) -> ResponseError {
     match error {
         AlterConfigError::Setting(_)

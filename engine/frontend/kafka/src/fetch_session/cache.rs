@@ -17,8 +17,7 @@ const PARTITIONS_MAX: usize = 1 << 20;
 pub(crate) enum SessionError {
     /// No such session.
     NotFound,
-    /// The session epoch is wrong. The session remains usable at the expected epoch (kafka item
-    /// 20).
+    /// The session epoch is wrong. The session remains usable at the expected epoch (KIP-227).
     WrongEpoch,
     /// The request identifies topics by id and the session by name, or vice versa.
     MixedIds,
@@ -230,7 +229,7 @@ impl SessionCache {
     ///
     /// # Errors
     /// [`SessionError::WrongEpoch`] if another request has used the session since, for example
-    /// while this fetch was delayed (kafka rule 67); [`SessionError::NotFound`] if it was evicted.
+    /// while this fetch was delayed (KIP-227); [`SessionError::NotFound`] if it was evicted.
     pub(crate) fn session(
         &mut self,
         begin: FetchContext,

@@ -82,7 +82,7 @@ impl Session {
     }
 
     /// Whether the offsets `now` differ from those last sent. If so, the response includes the
-    /// partition even without records (kafka rule 68).
+    /// partition even without records (KIP-227).
     pub(crate) fn has_changed(&self, key: &Key, now: SentOffsets) -> bool {
         let turn = self
             .positions

@@ -2,7 +2,7 @@
 //! batch overtakes an earlier one that the producer must retry.
 //!
 //! The leader cannot always detect such reordering: if it has no state for a producer, it accepts
-//! any sequence number (kafka rule 77).
+//! any sequence number (KAFKA-15591).
 
 use std::collections::BTreeMap;
 

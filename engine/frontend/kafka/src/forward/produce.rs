@@ -264,7 +264,7 @@ impl KafkaFrontend {
         }
         match is_good {
             true => Reply::NoResponse,
-            // With acks=0 a closed connection is the only sign of an error (kafka rule 48).
+            // With acks=0 a closed connection is the only sign of an error.
             false => Reply::Close,
         }
     }

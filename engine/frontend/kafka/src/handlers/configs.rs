@@ -1,6 +1,6 @@
 //! DescribeConfigs, IncrementalAlterConfigs and AlterConfigs.
 //!
-//! Sources: KIP-226, KIP-339, KIP-524, KIP-569; kafka rule 120, kafka item 45.
+//! Sources: KIP-226, KIP-339, KIP-524, KIP-569.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -271,7 +271,7 @@ pub(crate) async fn alter(
 type ResourceResult = (i8, StrBytes, Result<(), ApiError>);
 
 /// Commits each change, then waits for all live brokers to apply them. If a resource appears twice
-/// in the request, both entries are rejected (kafka item 45).
+/// in the request, both entries are rejected.
 async fn alter_all(
     broker: &Arc<Broker>,
     context: &Context<'_>,

@@ -1,6 +1,6 @@
 //! Metadata and DescribeTopicPartitions: topics, partitions and their leaders.
 //!
-//! Sources: KIP-516 (topic ids), KIP-966 (pagination); kafka rules 121 and 122.
+//! Sources: KIP-516 (topic ids), KIP-966 (pagination).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,8 +69,7 @@ pub(crate) async fn handle(
         });
     let mut response = MetadataResponse::default()
         .with_brokers(nodes.collect())
-        // Clients may send admin requests to any broker, which forwards them to the controller
-        // (kafka rule 122).
+        // Clients may send admin requests to any broker, which forwards them to the controller.
         .with_controller_id(BrokerId(broker.node_id()))
         .with_cluster_id(Some(cluster_id(&broker.metadata().state())))
         .with_topics(topics);
@@ -263,7 +262,7 @@ struct View<'a> {
     awaits_successors: bool,
     /// The other brokers that lack the client's listener.
     unreachable: Vec<highwater_types::BrokerId>,
-    /// The error of a partition whose leader is one of those (kafka rule 122).
+    /// The error of a partition whose leader is one of those.
     unreachable_error: ResponseError,
 }
 
@@ -363,7 +362,7 @@ impl<'a> View<'a> {
             leader => leader.filter(|leader| *leader != me || !gave_away()),
         };
         // The controller keeps the last ISR members of a partition without a leader in the ISR.
-        // Kafka moves them to the ELR (kafka rule 59), and monitoring relies on the empty ISR.
+        // Kafka moves them to the ELR (KIP-966), and monitoring relies on the empty ISR.
         let is_down =
             |id: &_| state.leader.is_none() && (offline.contains(id) || !state.is_verified(*id));
         let (mut eligible, in_sync): (Vec<_>, Vec<_>) =

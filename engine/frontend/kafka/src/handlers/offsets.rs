@@ -1,6 +1,6 @@
 //! ListOffsets and OffsetForLeaderEpoch.
 //!
-//! Source: rules 98 and 99 (ListOffsets), 31 and 32 (OffsetForLeaderEpoch) of `docs/kafka.md`.
+//! Source: KIP-79 and KIP-207 (ListOffsets), KIP-279 and KIP-320 (OffsetForLeaderEpoch).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ pub(crate) async fn list(
                 .get(&(&*topic.name, index))
                 .is_some_and(|count| *count > 1);
             if twice {
-                // A duplicate partition gets a single entry with an error (kafka item 23).
+                // A duplicate partition gets a single entry with an error.
                 if responded.insert(index) {
                     partitions.push(error_response(index, ResponseError::InvalidRequest));
                 }
@@ -164,8 +164,7 @@ fn find(
     };
     let (offsets, epoch) = match watermarks {
         Ok(found) => found,
-        // The log start offset is known; only the high watermark is not established yet (kafka rule
-        // 99).
+        // The log start offset is known; only the high watermark is not established yet (KIP-207).
         Err(OffsetError::HighWatermarkUnknown(offsets))
             if matches!(asked.timestamp, EARLIEST | EARLIEST_LOCAL) =>
         {

@@ -169,8 +169,7 @@ impl<'a> Produce<'a> {
     fn into_reply(self) -> Reply {
         let (broker, context) = (self.shared.broker, self.context);
         if self.request.acks == 0 {
-            // With acks=0 there is no response: an error is signalled by closing the connection
-            // (kafka rule 48).
+            // With acks=0 there is no response: an error is signalled by closing the connection.
             let mut partitions = self
                 .responses
                 .iter()

@@ -18,11 +18,10 @@ const NO_ID: i64 = -1;
 /// Kafka's "no producer epoch".
 const NO_EPOCH: i16 = -1;
 
-/// Handles InitProducerId: returns a producer id that was never used before, with epoch 0 (kafka
-/// rule 71).
+/// Handles InitProducerId: returns a producer id that was never used before, with epoch 0 (KIP-98).
 ///
-/// With a transactional id, its coordinator returns the next epoch of its producer id instead, after
-/// aborting any open transaction (kafka rule 82).
+/// With a transactional id, its coordinator returns the next epoch of its producer id instead,
+/// after aborting any open transaction (KIP-360).
 pub(crate) async fn init(
     frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
@@ -34,7 +33,7 @@ pub(crate) async fn init(
             .with_producer_id(ProducerId(NO_ID))
             .with_producer_epoch(NO_EPOCH)
     };
-    // A request must set both the producer id and the epoch, or neither (kafka rule 82). Without a
+    // A request must set both the producer id and the epoch, or neither (KIP-360). Without a
     // transactional id, the producer gets a new id either way.
     if (request.producer_id.0 == NO_ID) != (request.producer_epoch == NO_EPOCH) {
         return rejected(ResponseError::InvalidRequest);

@@ -1,4 +1,4 @@
-//! DescribeClientQuotas and AlterClientQuotas. Source: KIP-546; kafka item 47.
+//! DescribeClientQuotas and AlterClientQuotas. Source: KIP-546.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

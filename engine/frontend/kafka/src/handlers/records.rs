@@ -1,4 +1,4 @@
-//! DeleteRecords: advances the log start offset of partitions (kafka rule 92).
+//! DeleteRecords: advances the log start offset of partitions (KIP-107).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Leader election and partition reassignment: ElectLeaders, AlterPartitionReassignments,
 //! ListPartitionReassignments.
 //!
-//! Sources: KIP-460, KIP-455; kafka rule 55.
+//! Sources: KIP-460, KIP-455.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

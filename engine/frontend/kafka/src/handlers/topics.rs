@@ -1,7 +1,6 @@
 //! CreateTopics, DeleteTopics and CreatePartitions.
 //!
-//! Sources: KIP-599 (settings in responses), KIP-516 (topic ids); kafka rules 121 and 123, kafka
-//! items 8 and 44.
+//! Sources: KIP-599 (settings in responses), KIP-516 (topic ids).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -448,7 +447,7 @@ pub(super) fn count_occurrences<'a>(
     times
 }
 
-/// The single error returned for a topic that appears more than once in a request (kafka item 44).
+/// The single error returned for a topic that appears more than once in a request.
 fn duplicate_topic_error() -> ApiError {
     (
         ResponseError::InvalidRequest,

@@ -1,5 +1,5 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554; kafka item 47), and the
-//! rejection of delegation tokens (KIP-48).
+//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554), and the rejection of
+//! delegation tokens (KIP-48).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! ApiVersions: the APIs and versions that this broker supports (kafka rules 125 and 127).
+//! ApiVersions: the APIs and versions that this broker supports (KIP-511, KAFKA-18659).
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::error_code::ResponseError;
 const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
 /// Handles ApiVersions: lists every API with its version range. A malformed client software name or
-/// version gets only INVALID_REQUEST (kafka item 42).
+/// version gets only INVALID_REQUEST (KIP-511).
 pub(crate) async fn handle(
     frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,
@@ -60,7 +60,7 @@ pub(crate) async fn handle(
                     .with_max_version_level(level)
             }));
     }
-    // Clients of version 3 fail on a feature whose lowest level is 0 (kafka rule 125).
+    // Clients of version 3 fail on a feature whose lowest level is 0 (KIP-511).
     if context.version() >= 4 {
         response
             .supported_features

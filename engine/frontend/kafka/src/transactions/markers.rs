@@ -20,7 +20,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Appends the marker for `end` if this broker leads the partition `key` in the epoch `fence`.
 /// Returns once the marker is durable and, in `__consumer_offsets`, the transaction's offsets are
-/// visible (kafka rule 86).
+/// visible (KAFKA-17507).
 ///
 /// # Errors
 /// INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED if the marker is outdated. After any

@@ -32,7 +32,7 @@ pub(crate) enum VerifyError {
 
 impl VerifyError {
     /// The error code. `knows_abortable` is whether the request's version has TRANSACTION_ABORTABLE
-    /// (kafka rule 89), and `retriable` is an error that makes its sender retry.
+    /// (KIP-890), and `retriable` is an error that makes its sender retry.
     pub(crate) fn wire(self, knows_abortable: bool, retriable: ResponseError) -> ResponseError {
         match self {
             Self::NotAdded if knows_abortable => ResponseError::TransactionAbortable,

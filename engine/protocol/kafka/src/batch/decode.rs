@@ -163,7 +163,7 @@ pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Dec
 const MESSAGE_BYTES_MIN: i32 = 14;
 
 /// Rejects bytes after the batch that are a complete second batch or start with an impossible
-/// length. Any others count as a partial batch, which is ignored (kafka item 11).
+/// length. Any others count as a partial batch, which is ignored.
 fn check_trailing(rest: &[u8]) -> Result<(), BatchError> {
     if let Some(&[.., a, b, c, d]) = rest.first_chunk::<{ at::LEN_END }>()
         && let len @ ..MESSAGE_BYTES_MIN = i32::from_be_bytes([a, b, c, d])
@@ -228,7 +228,7 @@ fn check(header: &BatchHeader, payload_len: usize, limits: &Limits) -> Result<Co
 }
 
 /// A client may not set LogAppendTime. If its batch has timestamps and the topic uses CreateTime,
-/// the flag is cleared instead of rejected (kafka rule 4).
+/// the flag is cleared instead of rejected.
 fn check_timestamp_type(header: &BatchHeader, timestamps: Timestamps) -> Result<(), BatchError> {
     let keeps_timestamps = timestamps != Timestamps::Append && header.max_timestamp != NONE;
     if header.attributes & attribute::APPEND_TIME == 0 || keeps_timestamps {
@@ -314,7 +314,7 @@ impl Records {
         } else {
             0
         });
-        // Negative ids mean none (kafka item 11).
+        // Negative ids mean none.
         let producer = (header.producer_id >= 0).then_some(Producer {
             id: ProducerId(header.producer_id),
             epoch: ProducerEpoch(header.producer_epoch),

@@ -7,10 +7,10 @@ use super::Codec;
 /// Each variant names the Kafka error code that `broker/error_code.rs` maps it to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The records field is empty: INVALID_RECORD (kafka item 13).
+    /// The records field is empty: INVALID_RECORD.
     #[error("the records field is empty")]
     Empty,
-    /// The input ends inside the batch: INVALID_RECORD (kafka item 13).
+    /// The input ends inside the batch: INVALID_RECORD.
     #[error("the batch is truncated: expected {claimed} bytes, got {present}")]
     Truncated {
         /// The batch's declared size, or the header size if the input is too short to hold a
@@ -19,22 +19,22 @@ pub enum BatchError {
         /// The number of bytes present.
         present: usize,
     },
-    /// The batch length is negative or shorter than a header: CORRUPT_MESSAGE (kafka item 13).
+    /// The batch length is negative or shorter than a header: CORRUPT_MESSAGE.
     #[error("a batch length of {0} is too short")]
     Length(i32),
-    /// A message set of magic 0 or 1: INVALID_RECORD (kafka item 13).
+    /// A message set of magic 0 or 1: INVALID_RECORD.
     #[error("message format v{0} is not supported: use a client that produces v2 batches")]
     OldMagic(i8),
-    /// An unknown magic byte: CORRUPT_MESSAGE (kafka item 12).
+    /// An unknown magic byte: CORRUPT_MESSAGE.
     #[error("unknown magic byte {0}")]
     UnknownMagic(i8),
-    /// A second batch for the same partition: INVALID_RECORD (kafka rule 1).
+    /// A second batch for the same partition: INVALID_RECORD.
     #[error("a Produce request must contain exactly one batch per partition")]
     SecondBatch,
-    /// A base offset other than 0: INVALID_RECORD (kafka rule 2, kafka item 12).
+    /// A base offset other than 0: INVALID_RECORD.
     #[error("the base offset of a produced batch must be 0, but is {0}")]
     BaseOffset(i64),
-    /// The batch exceeds `max.message.bytes`: MESSAGE_TOO_LARGE (kafka rule 3).
+    /// The batch exceeds `max.message.bytes`: MESSAGE_TOO_LARGE.
     #[error("a batch of {bytes} bytes exceeds max.message.bytes ({max})")]
     TooLarge {
         /// The size of the batch, in bytes.
@@ -42,7 +42,7 @@ pub enum BatchError {
         /// The topic's `max.message.bytes`.
         max: usize,
     },
-    /// CRC mismatch: CORRUPT_MESSAGE (kafka rule 2).
+    /// CRC mismatch: CORRUPT_MESSAGE.
     #[error("batch CRC mismatch: computed {computed:08x}, header has {claimed:08x}")]
     Crc {
         /// The CRC in the batch header.
@@ -50,10 +50,10 @@ pub enum BatchError {
         /// The CRC computed from the batch's bytes.
         computed: u32,
     },
-    /// A control batch from a client: INVALID_RECORD (kafka rule 2).
+    /// A control batch from a client: INVALID_RECORD.
     #[error("a client may not write control batches")]
     Control,
-    /// The client set the delete horizon flag: INVALID_RECORD (kafka item 11).
+    /// The client set the delete horizon flag: INVALID_RECORD.
     #[error("a client may not set a delete horizon")]
     DeleteHorizon,
     /// The record count is zero, negative, or more than the bytes can hold: INVALID_RECORD.
@@ -64,7 +64,7 @@ pub enum BatchError {
         /// The size of the batch's records, in bytes.
         bytes: usize,
     },
-    /// The last offset delta is not the record count minus one: INVALID_RECORD (kafka rule 2).
+    /// The last offset delta is not the record count minus one: INVALID_RECORD.
     #[error("last offset delta {last} does not match the record count {count}")]
     LastOffsetDelta {
         /// The declared last offset delta.
@@ -72,7 +72,7 @@ pub enum BatchError {
         /// The declared record count.
         count: i32,
     },
-    /// A producer id without a sequence: INVALID_RECORD (kafka rule 2).
+    /// A producer id without a sequence: INVALID_RECORD.
     #[error("invalid base sequence {sequence} for producer {producer_id}")]
     Sequence {
         /// The producer id.
@@ -80,14 +80,13 @@ pub enum BatchError {
         /// The negative base sequence.
         sequence: i32,
     },
-    /// Codecs 5 to 7: INVALID_RECORD (kafka item 9).
+    /// Codecs 5 to 7: INVALID_RECORD.
     #[error("unknown compression codec {0}")]
     UnknownCodec(u16),
-    /// zstd in a request version that does not support it: UNSUPPORTED_COMPRESSION_TYPE (kafka rule
-    /// 1).
+    /// zstd in a request version that does not support it: UNSUPPORTED_COMPRESSION_TYPE.
     #[error("zstd requires Produce version 7 or later")]
     ZstdUnsupported,
-    /// Decompression failed: INVALID_RECORD (kafka item 9).
+    /// Decompression failed: INVALID_RECORD.
     #[error("cannot decompress the {codec} batch: {why}")]
     Inflate {
         /// The batch's codec.
@@ -95,7 +94,7 @@ pub enum BatchError {
         /// The error reported by the codec's library.
         why: InflateError,
     },
-    /// The decompressed size exceeds the limit: MESSAGE_TOO_LARGE (kafka item 10).
+    /// The decompressed size exceeds the limit: MESSAGE_TOO_LARGE.
     #[error("the batch decompresses to more than {max} bytes: send smaller batches")]
     InflatedTooLarge {
         /// The limit.
@@ -104,15 +103,15 @@ pub enum BatchError {
     /// Bytes after the last record: INVALID_RECORD.
     #[error("{0} or more bytes after the last record")]
     TrailingBytes(usize),
-    /// An invalid record: INVALID_RECORD (kafka rule 4).
+    /// An invalid record: INVALID_RECORD.
     #[error("{0}")]
     Record(RecordError),
-    /// Invalid timestamps: INVALID_TIMESTAMP, with the records' indexes (kafka rule 4). At
-    /// most [`BatchError::TIMESTAMPS_MAX`] are listed.
+    /// Invalid timestamps: INVALID_TIMESTAMP, with the records' indexes. At most
+    /// [`BatchError::TIMESTAMPS_MAX`] are listed.
     #[error("{} of the batch's timestamps are invalid, first: {}", .0.len(), .0[0])]
     Timestamps(Vec<RecordError>),
-    /// Records without a key for a compacted topic: INVALID_RECORD, with the records' indexes (kafka
-    /// rule 4). At most [`BatchError::TIMESTAMPS_MAX`] are listed.
+    /// Records without a key for a compacted topic: INVALID_RECORD, with the records' indexes. At
+    /// most [`BatchError::TIMESTAMPS_MAX`] are listed.
     #[error("{}", .0[0])]
     NullKeys(Vec<RecordError>),
 }
@@ -164,7 +163,7 @@ pub enum RecordReason {
     /// Bytes between the last header and the record's end.
     #[error("{0} trailing bytes after the headers")]
     AfterHeaders(usize),
-    /// An offset delta other than the record's index (kafka item 5).
+    /// An offset delta other than the record's index.
     #[error("offset delta {0} does not match the record's index")]
     OffsetDelta(i32),
     /// The client set the timestamp type to LogAppendTime.

@@ -58,8 +58,8 @@ const NEVER: i16 = i16::MAX;
 /// The supported APIs, sorted by key.
 ///
 /// Produce is advertised from version 0 but served from version 3: older versions of librdkafka
-/// compress only if the lowest advertised version is not above the one that the codec needs (kafka
-/// rule 127).
+/// compress only if the lowest advertised version is not above the one that the codec needs
+/// (KAFKA-18659).
 pub static APIS: [Api; 60] = [
     Api {
         advertised_min: 0,

@@ -30,8 +30,7 @@ pub struct RequestHeader {
 impl RequestHeader {
     /// Reads the header at the start of `frame`; returns it with its length in bytes.
     ///
-    /// The header alone decides whether the version is served: a client may skip ApiVersions (kafka
-    /// rule 128).
+    /// The header alone decides whether the version is served: a client may skip ApiVersions.
     ///
     /// # Errors
     /// [`MessageError`]; each variant documents how to handle it.

@@ -182,7 +182,7 @@ impl<'a> Reader<'a> {
 
     /// Reads produced records: like [`Reader::bytes`], but any negative length is null.
     ///
-    /// Source: Kafka responds to such a request instead of dropping it (kafka item 6).
+    /// Source: Kafka responds to such a request instead of dropping it.
     #[inline]
     pub(super) fn records(&mut self, compact: bool) -> Result<Option<Bytes>, Malformed> {
         if !compact && self.left() >= 4 && self.bytes[self.at] & 0x80 != 0 {

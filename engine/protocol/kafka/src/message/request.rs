@@ -105,7 +105,7 @@ requests! {
 /// Decodes one request frame, without its length prefix.
 ///
 /// Strings and records in the result share the frame's memory: copy anything that outlives the
-/// request. Bytes after the body are ignored (kafka item 43).
+/// request. Bytes after the body are ignored.
 ///
 /// # Errors
 /// [`MessageError`]; each variant documents how to handle it.

@@ -114,7 +114,7 @@ pub(super) fn put_header(correlation_id: i32, has_tags: bool, out: &mut BytesMut
 /// Encodes the response to an ApiVersions request that is newer than supported. It lists the
 /// supported range, and the client retries with a version in that range.
 ///
-/// Source: Kafka uses the v0 layout, UNSUPPORTED_VERSION and one entry (kafka rule 125).
+/// Source: Kafka uses the v0 layout, UNSUPPORTED_VERSION and one entry (KIP-511).
 #[must_use]
 pub fn encode_api_versions_too_new(correlation_id: i32) -> Bytes {
     let api = api::of(ApiKey::ApiVersions);

@@ -1,5 +1,5 @@
-//! Log truncation detection in Fetch (KIP-595; kafka rule 34): a consumer sends the leader epoch of
-//! its last record, and the leader reports whether its own log diverges from that.
+//! Log truncation detection in Fetch (KIP-595): a consumer sends the leader epoch of its last
+//! record, and the leader reports whether its own log diverges from that.
 
 use highwater_types::{BrokerId, Offset};
 use kafka_protocol::messages::FetchRequest;

@@ -12,7 +12,7 @@ use crate::workload::records::{ProducerSequence, encode};
 use crate::{exec, mqtt};
 
 /// A broker deduplicates only the last five batches of a producer, so a producer sends at most
-/// five, counted from its oldest unacknowledged batch (kafka rule 73).
+/// five, counted from its oldest unacknowledged batch (KIP-98).
 const DEDUP_WINDOW: u64 = 5;
 
 impl Producer {

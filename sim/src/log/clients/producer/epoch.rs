@@ -111,7 +111,7 @@ impl Producer {
     }
 
     /// Sends InitProducerId, with the current id and epoch if there are any. Without a
-    /// transactional id, the result is a new producer id in either case (kafka rule 71).
+    /// transactional id, the result is a new producer id in either case (KIP-98).
     pub(super) async fn init_id(&mut self) {
         let (id, epoch) = self.id.unwrap_or((-1, -1));
         let request = InitProducerIdRequest::default()

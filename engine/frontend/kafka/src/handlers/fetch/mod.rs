@@ -1,4 +1,4 @@
-//! Fetch: reads, long polling and incremental fetch sessions (KIP-227; kafka rules 60 to 70).
+//! Fetch: reads, long polling and incremental fetch sessions (KIP-227).
 
 mod access;
 mod compress;
@@ -69,7 +69,7 @@ pub(crate) async fn handle(
         Err(error) => return reject(broker, context, error),
     };
     if allowance == 0 {
-        // The session has taken the request's changes, and records nothing as sent (kafka rule 70).
+        // The session has taken the request's changes, and records nothing as sent (KIP-219).
         let response = FetchResponse::default()
             .with_session_id(begin.id())
             .with_throttle_time_ms(throttle_time_ms(throttles.mute_time(quotas)));

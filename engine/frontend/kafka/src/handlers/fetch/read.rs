@@ -23,7 +23,7 @@ use crate::error_code::ResponseError;
 use crate::fetch_session::FetchParams;
 use crate::response_stream::WINDOW_BYTES;
 
-/// The first Fetch version that followers also serve (KIP-392; kafka rule 60).
+/// The first Fetch version that followers also serve (KIP-392).
 const ANY_REPLICA_SINCE: i16 = 11;
 
 /// The maximum number of partitions that one fetch loads ahead. More would only delay the jobs of
@@ -36,7 +36,7 @@ const LOADED_BYTES_MAX: usize = 16 << 20;
 
 impl Fetch<'_> {
     /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
-    /// elapses (kafka rule 62). Kafka: DelayedFetch.
+    /// elapses. Kafka: DelayedFetch.
     pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult> {
         let runtime = self.broker.runtime();
         let knows_more = || self.plan.iter().any(FetchTarget::client_has_newer_epoch);
@@ -120,8 +120,8 @@ impl Fetch<'_> {
         }
     }
 
-    /// Reads every partition, within the request's `max_bytes` (kafka rule 63). At the first page
-    /// cache miss, the bytes of the following partitions are loaded too, concurrently.
+    /// Reads every partition, within the request's `max_bytes` (KIP-74). At the first page cache
+    /// miss, the bytes of the following partitions are loaded too, concurrently.
     async fn read(&self) -> Vec<ReadResult> {
         let memory = self.broker.response_memory();
         let mut left = self.bytes_max.min(memory.room());
@@ -361,7 +361,7 @@ impl Fetch<'_> {
 }
 
 /// Returns the epoch and end offset at which the client's log diverges from this one, if it does.
-/// Requires the request's `last_fetched_epoch` (kafka rule 34).
+/// Requires the request's `last_fetched_epoch` (KIP-595).
 fn diverging(
     partition: &Partition,
     asked: &FetchParams,

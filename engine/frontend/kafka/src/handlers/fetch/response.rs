@@ -17,8 +17,7 @@ use crate::fetch_session::{FetchContext, Key, SentOffsets, SessionError};
 use crate::metrics::FirstError;
 
 impl Fetch<'_> {
-    /// Builds the response, and records in the fetch session which offsets were sent (KIP-227;
-    /// kafka rule 68).
+    /// Builds the response, and records in the fetch session which offsets were sent (KIP-227).
     pub(super) async fn build_response(
         &self,
         begin: FetchContext,
@@ -156,7 +155,7 @@ impl Fetch<'_> {
     }
 }
 
-/// Describes an aborted transaction, whose batches the consumer skips (kafka rule 65).
+/// Describes an aborted transaction, whose batches the consumer skips (KIP-98).
 fn aborted_transaction(aborted: &highwater_log::AbortedTransaction) -> AbortedTransaction {
     AbortedTransaction::default()
         .with_producer_id(ProducerId(aborted.producer.0))

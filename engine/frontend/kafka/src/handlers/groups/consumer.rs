@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe. Source: KIP-848; kafka rules 107 to 111.
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe. Source: KIP-848.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -26,8 +26,7 @@ use crate::authorization::Access;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
-/// Handles OffsetFetch. A partition without a committed offset gets offset -1 and no error (kafka
-/// rule 106).
+/// Handles OffsetFetch. A partition without a committed offset gets offset -1 and no error.
 pub(crate) async fn fetch(
     frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,

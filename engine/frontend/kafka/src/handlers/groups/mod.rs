@@ -1,6 +1,6 @@
 //! Consumer group requests: FindCoordinator, group membership and committed offsets.
 //!
-//! Source: rules 100 to 111 and items 39 and 40 of `docs/kafka.md`.
+//! Source: KIP-345, KIP-394, KIP-848.
 
 pub(crate) mod admin;
 pub(crate) mod consumer;

@@ -41,8 +41,7 @@ pub(crate) async fn commit(
     let mut offsets = Vec::new();
     let access = context.access;
     let allowed = access.group(Operation::Read, &request.group_id);
-    // Topics are validated first: an unknown topic takes precedence over any group error (kafka
-    // item 39).
+    // Topics are validated first: an unknown topic takes precedence over any group error.
     let topics: Vec<_> = request
         .topics
         .iter()

@@ -38,8 +38,7 @@ pub(super) struct PendingResponses {
     pub(super) unconfirmed_errors: Vec<UnconfirmedError>,
 }
 
-/// Waits until every pending partition response is final or the request times out at `deadline`
-/// (kafka rule 50).
+/// Waits until every pending partition response is final or the request times out at `deadline`.
 pub(super) async fn await_acks(
     broker: &Arc<Broker>,
     listener: &str,
@@ -96,8 +95,7 @@ pub(super) async fn await_acks(
     encoded(broker, header, &response)
 }
 
-/// Returns the error for a batch that timed out, if the ISR is smaller than `min.insync.replicas`
-/// (kafka rule 50).
+/// Returns the error for a batch that timed out, if the ISR is smaller than `min.insync.replicas`.
 fn under_min_isr_error(
     broker: &Broker,
     topic: &TopicProduceResponse,

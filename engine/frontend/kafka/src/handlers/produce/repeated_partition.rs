@@ -1,7 +1,7 @@
 //! Rejects a Produce request that lists a partition more than once.
 //!
-//! Kafka appends the last such batch and silently drops the others (kafka item 7). This broker
-//! appends none, so that the work per request is bounded by the number of partitions.
+//! Kafka appends the last such batch and silently drops the others. This broker appends none, so
+//! that the work per request is bounded by the number of partitions.
 
 use highwater_broker::Broker;
 use highwater_protocol_kafka::message::StrBytes;
@@ -37,7 +37,7 @@ pub(crate) fn reject_all(
     (error, why): (ResponseError, &'static str),
 ) -> Reply {
     if request.acks == 0 {
-        // With acks=0, closing the connection is the only way to signal an error (kafka rule 48).
+        // With acks=0, closing the connection is the only way to signal an error.
         return Reply::Close;
     }
     let version = context.version();

@@ -1,4 +1,4 @@
-//! The checks of transactional batches in a Produce request (KIP-890, kafka rules 89 and 90).
+//! The checks of transactional batches in a Produce request (KIP-890).
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ impl Shared<'_> {
             .producer
             .map(|Producer { id, epoch, .. }| ProducerIdAndEpoch { id, epoch });
         if self.producer.is_none() {
-            // Kafka's error for a missing transactional id (kafka item 12).
+            // Kafka's error for a missing transactional id.
             let why = "a transactional batch needs a transactional id and a producer id";
             return reject(ResponseError::TransactionalIdAuthorizationFailed, why);
         }
@@ -87,8 +87,7 @@ impl Shared<'_> {
             let why = "the transactional batches of a request must have one producer id and epoch";
             return reject(ResponseError::InvalidProducerIdMapping, why);
         }
-        // Every producer retries NOT_ENOUGH_REPLICAS without refreshing its metadata (kafka rule
-        // 52).
+        // Every producer retries NOT_ENOUGH_REPLICAS without refreshing its metadata (KIP-890).
         self.unverified
             .get(&partition.key())
             .map_or(Ok(()), |error| {

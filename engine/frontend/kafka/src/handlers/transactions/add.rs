@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn and AddOffsetsToTxn (kafka rule 83).
+//! AddPartitionsToTxn and AddOffsetsToTxn (KIP-98).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

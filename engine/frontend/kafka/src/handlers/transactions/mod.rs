@@ -1,6 +1,6 @@
 //! Transaction requests: EndTxn, and what the other requests to the coordinator share.
 //!
-//! Source: rules 81 to 91 and items 33 to 38 of `docs/kafka.md`.
+//! Source: KIP-98, KIP-588, KIP-890.
 
 pub(crate) mod add;
 pub(crate) mod admin;
@@ -23,7 +23,7 @@ use crate::error_code::{ResponseError, WireCode};
 /// The first EndTxn version whose clients continue with the epoch in the response (TV2).
 const NEW_EPOCH_SINCE: i16 = 5;
 
-/// Handles EndTxn. Responds once the decision is durable; the markers follow (kafka rule 84).
+/// Handles EndTxn. Responds once the decision is durable; the markers follow (KIP-98).
 pub(crate) async fn end(
     frontend: &Arc<KafkaFrontend>,
     context: &Context<'_>,

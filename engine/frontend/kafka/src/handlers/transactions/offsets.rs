@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: commits a group's offsets as part of a transaction (KIP-447, kafka rule 88).
+//! TxnOffsetCommit: commits a group's offsets as part of a transaction (KIP-447).
 
 use std::sync::Arc;
 

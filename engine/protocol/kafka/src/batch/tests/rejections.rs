@@ -109,7 +109,7 @@ fn invalid_batch_lengths_are_rejected() {
 
 #[test]
 fn unusual_batches_that_kafka_accepts_are_accepted() {
-    // Kafka items 11, 14 and 16.
+    // Kafka accepts these too.
     for wire in [
         with_header(|h| h.producer_id = -5),
         with_header(|h| h.base_sequence = 9),
