@@ -1,4 +1,4 @@
-# The Highwater image; see docs/install.md. packaging/test executes these instructions without a
+# The Highwater image; see docs/operators/install.md. packaging/test executes these instructions without a
 # container engine, and rejects any that it cannot interpret.
 
 FROM rust:1.95-slim-bookworm AS build

@@ -1,4 +1,4 @@
-# Three Highwater brokers for development: `docker compose up --wait`. See docs/install.md.
+# Three Highwater brokers for development: `docker compose up --wait`. See docs/operators/install.md.
 #
 #            from the host                   from other containers
 #   Kafka    127.0.0.1:9092, :9093, :9094    highwater-1:19092, highwater-2:19092, highwater-3:19092

@@ -1,7 +1,7 @@
-"""Benchmarks Highwater against Apache Kafka and mosquitto; docs/benchmarking.md describes the method.
+"""Benchmarks Highwater against Apache Kafka and mosquitto; docs/contributors/benchmarking.md describes the method.
 
     cargo build --release -p highwater -p highwater-benches
-    python3 benches/compare --publish                 # measures, and writes docs/benchmarks.md
+    python3 benches/compare --publish                 # measures, and writes docs/users/benchmarks.md
     python3 benches/compare --publish --from-json     # writes it again from the last results
     python3 benches/compare --rows produce,e2e        # some rows, printed as a table
     python3 benches/compare --rows produce,fetch --quick --baseline OLD   # against another build
@@ -40,7 +40,7 @@ def arguments():
     parser.add_argument("--publish", action="store_true",
                         help="run the published rows and write benchmarks.md; resumes an earlier run of the same "
                              "binary, in which --rows are measured again")
-    parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs", help="where --publish writes")
+    parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs/users", help="where --publish writes")
     parser.add_argument("--highwater", default=str(target / "highwater"))
     parser.add_argument("--load", default=str(target / "highwater-load"))
     parser.add_argument("--no-kafka", dest="kafka", action="store_false", help="measure Highwater only")
@@ -79,7 +79,7 @@ def arguments():
         parser.error("--publish compares with Kafka")
     if options.publish and not options.from_json and not options.mosquitto:
         parser.error("--publish compares with mosquitto, which is not installed; run tests/clients/setup")
-    if options.publish and options.quick and options.docs == ROOT / "docs":
+    if options.publish and options.quick and options.docs == ROOT / "docs/users":
         parser.error("a quick run must not replace the published page; name another directory with --docs")
     if options.publish or options.from_json is True:
         options.json = options.json or options.docs / "benchmarks/results.json"

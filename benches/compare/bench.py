@@ -9,7 +9,7 @@ from brokers import Baseline, Highwater, Load, gone
 from clusters import FLAT
 from kafka import Kafka
 
-# Parameters of the produce rows, as documented in docs/benchmarking.md.
+# Parameters of the produce rows, as documented in docs/contributors/benchmarking.md.
 PARTITIONS = 8
 CONNECTIONS = 4
 IN_FLIGHT = 5

@@ -12,7 +12,7 @@ import time
 
 from brokers import Broker, Failed, Highwater, free_port
 
-# Parameters of the rows, as documented in docs/benchmarking.md.
+# Parameters of the rows, as documented in docs/contributors/benchmarking.md.
 SUBSCRIBERS = 500
 PUBLISHERS = 50
 WINDOWS = (1, 20)

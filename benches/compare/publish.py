@@ -85,7 +85,7 @@ def page(result):
         f"{facts['cores']} cores ({facts['cpu']}), {facts['memory_gib']} GiB of memory, {facts['file_system']} and Linux "
         f"{facts['kernel']}; the load generator shares it with the broker.",
         f"**{sum(verdict is True for verdict in verdicts.values())} of {len(verdicts)} goals are reached.** See also the "
-        "[method](benchmarking.md), [every measurement](benchmarks/results.json) and the",
+        "[method](../contributors/benchmarking.md), [every measurement](benchmarks/results.json) and the",
         "[results for clusters, transactions, compaction, MQTT and TLS](benchmarks/features.md).",
         "",
         "![Highwater relative to Kafka in each row of the table below](benchmarks/ratios.svg)",

@@ -12,7 +12,7 @@ BASELINE_TOLERANCE = 0.05
 PUBLISHED_LINES = [line._replace(description=f"{heading}, {line.description}")
                    for heading, lines in goals.SECTIONS.items() for line in lines]
 
-# The lines that docs/benchmarks.md does not show (goals.py has the others):
+# The lines that docs/users/benchmarks.md does not show (goals.py has the others):
 # row, metric, description, unit, whether higher is better
 LINES = [
     ("idle_memory", "cpu_s", "CPU of the start and 5 s of idling", "s", False),

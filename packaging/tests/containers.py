@@ -98,7 +98,7 @@ def the_image_serves_as_an_ordinary_user_and_keeps_its_volume(base, work):
     equal(container.process.child.wait(), 2)
     assert "insecure" in container.process.output()
 
-    # As in docs/install.md.
+    # As in docs/operators/install.md.
     service["environment"] = {"HIGHWATER_INSECURE": "true", "HIGHWATER_ADVERTISED_LISTENERS": "127.0.0.1:9092"}
     for payload, history in ("one", []), ("two", ["one"]):
         container = Container(work, image, service)

@@ -139,7 +139,7 @@ def systemd_accepts_the_unit_and_rates_it_as_safe(_base, work):
 def the_tarball_installs_as_documented(base, work):
     machine = Machine(work, [base])
     run("cp", *work.glob("*.tar.gz"), machine.root)
-    page = (REPOSITORY / "docs/install.md").read_text()
+    page = (REPOSITORY / "docs/operators/install.md").read_text()
     section = re.search(r"^## Tarball\n(.*?)^## ", page, re.M | re.S)[1]
     machine.shell("".join(re.findall(r"^```sh\n(.*?)^```", section, re.M | re.S)))
     # The unit's StateDirectory.

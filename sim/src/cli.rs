@@ -19,7 +19,7 @@ Exit codes: 0 success, 1 a property was violated, 2 usage error, 3 a seed is not
 5 an expected coverage event never occurred in a large batch or in a scenario, or a large batch
 judged less than 90 % of its records.
 
-The guide is docs/simulation.md.";
+The guide is docs/contributors/simulation.md.";
 
 /// Deterministic simulation testing of the Highwater broker.
 #[derive(Parser)]
@@ -247,7 +247,7 @@ impl Jobs {
 
 #[derive(Args)]
 struct PlantedBug {
-    /// Enable a planted bug (docs/planted-bugs.md).
+    /// Enable a planted bug (docs/contributors/planted-bugs.md).
     #[arg(long, value_name = "NAME", value_parser = parse_mutant)]
     mutant: Option<Mutant>,
 }

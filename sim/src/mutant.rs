@@ -3,7 +3,7 @@
 //! Some emulate an engine bug by changing the disk's guarantees, a client's behaviour or a topic's
 //! configuration. The others are `plant!` statements in the engine.
 //!
-//! `docs/planted-bugs.md` lists the known bugs of other brokers that they model.
+//! `docs/contributors/planted-bugs.md` lists the known bugs of other brokers that they model.
 
 use std::ops::Range;
 

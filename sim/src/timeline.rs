@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The recorder only reads, and has no task or timer of its own, so a recorded run has the same
-//! trace as any other. `docs/timeline.md` explains the picture.
+//! trace as any other. `docs/contributors/timeline.md` explains the picture.
 
 mod acks;
 mod build;

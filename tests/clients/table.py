@@ -1,4 +1,4 @@
-"""Generates the table of clients and applications in docs/compatibility.md, or checks that it is up to date."""
+"""Generates the table of clients and applications in docs/users/compatibility.md, or checks that it is up to date."""
 
 import argparse
 import difflib
@@ -11,7 +11,7 @@ from . import test_admin, test_apps, test_kafka, test_mqtt, test_security
 from .cases.model import PROGRAMS
 
 HERE = Path(__file__).resolve().parent
-PAGE = HERE.parents[1] / "docs" / "compatibility.md"
+PAGE = HERE.parents[1] / "docs/users/compatibility.md"
 BEGIN, END = "<!-- begin generated: clients -->\n", "<!-- end generated: clients -->"
 
 SUITES = {"Kafka": test_kafka.CASES + test_admin.CASES, "MQTT": test_mqtt.CASES, "security": test_security.CASES,
@@ -87,7 +87,7 @@ def main():
         PAGE.write_text(before + BEGIN + expected + END + after)
     elif found != expected:
         print("\n".join(difflib.unified_diff(found.splitlines(), expected.splitlines(), "page", "cases", n=0, lineterm="")))
-        print("docs/compatibility.md is stale; regenerate it with tests/clients/table --write")
+        print("docs/users/compatibility.md is stale; regenerate it with tests/clients/table --write")
         return 1
     return 0
 

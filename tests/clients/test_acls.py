@@ -25,7 +25,7 @@ SETTINGS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.Stand
             # The connections of the script must stay with the coordinators.
             "auto.leader.rebalance.enable": "false"}
 
-# Intended differences, which docs/compatibility.md describes: a pattern for a recorded line, and its replacement.
+# Intended differences, which docs/users/compatibility.md describes: a pattern for a recorded line, and its replacement.
 ACCEPTED = (
     # Apache Kafka fails the whole request or closes the connection if an ACL or a filter has an invalid enum value.
     (r"^(\w+=(unknown|UNKNOWN)): connection closed$", r"\1: INVALID_REQUEST"),

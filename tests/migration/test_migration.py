@@ -156,8 +156,8 @@ def check_recovery(driver, kafka, exports):
 
 
 def check_mirror_maker(launcher, driver, kafka, workload):
-    """The configuration of docs/migration.md copies the committed records of a topic, and its group's offset."""
-    page = (HERE.parent.parent / "docs" / "migration.md").read_text()
+    """The configuration of docs/users/migration.md copies the committed records of a topic, and its group's offset."""
+    page = (HERE.parent.parent / "docs/users/migration.md").read_text()
     settings = re.search(r"```properties\n(clusters = .*?)```", page, re.S)[1].replace("factor = 3", "factor = 1")
     with Highwater(launcher, launcher.directory / "mirrored", WORKLOAD_SETTINGS) as broker:
         settings = settings.replace("kafka-1:9092", kafka.bootstrap).replace("highwater-1:9092", broker.address)

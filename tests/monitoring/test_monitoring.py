@@ -1,6 +1,6 @@
 """A real Prometheus scrapes three brokers under load, with the generated scrape job and rules.
 
-Checks the metrics, the dashboard's queries and docs/monitoring.md, then kills the controller and expects the alerts.
+Checks the metrics, the dashboard's queries and docs/operators/monitoring.md, then kills the controller and expects the alerts.
 """
 
 import json
@@ -73,10 +73,10 @@ def check_exposition(addresses):
 
 
 def check_documentation(types):
-    page = (HERE.parent.parent / "docs" / "monitoring.md").read_text()
+    page = (HERE.parent.parent / "docs/operators/monitoring.md").read_text()
     listed = dict(re.findall(r"^\| `(highwater_\w+)` \| (\w+) \|", page, re.M))
     different = sorted(set(listed.items()) ^ set(types.items()))
-    assert not different, f"either only exported or only in docs/monitoring.md: {different}"
+    assert not different, f"either only exported or only in docs/operators/monitoring.md: {different}"
 
 
 def check_queries(prometheus, dashboard, rules):

@@ -1,7 +1,7 @@
 //! Reads broker settings from `HIGHWATER_*` environment variables.
 //!
 //! A variable's name is the prefix and the setting's name in upper case, with `_` for each `.`:
-//! `HIGHWATER_LOG_RETENTION_MS` sets `log.retention.ms`. Documented in `docs/install.md`.
+//! `HIGHWATER_LOG_RETENTION_MS` sets `log.retention.ms`. Documented in `docs/operators/install.md`.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -16,7 +16,7 @@ use crate::settings_file::LocatedSetting;
 
 const PREFIX: &str = "HIGHWATER_";
 
-/// Variables that are not settings: those of the client commands, of `docs/limits.md`, and of the
+/// Variables that are not settings: those of the client commands, of `docs/operators/limits.md`, and of the
 /// test suites, whose brokers inherit them.
 const OTHER_VARIABLES: &[&str] = &[
     BOOTSTRAP,

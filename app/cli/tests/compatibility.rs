@@ -1,4 +1,4 @@
-//! Generates the table of APIs in `docs/compatibility.md`, and checks that it is up to date.
+//! Generates the table of APIs in `docs/users/compatibility.md`, and checks that it is up to date.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -6,7 +6,10 @@ use std::{env, fs};
 
 use highwater_protocol_kafka::message::api::{APIS, ApiKey, find};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md");
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/users/compatibility.md"
+);
 const BEGIN: &str = "<!-- begin generated: APIs -->\n";
 const END: &str = "<!-- end generated: APIs -->";
 

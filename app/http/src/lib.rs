@@ -6,7 +6,7 @@
 //!                                                                 -> scrape thread: /metrics
 //! ```
 //! This crate reaches the engine through trait objects only ([`Engine`]), so the generic engine is
-//! not compiled again here. The paths are specified in `docs/http.md`, and the design is in ADR 26.
+//! not compiled again here. The paths are specified in `docs/users/http.md`, and the design is in ADR 26.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The JSON lines of `highwater log dump`, one object per line. Specified in `docs/cli.md`.
+//! The JSON lines of `highwater log dump`, one object per line. Specified in `docs/users/cli.md`.
 //!
 //! Every function fails only if writing to `out` does. Keys and values are encoded in pieces, so
 //! a line takes no memory of its size.

@@ -7,7 +7,7 @@ use crate::{NodeError, ReloadTrigger};
 /// What to run, and where.
 #[derive(Clone, Debug, Default)]
 pub struct NodeConfig {
-    /// The broker settings, as in `docs/configuration.md`.
+    /// The broker settings, as in `docs/operators/configuration.md`.
     pub settings: StaticSettings,
     /// Keep the data in a temporary directory that is removed afterwards, instead of `data_dir`.
     pub ephemeral: bool,

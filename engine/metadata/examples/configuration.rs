@@ -1,4 +1,4 @@
-//! Prints `docs/configuration.md`, which is generated from the settings registry.
+//! Prints `docs/operators/configuration.md`, which is generated from the settings registry.
 
 #[expect(clippy::print_stdout, reason = "printing is what it is for")]
 fn main() {

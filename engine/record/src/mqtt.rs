@@ -8,7 +8,7 @@
 //!                            correlation data (5)
 //! ```
 //!
-//! Specified in `docs/format/record.md`; the headers in `docs/mqtt.md`.
+//! Specified in `docs/format/record.md`; the headers in `docs/users/mqtt.md`.
 
 use std::io::Write;
 

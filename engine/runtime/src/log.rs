@@ -7,7 +7,7 @@
 //! The arguments are a `Runtime`, any number of fields, and a message as for `format!`. A field
 //! is `name = value` for numbers, booleans and strings, or `name = %value` for any `Display` type.
 //! Pass text from a client as a string, without `%`, so that it is quoted. The message must be
-//! complete without the fields, which exist for filtering. `docs/logging.md` lists the field names;
+//! complete without the fields, which exist for filtering. `docs/operators/logging.md` lists the field names;
 //! `node` is added by the runtime.
 //!
 //! In production a macro expands to `tracing::event!`, and its arguments are evaluated only if the

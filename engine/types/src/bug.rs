@@ -1,4 +1,4 @@
-//! The bugs that the simulator plants in the engine to test its checkers (`docs/planted-bugs.md`).
+//! The bugs that the simulator plants in the engine to test its checkers (`docs/contributors/planted-bugs.md`).
 
 use std::cell::Cell;
 

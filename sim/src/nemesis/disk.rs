@@ -147,7 +147,7 @@ async fn replace_unreadable_disk(workload: &Workload, node: &Node, spoilt: &[Str
 }
 
 /// Restarts a single node that has given up on a segment after repeated read errors, as its
-/// operator would. That is outside the fault model (docs/guarantees.md).
+/// operator would. That is outside the fault model (docs/users/guarantees.md).
 pub(super) async fn restart_after_read_errors(workload: &Workload, node: &Node) {
     let applies = node.has_given_up_on_segment();
     if (workload.exemptions).excuses(Exemption::RestartAfterReadErrors, applies) {

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;

@@ -20,7 +20,7 @@ Examples:
   ./simulate timeline --seed 1000007 --partition t0-0 --from 7s --until 12s -o run.svg
 
 The exit code is 0 if the file was written, also for a run that violates a property.
-docs/timeline.md explains the picture.";
+docs/contributors/timeline.md explains the picture.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES, group(ArgGroup::new("run").required(true).args(["file", "seed"])))]

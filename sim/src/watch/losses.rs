@@ -1,6 +1,6 @@
 //! Decides when a partition may legitimately lose acknowledged records, and which.
 //!
-//! There are two causes (docs/guarantees.md):
+//! There are two causes (docs/users/guarantees.md):
 //! - an unclean election on a topic that allows it;
 //! - with `durability=replicated`, every member of the ISR and ELR may have lost its page cache,
 //!   and at least `min.insync.replicas` replicas have (KIP-966).

@@ -2,7 +2,7 @@
 //!
 //! A partition tolerates fewer bad replicas than its `min.insync.replicas`, and the quorum a
 //! minority of bad voters. A copy is bad from the fault until it is repaired. Whether the other
-//! nodes are up, reachable or in the ISR does not matter. Source: `docs/guarantees.md`.
+//! nodes are up, reachable or in the ISR does not matter. Source: `docs/users/guarantees.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -154,7 +154,7 @@ class Client:
         """Commits offset 0 for an empty group, so that its members need no offset reset.
 
         If a rebalance interrupts a reset, librdkafka may repeat it later and read records twice, also from Apache Kafka
-        (see docs/consumer-groups.md).
+        (see docs/users/consumer-groups.md).
         """
         self.commit_alone(group, topic, dict.fromkeys(range(partitions), 0))
 

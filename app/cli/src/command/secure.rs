@@ -24,7 +24,7 @@ Examples:
   highwater start --config secure/broker.toml
   highwater secure cert secure sensor-7
 
-These commands only write files; no broker needs to run. See docs/security.md.";
+These commands only write files; no broker needs to run. See docs/operators/security.md.";
 
 const INIT_EXAMPLES: &str = "\
 Examples:
@@ -152,7 +152,7 @@ fn init(args: &InitArgs) -> Result<(), Failure> {
         writeln!(
             out,
             "\nbroker.toml advertises the first host. In a cluster, start each broker with its own \
-             --node-id\nand --advertised HOST:PORT; see \"A cluster\" in docs/security.md."
+             --node-id\nand --advertised HOST:PORT; see \"A cluster\" in docs/operators/security.md."
         )?;
     }
     Ok(())

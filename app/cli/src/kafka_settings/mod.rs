@@ -1,5 +1,5 @@
 //! Translates Kafka's `server.properties` and the `KAFKA_*` variables of its container images into
-//! Highwater's settings. Documented in `docs/kafka-settings.md`.
+//! Highwater's settings. Documented in `docs/operators/kafka-settings.md`.
 //!
 //! The variables are appended to the file, as the images do, so that Kafka's precedence among
 //! synonyms holds across both. Each property is then applied, translated, reported as having no

@@ -1,4 +1,4 @@
-// Requests to the JSON API (docs/http.md), and the login token that they carry.
+// Requests to the JSON API (docs/users/http.md), and the login token that they carry.
 
 import { queryString } from "./router.js";
 

@@ -1,4 +1,4 @@
-//! The handlers of the JSON API, which `docs/http.md` specifies.
+//! The handlers of the JSON API, which `docs/users/http.md` specifies.
 
 pub(crate) mod cluster;
 pub(crate) mod groups;

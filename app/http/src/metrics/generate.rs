@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(query, expected);
     }
 
-    /// A lost broker is replaced under its id: see "Replacing a node" in `docs/operations.md`.
+    /// A lost broker is replaced under its id: see "Replacing a node" in `docs/operators/operations.md`.
     #[test]
     fn no_alert_advises_removing_a_broker() {
         assert!(!alerts("job").contains("cluster remove"));
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn the_documentation_lists_exactly_the_metrics() {
-        let page = include_str!("../../../../docs/monitoring.md");
+        let page = include_str!("../../../../docs/operators/monitoring.md");
         let listed = page.lines().filter(|it| it.starts_with("| `highwater_"));
         let expected = FAMILIES.iter().map(|it| {
             let (kind, labels) = (format!("{:?}", it.kind), it.labels.join(", "));

@@ -26,7 +26,7 @@
 //! | `browse` | sessions, the topic tree and single publishes, for the console |
 //! | `websocket` | the upgrade handshake, and frames as a byte stream |
 //!
-//! The user's view is in `docs/mqtt.md`, the design in ADRs 21 and 24.
+//! The user's view is in `docs/users/mqtt.md`, the design in ADRs 21 and 24.
 
 mod authorization;
 mod availability;

@@ -1,4 +1,4 @@
-//! Maps an MQTT PUBLISH to a record, and a record to a PUBLISH. Specified in `docs/mqtt.md`.
+//! Maps an MQTT PUBLISH to a record, and a record to a PUBLISH. Specified in `docs/users/mqtt.md`.
 
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, topic};

@@ -3,7 +3,8 @@
 //! ```text
 //!            first transactional batch          marker           high watermark passes the marker
 //!  (none) -----------------------------> open ----------> ended ---------------------------------> (none)
-//! ``` Open and ended transactions hold back the last stable offset (KIP-98). An abort marker also
+//! ```
+//! Open and ended transactions hold back the last stable offset (KIP-98). An abort marker also
 //! adds an entry to the [`AbortIndex`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

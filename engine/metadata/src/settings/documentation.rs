@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md` from the settings tables.
+//! Generates `docs/operators/configuration.md` from the settings tables.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,20 +13,20 @@ const HEAD: &str = "\
 This page lists every setting that Highwater accepts. Any other key is rejected, never silently ignored; in
 [Kafka's `server.properties` and `KAFKA_*` variables](kafka-settings.md) it may instead be reported as having no effect. Some of
 [Kafka's settings](#kafka-settings-without-effect) are accepted without having an effect. The page is generated from the code; regenerate it with
-`cargo run -p highwater-metadata --example configuration > docs/configuration.md`.
+`cargo run -p highwater-metadata --example configuration > docs/operators/configuration.md`.
 
 A topic's effective value is, in order of precedence: the topic override, the per-broker dynamic value, the
 cluster-wide dynamic value, the config file, environment or command line, the default. Set a broker setting in the config file
 (`--config FILE`, TOML), in an [environment variable](install.md#environment-variables), with `-c KEY=VALUE` or, if the table marks it as dynamic, at runtime with any Kafka tool
 (`kafka-configs.sh --alter --entity-type brokers`). Set a topic setting when you create the
 topic or with `kafka-configs.sh --alter --entity-type topics`; changes take effect immediately.
-The config file and the `highwater` commands also accept [durations and sizes](cli.md#durations-and-sizes) such as `7d` and `1GiB`.
+The config file and the `highwater` commands also accept [durations and sizes](../users/cli.md#durations-and-sizes) such as `7d` and `1GiB`.
 ";
 
 const GROUPS: &str = "
 ## Group settings
 
-They apply to [consumer groups](consumer-groups.md#settings) with `group.protocol=consumer`. Set them with `highwater group alter` or
+They apply to [consumer groups](../users/consumer-groups.md#settings) with `group.protocol=consumer`. Set them with `highwater group alter` or
 `kafka-configs.sh --alter --entity-type groups`.
 
 ";

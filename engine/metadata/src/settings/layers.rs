@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! topic override > per-broker dynamic > cluster-wide dynamic > file and command line > default
-//! ``` Source: KIP-226 for the order, KIP-524 for synonyms.
+//! ```
+//! Source: KIP-226 for the order, KIP-524 for synonyms.
 
 use super::error::SettingError;
 use super::key::{Key, SettingsLimits, Synonym};

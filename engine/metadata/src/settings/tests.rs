@@ -359,10 +359,10 @@ fn tiny_limits_allow_tiny_segments() {
 
 #[test]
 fn the_configuration_page_is_up_to_date() {
-    let page = include_str!("../../../../docs/configuration.md");
+    let page = include_str!("../../../../docs/operators/configuration.md");
     assert!(
         page == configuration_page(),
-        "regenerate it: cargo run -p highwater-metadata --example configuration > docs/configuration.md"
+        "regenerate it: cargo run -p highwater-metadata --example configuration > docs/operators/configuration.md"
     );
 }
 

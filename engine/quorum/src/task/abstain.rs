@@ -58,7 +58,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
                 self.runtime,
                 "this node does not vote: its data directory is an old copy (node {candidate} \
                  knows of a later incarnation). Start the other nodes. If they are permanently \
-                 lost, or are old copies too, see \"Old copies\" in docs/operations.md"
+                 lost, or are old copies too, see \"Old copies\" in docs/operators/operations.md"
             );
         }
     }

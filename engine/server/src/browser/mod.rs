@@ -1,6 +1,6 @@
 //! Reads and writes records, and shows the MQTT state, of the whole cluster from any broker.
 //!
-//! The requests and the fields of the results are specified in `docs/http.md`.
+//! The requests and the fields of the results are specified in `docs/users/http.md`.
 //!
 //! | module | responsibility |
 //! |---|---|

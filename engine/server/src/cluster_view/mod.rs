@@ -5,7 +5,7 @@
 //!       '-- brokers, topics, groups: merge the metadata with the replies
 //! ```
 //! The results are the JSON of
-//! `docs/http.md`, where `None` stands for a value that is unknown or that the ACLs hide.
+//! `docs/users/http.md`, where `None` stands for a value that is unknown or that the ACLs hide.
 
 mod assignment;
 mod brokers;

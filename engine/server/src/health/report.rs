@@ -17,7 +17,7 @@ pub enum Status {
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Reason {
-    /// A stable name for scripts; `docs/monitoring.md` lists them.
+    /// A stable name for scripts; `docs/operators/monitoring.md` lists them.
     pub code: &'static str,
     /// Whole sentences for an operator.
     pub message: String,

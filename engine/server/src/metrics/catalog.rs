@@ -1,4 +1,4 @@
-//! The name, type, labels and meaning of every metric. `docs/monitoring.md` has the same table.
+//! The name, type, labels and meaning of every metric. `docs/operators/monitoring.md` has the same table.
 
 /// A Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

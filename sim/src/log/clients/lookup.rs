@@ -54,7 +54,7 @@ async fn round(
     let Some(known) = known else { return Ok(()) };
     let (broker, code, offset) = list_offset(route, place, known.timestamp).await?;
     if code != 0 {
-        // That is outside the fault model (docs/guarantees.md), and ends with a restart.
+        // That is outside the fault model (docs/users/guarantees.md), and ends with a restart.
         let cluster = &workload.cluster;
         let is_excused = || {
             let applies = code == CORRUPT_MESSAGE

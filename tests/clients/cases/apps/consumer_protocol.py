@@ -73,7 +73,7 @@ def a_regular_expression_follows_new_topics_new_partitions_and_deletions(members
     equal(members.describe().partition_assignor, "range", "the assignor")
     confluent.result(members.admin.create_partitions([cka.NewPartitions("logs-b", 4)]), "logs-b")
     members.await_shares(3, 3)
-    # Before the deletion, which can stop the Java client's metadata updates (see docs/consumer-groups.md).
+    # Before the deletion, which can stop the Java client's metadata updates (see docs/users/consumer-groups.md).
     members.produce("logs-b", 4)
     members.await_committed()
     confluent.result(members.admin.delete_topics(["logs-a"]), "logs-a")

@@ -53,7 +53,7 @@ class Members:
 
     def start(self, name, subscription, protocol="consumer", output="-", settings=None):
         # Until librdkafka has applied its first assignment, its heartbeats report that it owns nothing. As in Kafka,
-        # the coordinator would give those partitions to a new member at once (see docs/consumer-groups.md).
+        # the coordinator would give those partitions to a new member at once (see docs/users/consumer-groups.md).
         self.wait(lambda: all(self.reported("assigned", one) for one in self.running), "every member has partitions")
         settings = {**CLIENT_SETTINGS, "client.id": name, "group.protocol": protocol,
                     **(CLASSIC_SETTINGS if protocol == "classic" else {}), **(settings or {})}

@@ -34,7 +34,7 @@ pub enum Status {
     Failed,
 }
 
-/// The likely cause of a failure or a warning. `docs/cli.md` describes each.
+/// The likely cause of a failure or a warning. `docs/users/cli.md` describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     UnknownHost,

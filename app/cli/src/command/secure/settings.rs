@@ -107,7 +107,7 @@ impl Settings<'_> {
             format!("{ADMIN}={}", credential.to_text())
         });
         format!(
-            r#"# For `highwater start --config`. See docs/security.md and docs/listeners.md.
+            r#"# For `highwater start --config`. See docs/operators/security.md and docs/operators/listeners.md.
 
 "listeners" = "SASL_SSL://{bind}:{KAFKA_PORT}"
 "mqtt.listeners" = "MQTT_TLS://{bind}:{MQTT_PORT}"

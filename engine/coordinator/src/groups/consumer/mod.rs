@@ -7,7 +7,8 @@
 //!  target:    increase the group epoch if anything changed, and run the assignor
 //!  reconcile: move this member one step towards its target assignment
 //!  journal:   write the changed records as one batch, and respond once the member's is durable
-//! ``` `classic` serves members that use JoinGroup and SyncGroup, and `convert` changes a group's
+//! ```
+//! `classic` serves members that use JoinGroup and SyncGroup, and `convert` changes a group's
 //! type. Source: KIP-848, KIP-1251. Decisions: ADR 27.
 
 mod assignor;

@@ -26,7 +26,7 @@ const PART_BYTES: usize = 256 << 10;
 /// For how long the log is read to count the backlogs of one page.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// One page of sessions. The fields are specified in `docs/http.md`.
+/// One page of sessions. The fields are specified in `docs/users/http.md`.
 #[derive(Debug, Serialize)]
 pub struct SessionList {
     /// Ordered by client id.

@@ -1,6 +1,6 @@
 //! The supported Kafka APIs: their keys, version ranges and first flexible versions.
 //!
-//! `docs/compatibility.md` compares the version ranges with those of Kafka 4.3.
+//! `docs/users/compatibility.md` compares the version ranges with those of Kafka 4.3.
 
 pub use kafka_protocol::messages::ApiKey;
 

@@ -84,7 +84,8 @@ impl Process<'_> {
         exec::sleep((self.member.sent + interval).saturating_sub(exec::now())).await;
         self.heartbeat().await;
         self.must_join |= self.member.maybe_resubscribe();
-        self.must_join |= (self.assigned_count).is_some_and(|it| it != partition_count(self.member));
+        self.must_join |=
+            (self.assigned_count).is_some_and(|it| it != partition_count(self.member));
         self.must_join |= !self.member.has_faults() && std::mem::take(&mut self.owes_rebalance);
     }
 

@@ -61,7 +61,7 @@ impl Consumer {
         let history = self.workload.history.borrow();
         let died = history.died_since(at);
         // So may a clean restart, if the only replica failed to write that offset. A storage fault
-        // on a single node is outside the fault model (docs/guarantees.md).
+        // on a single node is outside the fault model (docs/users/guarantees.md).
         let mut failed = history.failed_deletions.get(&place).into_iter().flatten();
         let was_not_written =
             self.workload.cluster.is_single_node() && failed.any(|to| *to == before || *to < 0);
