@@ -5,8 +5,8 @@
 //!                                                -> login, limits -> API thread: handlers, Engine
 //!                                                                 -> scrape thread: /metrics
 //! ```
-//! This crate reaches the engine through trait objects only ([`Engine`]), so the generic engine is
-//! not compiled again here. The paths are specified in `docs/users/http.md`, and the design is in ADR 26.
+//! This crate reaches the engine through [`Engine`] only. The paths are specified in
+//! `docs/users/http.md`, and the design is in ADR 26.
 
 #![forbid(unsafe_code)]
 
