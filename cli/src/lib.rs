@@ -13,6 +13,7 @@ mod settings_environment;
 mod settings_file;
 mod settings_sources;
 mod units;
+mod verify;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::process::ExitCode;

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use highwater_log::{
-    Corruption, CorruptionKind, LogCheckpoint, ReplaceError, Replacement, SegmentDigest,
-    SegmentFile, SegmentVerifier, read_checkpoints, stored_is_compacted, stored_start,
+    Corruption, CorruptionKind, HeaderError, LogCheckpoint, OfflineLog, ReplaceError, Replacement,
+    SegmentDigest, SegmentFile, SegmentVerifier, read_checkpoints, stored_is_compacted,
+    stored_start,
 };
 use highwater_metadata::{MetadataState, read_state};
 use highwater_real_runtime::disk::{OpenError, RealDisk};
-use highwater_record::{CrcSeed, SegmentHeader};
+use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId};
 
@@ -139,7 +140,7 @@ impl Sealed {
     }
 
     fn compare_log(&self, dir: &str, of: (TopicId, u32)) -> Result<Vec<Compared>, DiskError> {
-        let starts = match self.starts(dir, of.0) {
+        let starts = match self.starts(dir, of) {
             // The broker hosted the partition in its last run, so the directory was lost.
             Err(error)
                 if error.kind == DiskErrorKind::NotFound
@@ -172,7 +173,7 @@ impl Sealed {
                 continue;
             }
             // A running broker has compacted the log meanwhile.
-            if damage.is_some() && is_compacted && self.starts(dir, of.0)? != starts {
+            if damage.is_some() && is_compacted && self.starts(dir, of)? != starts {
                 return self.compare_log(dir, of);
             }
             all.push(Compared {
@@ -206,30 +207,17 @@ impl Sealed {
     fn starts(
         &self,
         dir: &str,
-        topic: TopicId,
+        of: (TopicId, u32),
     ) -> Result<BTreeMap<SegmentNo, Option<Offset>>, DiskError> {
-        let (mut starts, mut merged) = (BTreeMap::new(), Vec::new());
-        for entry in self.disk.list(dir)? {
-            let digits = entry.name.strip_suffix(".msg");
-            let Some(no) = digits.and_then(|digits| digits.parse().ok()) else {
-                continue;
-            };
-            let mut header = [0; SegmentHeader::LEN];
-            let found = match SegmentFile::open(&self.disk, &format!("{dir}/{}", entry.name)) {
+        let log = OfflineLog::open_with_seed(&self.disk, dir, CrcSeed::new(of.0, of.1))?;
+        let mut starts = BTreeMap::new();
+        for segment in log.segments() {
+            let header = match segment.header_result() {
                 // Deleted by a running broker.
-                Err(error) if error.kind == DiskErrorKind::NotFound => continue,
-                file => file.and_then(|file| file.read_at(0, &mut header)),
+                Err(HeaderError::Disk(error)) if error.kind == DiskErrorKind::NotFound => continue,
+                header => header.ok().flatten().filter(|it| it.topic_id == of.0),
             };
-            let header = found
-                .ok()
-                .and_then(|len| SegmentHeader::decode(&header[..len]).ok());
-            let start = header.flatten().filter(|header| header.topic_id == topic);
-            starts.insert(SegmentNo(no), start.map(|header| header.start_offset));
-            merged.extend(start.map(|header| (header.segment_no, header.last_no)));
-        }
-        // The files of merged segments are removed later.
-        for (first, last) in merged.into_iter().filter(|(first, last)| first < last) {
-            starts.retain(|no, _| *no <= first || *no > last);
+            starts.insert(segment.no(), header.map(|header| header.start_offset));
         }
         Ok(starts)
     }

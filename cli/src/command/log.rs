@@ -93,9 +93,3 @@ fn open(dir: &Path) -> Result<Logs, Failure> {
         Failure::failed(text)
     })
 }
-
-/// The directory part of a segment's path; empty if the file is directly in the inspected
-/// directory.
-fn directory_of(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(dir, _)| dir)
-}

@@ -19,9 +19,9 @@ mod error;
 #[cfg(test)]
 mod fuzz;
 mod index;
-mod inspect;
 mod log;
 mod meta;
+mod offline;
 mod packed;
 mod producer_state;
 mod report;
@@ -42,15 +42,16 @@ pub use data_dir::{
 };
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use index::delete_partition_index;
-pub use inspect::{
-    Comparison, Difference, DifferenceKind, Finding, Side, diff, dump, stored_crc_seed, verify,
-};
 pub use log::{
     Appended, CleanLimits, Log, MaxTimestamps, Prefetch, ReadSlice, ReplaceError, Replacement,
     ReplicaAppended, ReplicaSlice, RetentionOutcome, SegmentInfo, SegmentScrub, SyncDone, SyncJob,
     SyncedReplacement, UnverifiedSlice,
 };
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};
+pub use offline::{
+    Comparison, Difference, DifferenceKind, Finding, HeaderError, OfflineLog, OfflineSegment, Part,
+    SegmentReader, Side, Tail, diff, dump, stored_crc_seed, verify,
+};
 pub use packed::{
     BlockCache, BlockCodec, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,
     corrupt_blocks_len, decompress_batches, is_packed, unpack_intact_prefix,

@@ -1,7 +1,7 @@
 //! Scans a segment file by batch headers, without reading the records.
 
 use bytes::Bytes;
-use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, StoredBatch};
+use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, FIXED_BYTES};
 use highwater_runtime::{DiskError, FileBackend};
 use highwater_types::{Offset, Position};
 
@@ -167,24 +167,6 @@ pub(crate) fn is_zero_tail(bytes: &[u8]) -> bool {
 /// Whether a complete batch starts at `at` in a file of `len` bytes.
 pub(crate) fn has_batch_at(file: &SegmentFile, at: u64, len: u64, seed: CrcSeed) -> bool {
     matches!(BatchScanner::new(file, at, len, seed).next(), Ok(Some(_)))
-}
-
-/// Reads the batch `head` at position `at` and verifies all its frames.
-pub(crate) fn verify_batch(
-    file: &SegmentFile,
-    at: u64,
-    head: &BatchHead,
-    seed: CrcSeed,
-) -> Result<(), ScanError> {
-    let bytes = file.view(at, head.len())?;
-    match StoredBatch::parse(&bytes, Position(at), seed)? {
-        Some(batch) => Ok(batch.verify()?),
-        None => Err(Corrupt {
-            at: Position(at),
-            reason: CorruptReason::Lengths,
-        }
-        .into()),
-    }
 }
 
 /// Returns a fingerprint of the first batch in `batch`. It covers the offset, lengths and checksums

@@ -3,17 +3,13 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use highwater_log::{self as log, LogCheckpoint};
-use highwater_record::{Corrupt, CrcSeed, FIXED_BYTES, SegmentHeader, StoredBatch};
-use highwater_runtime::{Disk, DiskError, FileBackend};
-use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
+use highwater_log::{HeaderError, LogCheckpoint, OfflineLog, OfflineSegment, Part};
+use highwater_record::{Corrupt, CrcSeed, StoredBatch};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind};
+use highwater_types::{LeaderEpoch, Offset, TopicId};
 
 use crate::command::failure::{Failure, exit};
 use crate::command::interrupt;
-use crate::inspect::SegmentFile;
-
-/// The size of a read, unless a batch is larger.
-const READ_BYTES: usize = 1 << 20;
 
 /// Receives a verified batch, and whether it is the first of its segment.
 pub(super) type Visitor<'a> = dyn FnMut(&StoredBatch<'_>, bool) -> Result<(), Failure> + 'a;
@@ -34,10 +30,8 @@ impl Tip {
 
 /// The segment files of one replica.
 pub(super) struct LogFiles {
-    disk: Disk,
     name: String,
     dir: PathBuf,
-    seed: CrcSeed,
     start: Offset,
     /// The segments that are neither deleted nor truncated away, by start offset.
     segments: Vec<Segment>,
@@ -48,10 +42,7 @@ pub(super) struct LogFiles {
 
 struct Segment {
     path: PathBuf,
-    /// The path relative to the data directory.
-    name: String,
-    /// The length in bytes, after unpacking.
-    len: u64,
+    file: OfflineSegment,
     start: Offset,
 }
 
@@ -65,13 +56,13 @@ pub(super) struct Scanned {
 }
 
 impl LogFiles {
-    /// Reads the headers of `files`, the segments of the partition `of` in `data_dir`, by number.
+    /// Reads the segment headers of the partition `of`, whose directory in `data_dir` is `name`.
     /// `start` is the log start offset, if a file records it.
     pub(super) fn open(
         (data_dir, disk): (&Path, &Disk),
         name: &str,
         of: (TopicId, u32),
-        files: &[SegmentFile],
+
         start: Option<Offset>,
         checkpoint: Option<LogCheckpoint>,
     ) -> Result<Self, Failure> {
@@ -80,31 +71,27 @@ impl LogFiles {
             let why = "the file is corrupt, so the log start offset is unknown";
             return Err(corrupt(&dir.join("partition.meta"), &why));
         };
-        let mut segments: Vec<Segment> = Vec::new();
-        // From the newest: a segment supersedes the records from its start offset on.
-        for file in files.iter().rev() {
-            let path = data_dir.join(&file.path);
-            let next_start = segments.last().map(|next| next.start);
-            if next_start.is_some_and(|next_start| next_start <= start) {
-                break;
-            }
-            let (bytes, len) =
-                read_header(disk, &file.path).map_err(|error| unreadable(&path, &error))?;
-            let header = match SegmentHeader::decode(&bytes) {
-                Ok(Some(header)) if (header.topic_id, header.partition) == of => header,
+        let log = match OfflineLog::open_with_seed(disk, name, CrcSeed::new(of.0, of.1)) {
+            Err(error) if error.kind == DiskErrorKind::NotFound => None,
+            opened => Some(opened.map_err(|error| unreadable(&dir, &error))?),
+        };
+        let files = log.iter().flat_map(OfflineLog::segments);
+        let mut segments = Vec::new();
+        for file in files.rev().take_while(|file| file.end() > start) {
+            let path = data_dir.join(file.path());
+            let start = match file.header_result() {
+                Ok(Some(header)) if (header.topic_id, header.partition) == of => {
+                    header.start_offset
+                }
                 Ok(Some(_)) => return Err(corrupt(&path, &"it belongs to another partition")),
                 // A crash during a roll. If records were lost instead, the scan finds the gap.
                 Ok(None) => continue,
-                Err(error) => return Err(corrupt(&path, &error)),
+                Err(HeaderError::Corrupt(error)) => return Err(corrupt(&path, &error)),
+                Err(HeaderError::Disk(error)) => return Err(unreadable(&path, &error)),
             };
-            let start = header.start_offset;
-            if next_start.is_none_or(|next_start| start < next_start) {
-                segments.push(Segment {
-                    path,
-                    name: file.path.clone(),
-                    len,
-                    start,
-                });
+            if file.is_live() {
+                let file = file.clone();
+                segments.push(Segment { path, file, start });
             }
         }
         segments.reverse();
@@ -112,10 +99,9 @@ impl LogFiles {
             return Err(missing(&dir, start, first.start));
         }
         Ok(Self {
-            disk: disk.clone(),
             name: name.to_owned(),
             dir,
-            seed: CrcSeed::new(of.0, of.1),
+
             start,
             segments,
             checkpoint,
@@ -135,7 +121,7 @@ impl LogFiles {
 
     /// The size of the segment files, after unpacking.
     pub(super) fn file_len(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.len).sum()
+        self.segments.iter().map(|it| it.file.plain_len()).sum()
     }
 
     /// Ends scans before the first batch that is past the offset or the epoch of `limit`.
@@ -205,9 +191,9 @@ impl LogFiles {
         visit: &mut Visitor<'_>,
     ) -> Result<(), Failure> {
         let path = &segment.path;
-        let mut window =
-            Window::open(&self.disk, &segment.name).map_err(|error| unreadable(path, &error))?;
-        let file = window.file.clone();
+        let failed = |error| unreadable(path, &error);
+        let mut batches = segment.file.batches().map_err(failed)?;
+        let file = batches.file().clone();
         let is_corrupt = |mut error: Corrupt| {
             error.reason = file.cause_of(error.reason);
             corrupt(path, &error)
@@ -217,19 +203,17 @@ impl LogFiles {
             if interrupt::is_requested() {
                 return Err(Failure::failed("interrupted."));
             }
-            let (bytes, at) = (window.unread(), window.at);
-            let Some(batch) = StoredBatch::parse(bytes, at, self.seed).map_err(is_corrupt)? else {
-                let front = &bytes[..bytes.len().min(FIXED_BYTES)];
-                scanned.is_torn = front.iter().any(|byte| *byte != 0);
-                let is_zero = !scanned.is_torn && front.len() == FIXED_BYTES;
-                if is_zero || !window.fill().map_err(|error| unreadable(path, &error))? {
+            let batch = match batches.next_part().map_err(failed)? {
+                Some(Part::Batch(batch)) => batch,
+                Some(Part::Corruption(error)) => return Err(is_corrupt(error)),
+                end => {
+                    scanned.is_torn = matches!(end, Some(Part::Tail(it)) if !it.starts_with_zeros);
                     return Ok(());
                 }
-                continue;
             };
             let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
             if base != scanned.tip.end {
-                let expected = scanned.tip.end;
+                let (at, expected) = (batch.at, scanned.tip.end);
                 let why = format!("the batch at byte {at} has offset {base} instead of {expected}");
                 return Err(corrupt(path, &why));
             }
@@ -243,7 +227,6 @@ impl LogFiles {
                 visit(&batch, base == segment.start)?;
             }
             (scanned.tip, scanned.is_torn) = (Tip { epoch, end }, false);
-            window.consume(batch.bytes.len());
         }
         Ok(())
     }
@@ -260,56 +243,6 @@ impl Scanned {
         };
         Some(format!("{name}: left out {what} from offset {end} on"))
     }
-}
-
-/// A buffered part of a segment file.
-struct Window {
-    file: log::SegmentFile,
-    buffer: Vec<u8>,
-    /// The number of bytes at the front of `buffer` that were consumed.
-    consumed: usize,
-    /// The position of the first byte that was not consumed.
-    at: Position,
-}
-
-impl Window {
-    /// Opens the segment `path` at its first batch.
-    fn open(disk: &Disk, path: &str) -> Result<Self, DiskError> {
-        Ok(Self {
-            file: log::SegmentFile::open(disk, path)?,
-            buffer: Vec::new(),
-            consumed: 0,
-            at: Position(SegmentHeader::LEN as u64),
-        })
-    }
-
-    fn unread(&self) -> &[u8] {
-        &self.buffer[self.consumed..]
-    }
-
-    fn consume(&mut self, len: usize) {
-        self.consumed += len;
-        self.at.0 += len as u64;
-    }
-
-    /// Reads more bytes. Returns false at the end of the file.
-    fn fill(&mut self) -> Result<bool, DiskError> {
-        self.buffer.drain(..self.consumed);
-        self.consumed = 0;
-        let (kept, at) = (self.buffer.len(), self.at.0 + self.buffer.len() as u64);
-        let wanted = self.file.len().saturating_sub(at).min(READ_BYTES as u64);
-        self.buffer.resize(kept + wanted as usize, 0);
-        let found = self.file.read_at(at, &mut self.buffer[kept..])?;
-        self.buffer.truncate(kept + found);
-        Ok(found > 0)
-    }
-}
-
-/// Returns the bytes of the header of the segment `path`, and the size of the file.
-fn read_header(disk: &Disk, path: &str) -> Result<(Vec<u8>, u64), DiskError> {
-    let (file, mut bytes) = (log::SegmentFile::open(disk, path)?, [0; SegmentHeader::LEN]);
-    let found = file.read_at(0, &mut bytes)?;
-    Ok((bytes[..found].to_vec(), file.len()))
 }
 
 fn unreadable(path: &Path, error: &DiskError) -> Failure {

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use highwater_log::{LogCheckpoint, read_checkpoints, stored_node_id};
 use highwater_metadata::settings::Source as SettingSource;
 use highwater_metadata::{MetadataState, PartitionState, StaticSettings, Topic, read_state_at_end};
+use highwater_real_runtime::RealDisk;
+use highwater_runtime::Disk;
 use highwater_types::{BrokerId, TopicId};
 
 use super::log_files::{LogFiles, Tip};
 use crate::command::failure::{Failure, exit};
 use crate::command::output;
-use crate::inspect::{self, Logs, SegmentFile};
+use crate::inspect;
 use crate::sealed::LogStarts;
 
 /// The stopped brokers of one cluster.
@@ -30,8 +32,6 @@ struct BrokerDir {
     state: Arc<MetadataState>,
     /// The index of the last entry of the metadata log.
     state_index: u64,
-    /// The segments, by the name of the partition directory.
-    segments: BTreeMap<String, Vec<SegmentFile>>,
     log_starts: LogStarts,
     checkpoints: BTreeMap<(TopicId, u32), LogCheckpoint>,
     /// The broker was shut down cleanly, and knows of no lost records.
@@ -206,28 +206,23 @@ impl BrokerDir {
             let message = format!("cannot read {shown}: {}.", why.trim_end_matches('.'));
             Failure { code, message }
         };
-        let logs = Logs::open(dir).map_err(|error| unreadable(exit::FAILED, &error))?;
+        let disk = RealDisk::open_read_only(dir).map(Disk::new);
+        let disk = disk.map_err(|error| unreadable(exit::FAILED, &error))?;
         let id = stored_node_id(&identity).map_err(|error| unreadable(exit::CORRUPT, &error))?;
-        let state = read_state_at_end(logs.disk());
+        let state = read_state_at_end(&disk);
         let state = state.map_err(|error| unreadable(exit::CORRUPT, &error))?;
         let Some((state, state_index)) = state.filter(|(state, _)| state.has_cluster_id()) else {
             return Err(unreadable(exit::FAILED, &"it has no cluster metadata"));
         };
         let (checkpoints, is_damaged) =
-            read_checkpoints(logs.disk()).map_err(|error| unreadable(exit::FAILED, &error))?;
-        let mut segments = BTreeMap::<String, Vec<SegmentFile>>::new();
-        for segment in logs.segments() {
-            let of_partition = segments.entry(segment.partition.clone()).or_default();
-            of_partition.push(segment.clone());
-        }
+            read_checkpoints(&disk).map_err(|error| unreadable(exit::FAILED, &error))?;
         let has = |name| dir.join(name).exists();
         Ok(Self {
             path: dir.to_owned(),
             id,
             state,
             state_index,
-            segments,
-            log_starts: LogStarts::read(logs.disk()),
+            log_starts: LogStarts::read(&disk),
             checkpoints,
             is_clean: has("clean-shutdown") && !has("possible-loss") && !is_damaged,
             _locks: locks,
@@ -242,12 +237,10 @@ impl BrokerDir {
             clean: checkpoint.clean && self.is_clean,
             ..*checkpoint
         });
-        let segments = self.segments.get(name).map_or(&[][..], Vec::as_slice);
         LogFiles::open(
             (&self.path, self.log_starts.disk()),
             name,
             of,
-            segments,
             start,
             checkpoint,
         )

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use highwater_log::{Comparison, Difference, DifferenceKind, Side, diff};
+use highwater_log::{
+    Comparison, Difference, DifferenceKind, OfflineLog, OfflineSegment, Side, diff,
+};
 use highwater_metadata::read_state;
-use highwater_runtime::{Disk, DiskError};
+use highwater_runtime::Disk;
 use highwater_types::{Offset, TopicId};
 use serde_json::{Value, json};
 
 use super::super::failure::{Failure, exit};
 use super::super::output::{self, Output};
-use super::{directory_of, open};
+use super::open;
 use crate::inspect::Logs;
 use crate::sealed::LogStarts;
 
@@ -158,40 +160,26 @@ impl Replica {
 fn replicas(logs: &Logs) -> Result<Replicas, Failure> {
     let starts = LogStarts::read(logs.disk());
     let mut all = Replicas::new();
-    for segment in logs.segments() {
-        let dir = directory_of(&segment.path);
-        if !all.contains_key(&segment.partition) {
-            let front = read_head(logs, &starts, dir)?;
-            let dir = dir.to_owned();
-            all.insert(
-                segment.partition.clone(),
-                Replica {
-                    directory: dir,
-                    head: front,
-                },
-            );
-        }
+    for (name, log) in logs.partitions() {
+        let (directory, head) = (log.dir().to_owned(), read_head(log, &starts)?);
+        all.entry(name.clone())
+            .or_insert(Replica { directory, head });
     }
     Ok(all)
 }
 
-fn read_head(logs: &Logs, starts: &LogStarts, dir: &str) -> Result<Option<LogHead>, Failure> {
-    let failed = |error: DiskError| Failure::failed(error.to_string());
-    let segments = logs.segments().iter();
-    for segment in segments.filter(|segment| directory_of(&segment.path) == dir) {
-        if let Some(header) = logs.header(segment) {
-            let of = (header.topic_id, header.partition);
-            let log_start = starts.of(dir, of);
-            let first = header.start_offset;
-            return Ok(Some(LogHead {
-                topic: header.topic_id,
-                partition: header.partition,
-                log_start: log_start.map_err(failed)?.unwrap_or(first),
-                first,
-            }));
-        }
-    }
-    Ok(None)
+fn read_head(log: &OfflineLog, starts: &LogStarts) -> Result<Option<LogHead>, Failure> {
+    let Some(header) = log.segments().iter().find_map(OfflineSegment::header) else {
+        return Ok(None);
+    };
+    let log_start = starts.of(log.dir(), (header.topic_id, header.partition));
+    let log_start = log_start.map_err(|error| Failure::failed(error.to_string()))?;
+    Ok(Some(LogHead {
+        topic: header.topic_id,
+        partition: header.partition,
+        log_start: log_start.unwrap_or(header.start_offset),
+        first: header.start_offset,
+    }))
 }
 
 /// The partitions present in both directories, by name.

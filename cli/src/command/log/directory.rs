@@ -104,7 +104,7 @@ impl Directory {
         let mut faults = Faults::default();
         for log in StoredLog::all(logs, log_starts) {
             if log.is_leftover() {
-                let name = log.segments[0].partition.clone();
+                let name = log.name.to_owned();
                 let detail = "the log of a topic that no longer exists";
                 faults.push(Fault::new(name, 0, FaultKind::Leftover, detail));
             }

@@ -7,16 +7,18 @@ use bytes::BytesMut;
 use clap::{Args, ValueEnum};
 use highwater_kafka_log::json::JsonLines;
 use highwater_kafka_log::{Batch, Fault, FaultClass, Faults, Start, Summary};
+use highwater_log::Part;
 use highwater_real_runtime::time;
 use highwater_record::StoredBatch;
-use highwater_runtime::DiskErrorKind;
+use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::Offset;
 
 use super::super::failure::Failure;
 use super::super::output;
 use super::directory::{Directory, PartitionLog};
 use super::{mqtt, stored, text};
-use crate::inspect::{self, Logs, Part};
+use crate::inspect::Logs;
+use crate::verify::NamedSegment;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -233,39 +235,45 @@ impl Dump<'_> {
 
     /// Prints everything in Highwater's segments as text, also what is not served.
     fn segments(&mut self, logs: &Logs) -> Result<(), Failure> {
-        let (lines, mut wire) = (JsonLines::new(None), BytesMut::new());
-        for segment in logs.segments() {
-            let bytes = match logs.read(segment) {
-                Err(error) if error.kind == DiskErrorKind::NotFound => continue,
-                read => read.map_err(|error| Failure::failed(error.to_string()))?,
-            };
-            let state = match segment.is_sealed {
-                true => "sealed",
-                false => "active",
-            };
-            let (partition, number, len) = (&segment.partition, segment.number, bytes.len());
-            let packed = logs
-                .open_segment(segment)
-                .ok()
-                .and_then(|file| file.packed_len());
-            let packed = packed.map_or(String::new(), |len| format!("  packed into {len} bytes"));
-            writeln!(
-                self.out,
-                "{partition}  segment {number}  {state}  {len} bytes{packed}"
-            )?;
-            if let Some(fault) = logs.layout_fault(segment) {
-                writeln!(self.out, "{fault}")?;
+        for (partition, log) in logs.partitions() {
+            for segment in log.segments() {
+                self.segment(NamedSegment { partition, segment })?;
             }
-            for part in inspect::parts(&bytes, segment.seed) {
-                self.out.write_all(text::part(&part).as_bytes())?;
-                let Part::Batch(batch) = part else { continue };
-                if let Err(corrupt) = batch.verify() {
-                    let line = text::part(&Part::Corruption(corrupt));
-                    self.out.write_all(line.as_bytes())?;
-                } else if self.with_records {
-                    for piece in stored::pieces(&batch, &mut wire) {
-                        self.records(&lines, &piece, Some(&batch))?;
-                    }
+        }
+        Ok(())
+    }
+
+    fn segment(&mut self, named: NamedSegment<'_>) -> Result<(), Failure> {
+        let (lines, mut wire) = (JsonLines::new(None), BytesMut::new());
+        let NamedSegment { partition, segment } = named;
+        let failed = |error: DiskError| Failure::failed(error.to_string());
+        let mut parts = match segment.parts() {
+            Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(()),
+            opened => opened.map_err(failed)?,
+        };
+        let state = if segment.is_sealed() {
+            "sealed"
+        } else {
+            "active"
+        };
+        let (number, len, packed) = (segment.no(), parts.plain_len(), parts.file().packed_len());
+        let packed = packed.map_or(String::new(), |len| format!("  packed into {len} bytes"));
+        writeln!(
+            self.out,
+            "{partition}  segment {number}  {state}  {len} bytes{packed}"
+        )?;
+        if let Some(fault) = named.layout_fault() {
+            writeln!(self.out, "{fault}")?;
+        }
+        while let Some(part) = parts.next_part().map_err(failed)? {
+            self.out.write_all(text::part(&part).as_bytes())?;
+            let Part::Batch(batch) = part else { continue };
+            if let Err(corrupt) = batch.verify() {
+                let line = text::part(&Part::Corruption(corrupt));
+                self.out.write_all(line.as_bytes())?;
+            } else if self.with_records {
+                for piece in stored::pieces(&batch, &mut wire) {
+                    self.records(&lines, &piece, Some(&batch))?;
                 }
             }
         }

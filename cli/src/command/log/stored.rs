@@ -4,64 +4,63 @@ use bytes::BytesMut;
 use highwater_kafka_log::{
     Batch, EpochStart, FaultKind, Faults, Start, Summary, SummaryBuilder, topic_partition,
 };
-use highwater_log::stored_epochs;
+use highwater_log::{OfflineLog, OfflineSegment, Part, stored_epochs};
 use highwater_protocol_kafka::batch;
 use highwater_record::{BatchFacts, BatchKind, SegmentHeader, StoredBatch};
-use highwater_runtime::{DiskErrorKind, FileBackend};
+use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 use super::super::failure::Failure;
 use super::directory::{PartitionLog, Visitor};
-use super::directory_of;
-use crate::inspect::{self, Logs, Part, SegmentFile, Verdict};
+use crate::inspect::Logs;
 use crate::sealed::LogStarts;
+use crate::verify::{NamedSegment, Verdict};
 
 /// The log of one partition directory.
 pub(super) struct StoredLog<'a> {
-    logs: &'a Logs,
+    /// The name of the directory, such as `orders-0`.
+    pub(super) name: &'a str,
+    log: &'a OfflineLog,
     log_starts: &'a LogStarts,
-    /// At least one segment, by number.
-    pub(super) segments: &'a [SegmentFile],
 }
 
 impl<'a> StoredLog<'a> {
     /// The logs in `logs`, by topic and partition.
     pub(super) fn all(logs: &'a Logs, log_starts: &'a LogStarts) -> Vec<Self> {
-        let same =
-            |a: &SegmentFile, b: &SegmentFile| directory_of(&a.path) == directory_of(&b.path);
-        let log = |segments| Self {
-            logs,
+        let log = |(name, log): &'a (String, OfflineLog)| Self {
+            name,
+            log,
             log_starts,
-            segments,
         };
-        let mut all: Vec<Self> = logs.segments().chunk_by(same).map(log).collect();
+        let mut all: Vec<Self> = logs.partitions().iter().map(log).collect();
         all.sort_by(|a, b| a.id().cmp(&b.id()));
         all
     }
 
     /// Whether the directory is that of a deleted topic, or was set aside, and is not served.
     pub(super) fn is_leftover(&self) -> bool {
-        self.segments[0].path.starts_with(['~', '+'])
+        self.log.dir().starts_with(['~', '+'])
     }
 
     /// Verifies every byte of every segment.
-    pub(super) fn verdicts(&self) -> Vec<(&'a SegmentFile, Verdict)> {
+    pub(super) fn verdicts(&self) -> Vec<(NamedSegment<'a>, Verdict)> {
         let (mut all, mut end) = (Vec::new(), None);
-        for segment in self.segments {
-            let verdict = match self.logs.read(segment) {
-                Ok(bytes) => {
-                    let next = self.logs.next_start(segment);
-                    let mut verdict = inspect::verify(segment, &bytes, end, next);
-                    let is_first = all.is_empty();
-                    let missing = is_first.then(|| missing_head(self.log_starts, segment, &bytes));
+        let segments = self.log.segments();
+        for (index, segment) in segments.iter().enumerate() {
+            let named = self.named(segment);
+            // Only the adjacent segment counts: a misplaced file must not hide earlier corruption.
+            let next = segments.get(index + 1).and_then(OfflineSegment::header);
+            let verdict = match named.verify(end, next.map(|next| next.start_offset)) {
+                Ok(mut verdict) => {
+                    let missing = all.is_empty().then(|| self.missing_head(segment));
                     for (kind, detail) in [
-                        (FaultKind::Name, misplaced(segment, &bytes)),
+                        (FaultKind::Name, self.misplaced(segment)),
                         (FaultKind::Order, missing.flatten()),
                     ] {
-                        let fault = detail.map(|detail| segment.fault(Position(0), kind, &detail));
+                        let fault = detail.map(|detail| named.fault(Position(0), kind, &detail));
                         verdict.corruption.extend(fault);
                     }
-                    verdict.corruption.extend(self.logs.layout_fault(segment));
+                    verdict.corruption.extend(named.layout_fault());
                     verdict
                 }
                 // A running broker deleted or merged the segment after the directory was listed.
@@ -70,7 +69,7 @@ impl<'a> StoredLog<'a> {
                     continue;
                 }
                 Err(error) => {
-                    let fault = segment.fault(Position(0), FaultKind::Records, &error.to_string());
+                    let fault = named.fault(Position(0), FaultKind::Records, &error.to_string());
                     Verdict {
                         corruption: vec![fault],
                         ..Verdict::default()
@@ -78,22 +77,49 @@ impl<'a> StoredLog<'a> {
                 }
             };
             end = verdict.end;
-            all.push((segment, verdict));
+            all.push((named, verdict));
         }
         all
     }
 
+    fn named(&self, segment: &'a OfflineSegment) -> NamedSegment<'a> {
+        let partition = self.name;
+        NamedSegment { partition, segment }
+    }
+
+    /// Reports records missing between the log start offset and `first`, the log's first segment.
+    fn missing_head(&self, first: &OfflineSegment) -> Option<String> {
+        let header = first.header()?;
+        let of = (header.topic_id, header.partition);
+        let (start, found) = match self.log_starts.of(self.log.dir(), of) {
+            Ok(start) => (start?, header.start_offset),
+            Err(error) => return Some(error.to_string()),
+        };
+        (start < found).then(|| {
+            format!(
+                "the log starts at offset {start}, and the records [{start}, {found}) are missing"
+            )
+        })
+    }
+
+    /// Reports a segment that is in another partition's directory. A partition directory passed
+    /// directly is not checked: it may be a copy with any name.
+    fn misplaced(&self, segment: &OfflineSegment) -> Option<String> {
+        let found = segment.header()?.partition;
+        let named: u32 = self.log.dir().rsplit_once('-')?.1.parse().ok()?;
+        (found != named)
+            .then(|| format!("segment belongs to partition {found} and is not served here"))
+    }
+
     fn first_header(&self) -> Option<SegmentHeader> {
-        self.segments
-            .iter()
-            .find_map(|segment| self.logs.header(segment))
+        self.log.segments().iter().find_map(OfflineSegment::header)
     }
 
     fn log_start(&self) -> Result<Offset, Failure> {
         let Some(first) = self.first_header() else {
             return Ok(Offset::ZERO);
         };
-        let dir = directory_of(&self.segments[0].path);
+        let dir = self.log.dir();
         let stored = self.log_starts.of(dir, (first.topic_id, first.partition));
         let stored = stored.map_err(|error| Failure::failed(error.to_string()))?;
         Ok(stored.unwrap_or_default().max(first.start_offset))
@@ -101,9 +127,9 @@ impl<'a> StoredLog<'a> {
 
     /// The epochs in `partition.meta`; a log without that file has only epoch 0.
     fn stored_epochs(&self) -> Vec<EpochStart> {
-        let dir = directory_of(&self.segments[0].path);
+        let dir = self.log.dir();
         let path = format!("{dir}/partition.meta");
-        let entries = match self.logs.disk().read(path.trim_start_matches('/')) {
+        let entries = match self.log_starts.disk().read(path.trim_start_matches('/')) {
             Ok(content) => stored_epochs(&content).unwrap_or_default(),
             Err(_) => vec![(LeaderEpoch(0), Offset::ZERO)],
         };
@@ -114,7 +140,7 @@ impl<'a> StoredLog<'a> {
 
 impl PartitionLog for StoredLog<'_> {
     fn id(&self) -> (&str, u32) {
-        let name = &self.segments[0].partition;
+        let name = self.name;
         // A copy of a partition directory may have any name.
         topic_partition(name)
             .unwrap_or_else(|| (name, self.first_header().map_or(0, |first| first.partition)))
@@ -125,8 +151,11 @@ impl PartitionLog for StoredLog<'_> {
     }
 
     fn log_len(&self) -> u64 {
-        let len = |segment| self.logs.open_segment(segment).map_or(0, |file| file.len());
-        self.segments.iter().map(len).sum()
+        self.log
+            .segments()
+            .iter()
+            .map(OfflineSegment::plain_len)
+            .sum()
     }
 
     fn summary(&self) -> Result<Summary, Failure> {
@@ -144,14 +173,15 @@ impl PartitionLog for StoredLog<'_> {
             if stored.is_some_and(|stored| stored.head.facts.kind == BatchKind::Placeholder) {
                 batch.header.attributes &= !BatchFacts::TRANSACTIONAL;
             }
-            builder.add(&batch, self.segments[0].partition.as_ref())?;
+            builder.add(&batch, self.name.as_ref())?;
             Ok(true)
         })?;
         let last = self
-            .segments
+            .log
+            .segments()
             .iter()
             .rev()
-            .find_map(|last| self.logs.header(last));
+            .find_map(OfflineSegment::header);
         let end_min = last.map_or(Offset::ZERO, |last| last.start_offset);
         // The batches have all epochs; `partition.meta` may lag behind them.
         let epochs = is_empty.then(|| self.stored_epochs());
@@ -163,21 +193,18 @@ impl PartitionLog for StoredLog<'_> {
     fn visit(&self, start: Start, _: bool, visit: &mut Visitor<'_>) -> Result<Faults, Failure> {
         let (mut from, mut timestamp) = start.bounds(self.log_start()?);
         let (mut wire, mut end) = (BytesMut::new(), Offset::ZERO);
-        for (index, segment) in self.segments.iter().enumerate() {
-            // A later segment supersedes the records from its start offset on.
-            let next = self.segments[index + 1..]
-                .iter()
-                .find_map(|next| self.logs.header(next));
-            let next = next.map_or(Offset::MAX, |next| next.start_offset);
+        let failed = |error: DiskError| Failure::failed(error.to_string());
+        for segment in self.log.segments() {
+            let next = segment.end();
             if next <= from {
                 continue;
             }
-            let bytes = match self.logs.read(segment) {
+            let mut parts = match segment.parts() {
                 Err(error) if error.kind == DiskErrorKind::NotFound => continue,
-                read => read.map_err(|error| Failure::failed(error.to_string()))?,
+                opened => opened.map_err(failed)?,
             };
-            let file = segment.name();
-            for part in inspect::parts(&bytes, segment.seed) {
+            let file = self.named(segment).name();
+            while let Some(part) = parts.next_part().map_err(failed)? {
                 let Part::Batch(stored) = part else { continue };
                 let head = &stored.head;
                 let is_wanted = (end..next).contains(&head.base_offset())
@@ -220,30 +247,4 @@ pub(super) fn pieces<'a>(stored: &StoredBatch<'a>, wire: &'a mut BytesMut) -> Ve
         pieces.push(piece);
     }
     pieces
-}
-
-/// Reports records missing between the log start offset and `first`, the log's first segment.
-/// `bytes` is the segment's content.
-fn missing_head(log_starts: &LogStarts, first: &SegmentFile, bytes: &[u8]) -> Option<String> {
-    let header = SegmentHeader::decode(bytes).ok()??;
-    let of = (header.topic_id, header.partition);
-    let (start, found) = match log_starts.of(directory_of(&first.path), of) {
-        Ok(start) => (start?, header.start_offset),
-        Err(error) => return Some(error.to_string()),
-    };
-    (start < found).then(|| {
-        format!("the log starts at offset {start}, and the records [{start}, {found}) are missing")
-    })
-}
-
-/// Reports a segment that is in another partition's directory. A partition directory passed
-/// directly is not checked: it may be a copy with any name.
-fn misplaced(segment: &SegmentFile, bytes: &[u8]) -> Option<String> {
-    let found = SegmentHeader::decode(bytes).ok()??.partition;
-    let named: u32 = directory_of(&segment.path)
-        .rsplit_once('-')?
-        .1
-        .parse()
-        .ok()?;
-    (found != named).then(|| format!("segment belongs to partition {found} and is not served here"))
 }

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use highwater_kafka_log::{Batch, Record, Summary, TimestampType};
+use highwater_log::{Part, Tail};
 use highwater_protocol_kafka::batch::Codec;
 use highwater_real_runtime::time;
 use highwater_record::{
@@ -12,7 +13,7 @@ use highwater_record::{
 
 use super::super::output;
 use super::mqtt;
-use crate::inspect::{self, Part};
+use crate::verify::record_count;
 
 /// How much of a key or value is shown. The JSON form has all of it.
 const SHOWN_BYTES_MAX: usize = 1 << 20;
@@ -121,7 +122,9 @@ pub(super) fn part(part: &Part<'_>) -> String {
             header.start_offset,
             time::rfc3339(header.created_ms)
         ),
-        Part::Tail { at, len } => format!("  {:>10}  tail  {len} bytes (incomplete batch)\n", at.0),
+        Part::Tail(Tail { at, len, .. }) => {
+            format!("  {:>10}  tail  {len} bytes (incomplete batch)\n", at.0)
+        }
         Part::Corruption(corrupt) => {
             format!("  {:>10}  CORRUPT  {}\n", corrupt.at.0, corrupt.reason)
         }
@@ -133,7 +136,7 @@ pub(super) fn part(part: &Part<'_>) -> String {
 pub(super) fn stored_batch(batch: &StoredBatch<'_>) -> String {
     let facts = &batch.head.facts;
     let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
-    let count = output::count(inspect::record_count(batch), "record");
+    let count = output::count(record_count(batch), "record");
     let len = batch.head.len();
     let (kind, at) = (kind_name(facts.kind), batch.at.0);
     let mut text = format!("  {at:>10}  {kind}  [{base}, {end})  {count}  {len} bytes");

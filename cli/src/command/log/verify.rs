@@ -179,14 +179,14 @@ impl Report {
         for (segment, verdict) in logs.iter().flat_map(StoredLog::verdicts) {
             self.add_faults(&verdict.corruption);
             let numbers = [
-                ("segment", segment.number),
+                ("segment", segment.segment.no().0),
                 ("batches", verdict.batches),
                 ("records", verdict.records),
                 ("bytes", verdict.bytes),
                 ("torn_bytes", verdict.torn_bytes),
             ];
             let is_corrupt = !verdict.corruption.is_empty();
-            if let Some(value) = self.add_row(&segment.partition, &numbers, is_corrupt) {
+            if let Some(value) = self.add_row(segment.partition, &numbers, is_corrupt) {
                 value["end_offset"] = verdict.end.map(|end| end.0).into();
                 value["damage"] = verdict.corruption.into_iter().map(|it| it.detail).collect();
             }

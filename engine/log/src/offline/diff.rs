@@ -4,18 +4,15 @@
 //! headers, and a record that one lacks must be superseded, a tombstone, or transactional.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
-use highwater_record::{BatchKind, CrcSeed, Flags, FrameView, StoredBatch};
-use highwater_runtime::{Disk, DiskError, FileBackend};
+use highwater_record::{BatchKind, Flags, FrameView, StoredBatch};
+use highwater_runtime::{Disk, DiskError};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
-use super::{path_in, stored_crc_seed};
-use crate::log::Files;
-use crate::meta::{self, MetaRead, PartitionMeta};
-use crate::packed::SegmentFile;
-use crate::scan::{BatchScanner, ScanError};
-use crate::segment::{FIRST_BATCH_AT, name, read_header};
+use super::{HeaderError, OfflineLog, OfflineSegment, Part, SegmentReader};
+use crate::meta::MetaRead;
 
 /// One of the two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -155,104 +152,89 @@ fn boundaries(left: &BTreeSet<Offset>, right: &BTreeSet<Offset>) -> Vec<(Offset,
     all
 }
 
-/// The live segments of one log.
+/// One of the two logs, with its offset range.
 struct Replica {
-    seed: CrcSeed,
+    log: OfflineLog,
     start: Offset,
     end: Offset,
     /// The log may lack records below this offset.
     compacted_end: Offset,
-    segments: Vec<Part>,
-}
-
-/// One segment, with the offsets `[start, end)`.
-struct Part {
-    file: SegmentFile,
-    start: Offset,
-    end: Offset,
 }
 
 impl Replica {
     fn open(disk: &Disk, dir: &str) -> Result<Self, DiskError> {
-        let files = Files::of(&disk.list(dir)?);
-        let seed = stored_crc_seed(disk, dir)?;
-        let mut segments: Vec<Part> = Vec::new();
-        let mut merged_to = None;
-        for (no, _) in &files.segments {
-            if Some(*no) <= merged_to {
-                continue;
+        let log = OfflineLog::open(disk, dir)?;
+        // A segment with a corrupt header counts as missing, but an I/O error proves nothing.
+        for segment in log.segments() {
+            if let Err(HeaderError::Disk(error)) = segment.header_result() {
+                return Err(error);
             }
-            let file = SegmentFile::open(disk, &path_in(dir, &name(*no)))?;
-            let start = match read_header(&file, file.len()) {
-                Ok(Some(header)) => {
-                    merged_to = Some(header.last_no);
-                    header.start_offset
-                }
-                Err(ScanError::Disk(error)) => return Err(error),
-                // A segment without a readable header counts as missing.
-                Ok(None) | Err(ScanError::Corrupt(_)) => continue,
-            };
-            // A segment with a higher number was written later and supersedes those it overlaps.
-            while segments.last().is_some_and(|last| last.start >= start) {
-                segments.pop();
-            }
-            if let Some(last) = segments.last_mut() {
-                last.end = start;
-            }
-            let end = Offset::MAX;
-            segments.push(Part { file, start, end });
         }
-        let mut start = segments.first().map_or(Offset::ZERO, |first| first.start);
-        let mut compacted_end = Offset::ZERO;
-        if files.meta
-            && let MetaRead::Good(meta) =
-                PartitionMeta::decode(&disk.read(&path_in(dir, meta::FILE))?)
-        {
+        let first = log.live_segments().find_map(OfflineSegment::start);
+        let (mut start, mut compacted_end) = (first.unwrap_or(Offset::ZERO), Offset::ZERO);
+        if let Some(MetaRead::Good(meta)) = log.meta()? {
             start = start.max(meta.log_start);
             compacted_end = meta.compaction.end();
         }
-        let end = match segments.last() {
-            Some(last) => end_of(last, seed)?.max(start),
-            None => start,
-        };
+        let mut end = start;
+        if let Some(last) = log.live_segments().next_back() {
+            let mut batches = Batches::of(last)?;
+            while batches.next()?.is_some() {}
+            end = end.max(batches.from).max(last.start().unwrap_or(end));
+        }
         Ok(Self {
-            seed,
+            log,
             start,
             end,
             compacted_end,
-            segments,
         })
     }
 
     fn boundaries(&self, start: Offset, end: Offset) -> BTreeSet<Offset> {
-        let starts = self.segments.iter().map(|segment| segment.start);
+        let starts = self.log.live_segments().filter_map(OfflineSegment::start);
         starts.filter(|at| *at > start && *at <= end).collect()
     }
 
     fn records(self, start: Offset, end: Offset, compacted_end: Offset) -> Records {
-        let segments = self.segments.into_iter();
-        let segments = segments.filter(|segment| segment.end > start && segment.start < end);
+        let segments = self.log.live_segments();
+        let segments = segments.filter(|it| it.end() > start && it.start() < Some(end));
         Records {
-            seed: self.seed,
             start,
             end,
             compacted_end,
-            segments: segments.collect::<Vec<_>>().into_iter(),
-            scanner: None,
+            segments: segments.cloned().collect::<Vec<_>>().into_iter(),
+            batches: None,
             frames: Vec::new().into_iter(),
         }
     }
 }
 
-/// The end offset of the last complete batch in `segment`.
-fn end_of(segment: &Part, seed: CrcSeed) -> Result<Offset, DiskError> {
-    let mut hops = BatchScanner::new(&segment.file, FIRST_BATCH_AT, segment.file.len(), seed);
-    let mut end = segment.start;
-    loop {
-        match hops.next() {
-            Ok(Some((_, head))) => end = head.end_offset(),
-            Ok(None) | Err(ScanError::Corrupt(_)) => return Ok(end),
-            Err(ScanError::Disk(error)) => return Err(error),
+/// The batches of one segment, up to the first that is unreadable, out of order or truncated.
+struct Batches {
+    reader: SegmentReader,
+    /// The end offset of the previous batch.
+    from: Offset,
+    end: Offset,
+}
+
+impl Batches {
+    fn of(segment: &OfflineSegment) -> Result<Self, DiskError> {
+        Ok(Self {
+            reader: segment.batches()?,
+            from: Offset::ZERO,
+            end: segment.end(),
+        })
+    }
+
+    fn next(&mut self) -> Result<Option<StoredBatch<'_>>, DiskError> {
+        match self.reader.next_part()? {
+            Some(Part::Batch(batch))
+                if (self.from..self.end).contains(&batch.head.base_offset()) =>
+            {
+                self.from = batch.head.end_offset();
+                Ok(Some(batch))
+            }
+            _ => Ok(None),
         }
     }
 }
@@ -280,13 +262,12 @@ impl Record {
 
 /// Iterates in order over the records in `[start, end)`, skipping corrupt ones.
 struct Records {
-    seed: CrcSeed,
     start: Offset,
     end: Offset,
     /// Placeholders below this offset are skipped.
     compacted_end: Offset,
-    segments: std::vec::IntoIter<Part>,
-    scanner: Option<BatchScanner>,
+    segments: std::vec::IntoIter<OfflineSegment>,
+    batches: Option<Batches>,
     frames: std::vec::IntoIter<Record>,
 }
 
@@ -296,54 +277,38 @@ impl Records {
             if let Some(record) = self.frames.next() {
                 return Ok(Some(record));
             }
-            let Some(hops) = &mut self.scanner else {
-                let Some(Part { file, end, .. }) = self.segments.next() else {
+            let Some(batches) = &mut self.batches else {
+                let Some(segment) = self.segments.next() else {
                     return Ok(None);
                 };
-                self.scanner = Some(
-                    BatchScanner::new(&file, FIRST_BATCH_AT, file.len(), self.seed).until(end),
-                );
+                self.batches = Some(Batches::of(&segment)?);
                 continue;
             };
-            match hops.next() {
-                Ok(Some((_, head))) if head.end_offset() <= self.start => {}
-                Ok(Some((_, head)))
-                    if head.facts.kind == BatchKind::Placeholder
-                        && head.base_offset() < self.compacted_end => {}
-                Ok(Some((at, head))) => {
-                    let bytes = hops.file().view(at, head.len())?;
-                    let epoch = head.facts.leader_epoch;
-                    self.frames = self.frames_of(&bytes, epoch).into_iter();
-                }
-                Err(ScanError::Disk(error)) => return Err(error),
-                Ok(None) | Err(ScanError::Corrupt(_)) => self.scanner = None,
+            match batches.next()? {
+                Some(batch) if batch.head.end_offset() <= self.start => {}
+                Some(batch)
+                    if batch.head.facts.kind == BatchKind::Placeholder
+                        && batch.head.base_offset() < self.compacted_end => {}
+                Some(batch) => self.frames = records_of(&batch, self.start..self.end).into_iter(),
+                None => self.batches = None,
             }
         }
     }
+}
 
-    fn frames_of(&self, bytes: &Bytes, epoch: LeaderEpoch) -> Vec<Record> {
-        let mut records = Vec::new();
-        let batch = StoredBatch::parse(bytes, Position(0), self.seed)
-            .ok()
-            .flatten();
-        let mut at = 0;
-        for frame in batch.iter().flat_map(StoredBatch::verified_frames) {
-            let Ok(FrameView {
-                offset, frame_len, ..
-            }) = frame
-            else {
-                break;
-            };
-            if (self.start..self.end).contains(&offset) {
-                let bytes = bytes.slice(at..at + frame_len);
-                records.push(Record {
-                    offset,
-                    epoch,
-                    bytes,
-                });
-            }
-            at += frame_len;
+/// The records of `batch` within `offsets`, up to its first corrupt frame.
+fn records_of(batch: &StoredBatch<'_>, offsets: Range<Offset>) -> Vec<Record> {
+    let (mut rest, mut records) = (Bytes::copy_from_slice(batch.bytes), Vec::new());
+    let epoch = batch.head.facts.leader_epoch;
+    for frame in batch.verified_frames().map_while(Result::ok) {
+        let (offset, bytes) = (frame.offset, rest.split_to(frame.frame_len));
+        if offsets.contains(&offset) {
+            records.push(Record {
+                offset,
+                epoch,
+                bytes,
+            });
         }
-        records
     }
+    records
 }

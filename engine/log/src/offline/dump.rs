@@ -3,22 +3,18 @@
 //! Prints one line for `partition.meta`, each segment, each batch, any bytes after the last
 //! complete batch, and each producer snapshot. Kafka: `kafka-dump-log.sh`.
 
-mod diff;
-
 use std::fmt::Write as _;
 
-use highwater_record::{BatchHead, BatchKind, Corrupt, CrcSeed};
+use highwater_record::{BatchHead, BatchKind, Corrupt};
 use highwater_runtime::{Disk, DiskError, FileBackend};
-use highwater_types::{Offset, TopicId};
+use highwater_types::Offset;
 
-use crate::log::Files;
-use crate::meta::{self, MetaRead, PartitionMeta};
+use super::{HeaderError, OfflineLog, OfflineSegment, Part};
+use crate::meta::{self, MetaRead};
 use crate::packed::SegmentFile;
 use crate::producer_state;
-use crate::scan::{BatchScanner, ScanError, is_zero_tail, verify_batch};
-use crate::segment::{FIRST_BATCH_AT, name, read_header};
-
-pub use diff::{Comparison, Difference, DifferenceKind, Side, diff};
+use crate::scan::is_zero_tail;
+use crate::segment::{FIRST_BATCH_AT, name};
 
 /// A problem found in a partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,65 +70,33 @@ pub fn verify(disk: &Disk, dir: &str) -> Result<Vec<Finding>, DiskError> {
     walk(disk, dir, &mut String::new())
 }
 
-/// Returns the CRC seed of the log in `dir`, for tools that run without the cluster metadata.
-///
-/// The seed comes from `partition.meta`, which exists from the second segment on. Without a valid
-/// one it comes from the first readable segment header. Then misdirected batches are still
-/// detected, but a whole segment of another partition is not.
-///
-/// # Errors
-/// The directory cannot be listed. Files that cannot be read are skipped.
-pub fn stored_crc_seed(disk: &Disk, dir: &str) -> Result<CrcSeed, DiskError> {
-    let content = disk.read(&path_in(dir, meta::FILE)).unwrap_or_default();
-    if let MetaRead::Good(meta) = PartitionMeta::decode(&content) {
-        return Ok(CrcSeed::new(meta.topic_id, meta.partition));
-    }
-    let segments = Files::of(&disk.list(dir)?).segments;
-    let header = segments.iter().find_map(|(no, _)| {
-        let file = SegmentFile::open(disk, &path_in(dir, &name(*no))).ok()?;
-        read_header(&file, file.len()).ok()?
-    });
-    // If no file identifies the partition, no batch can be verified.
-    let owner = header.map(|header| (header.topic_id, header.partition));
-    let (topic_id, partition) = owner.unwrap_or((TopicId::NONE, 0));
-    Ok(CrcSeed::new(topic_id, partition))
-}
-
 fn walk(disk: &Disk, dir: &str, out: &mut String) -> Result<Vec<Finding>, DiskError> {
-    let files = Files::of(&disk.list(dir)?);
+    let log = OfflineLog::open(disk, dir)?;
     let mut findings = Vec::new();
-    if files.meta {
-        meta_line(&disk.read(&path_in(dir, meta::FILE))?, out, &mut findings);
+    if let Some(meta) = log.meta()? {
+        meta_line(meta, out, &mut findings);
     }
-    let seed = stored_crc_seed(disk, dir)?;
-    let (mut expected, mut merged_to) = (None, None);
-    for (no, len) in files.segments {
-        let file = name(no);
-        if Some(no) <= merged_to {
+    let (mut expected, mut merged) = (None, log.merged.iter().peekable());
+    for segment in log.segments() {
+        expected = segment_lines(segment, expected, out, &mut findings)?;
+        while let Some((no, len)) = merged.next_if(|(no, _)| segment.covers(*no)) {
+            let file = name(*no);
             line(
                 out,
                 format_args!("{file}: {len} bytes, merged into an earlier segment"),
             );
-            continue;
         }
-        let opened = SegmentFile::open(disk, &path_in(dir, &file))?;
-        let len = opened.packed_len().map_or(len, |_| opened.len());
-        merged_to = read_header(&opened, len)
-            .ok()
-            .flatten()
-            .map(|it| it.last_no);
-        expected = segment_lines(opened, &file, len, seed, expected, out, &mut findings)?;
     }
-    for offset in files.snapshots {
+    for offset in &log.snapshots {
         let file = format!("{offset}{}", crate::log::SNAPSHOT_SUFFIX);
-        snapshot_line(&file, &disk.read(&path_in(dir, &file))?, out, &mut findings);
+        snapshot_line(&file, &log.read(&file)?, out, &mut findings);
     }
     Ok(findings)
 }
 
-fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
+fn meta_line(meta: MetaRead, out: &mut String, findings: &mut Vec<Finding>) {
     let file = meta::FILE;
-    match PartitionMeta::decode(content) {
+    match meta {
         MetaRead::Good(meta) => {
             let (start, next) = (meta.log_start, meta.next_segment);
             line(
@@ -164,14 +128,14 @@ fn meta_line(content: &[u8], out: &mut String, findings: &mut Vec<Finding>) {
 
 /// Prints one segment. Returns the expected start offset of the next segment.
 fn segment_lines(
-    file: SegmentFile,
-    file_name: &str,
-    len: u64,
-    seed: CrcSeed,
+    segment: &OfflineSegment,
     expected: Option<Offset>,
     out: &mut String,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Offset>, DiskError> {
+    let mut batches = segment.batches()?;
+    let (file, len) = (batches.file().clone(), batches.plain_len());
+    let file_name = &name(segment.no());
     let corrupt_line = |mut corrupt: Corrupt, out: &mut String, findings: &mut Vec<Finding>| {
         corrupt.reason = file.cause_of(corrupt.reason);
         line(out, format_args!("  {corrupt}"));
@@ -180,7 +144,7 @@ fn segment_lines(
             corrupt,
         });
     };
-    let header = match read_header(&file, len) {
+    let header = match segment.salvaged_header() {
         Ok(Some(header)) => header,
         Ok(None) => {
             line(out, format_args!("{file_name}: {len} bytes, no header"));
@@ -193,8 +157,8 @@ fn segment_lines(
             });
             return Ok(None);
         }
-        Err(ScanError::Disk(error)) => return Err(error),
-        Err(ScanError::Corrupt(corrupt)) => {
+        Err(HeaderError::Disk(error)) => return Err(error),
+        Err(HeaderError::Corrupt(corrupt)) => {
             line(out, format_args!("{file_name}: {len} bytes"));
             corrupt_line(corrupt, out, findings);
             return Ok(None);
@@ -230,29 +194,24 @@ fn segment_lines(
             found: start,
         });
     }
-    let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len, seed);
-    let mut end = start;
-    loop {
-        match hops.next() {
-            Ok(Some((at, head))) => {
-                end = head.end_offset();
-                batch_line(at, &head, out);
-                match verify_batch(&file, at, &head, seed) {
-                    Ok(()) => {}
-                    Err(ScanError::Disk(error)) => return Err(error),
-                    Err(ScanError::Corrupt(corrupt)) => corrupt_line(corrupt, out, findings),
+    let (mut at, mut end) = (FIRST_BATCH_AT, None);
+    while let Some(part) = batches.next_part()? {
+        match part {
+            Part::Batch(batch) if Some(batch.head.base_offset()) >= end => {
+                batch_line(at, &batch.head, out);
+                if let Err(corrupt) = batch.verify() {
+                    corrupt_line(corrupt, out, findings);
                 }
+                at += batch.bytes.len() as u64;
+                end = Some(batch.head.end_offset());
             }
-            Err(ScanError::Disk(error)) => return Err(error),
-            Err(ScanError::Corrupt(corrupt)) => {
-                corrupt_line(corrupt, out, findings);
-                break;
-            }
-            Ok(None) => break,
+            Part::Corruption(corrupt) => corrupt_line(corrupt, out, findings),
+            // A batch that is out of order is stale data, and counts as the tail.
+            _ => break,
         }
     }
-    tail_line(&file, file_name, hops.at(), len, out, findings)?;
-    Ok(Some(end))
+    tail_line(&file, file_name, at, len, out, findings)?;
+    Ok(end.or(Some(start)))
 }
 
 fn batch_line(at: u64, head: &BatchHead, out: &mut String) {
@@ -345,12 +304,4 @@ fn snapshot_line(file: &str, content: &[u8], out: &mut String, findings: &mut Ve
 
 fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = writeln!(out, "{text}");
-}
-
-/// The path of `file` in a directory. The empty string is the disk's root directory.
-fn path_in(dir: &str, file: &str) -> String {
-    match dir {
-        "" => file.to_owned(),
-        _ => format!("{dir}/{file}"),
-    }
 }

@@ -1,0 +1,156 @@
+//! Reads a partition directory without recovering or modifying it, for the offline tools.
+//!
+//! A directory can hold files and records that the broker does not serve: segments that the log
+//! cleaner has merged into an earlier one, and records that a truncation has superseded.
+//! [`OfflineLog`] identifies them from the segment headers, as recovery does.
+
+mod diff;
+mod dump;
+mod reader;
+mod segment;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use highwater_record::CrcSeed;
+use highwater_runtime::{Disk, DiskError, FileBackend};
+use highwater_types::{Offset, SegmentNo, TopicId};
+
+use crate::log::Files;
+use crate::meta::{self, MetaRead, PartitionMeta};
+use crate::packed::SegmentFile;
+use crate::segment::{name, read_header};
+
+pub use diff::{Comparison, Difference, DifferenceKind, Side, diff};
+pub use dump::{Finding, dump, verify};
+pub use reader::{Part, SegmentReader, Tail};
+pub use segment::{HeaderError, OfflineSegment};
+
+/// The files of one partition directory, as listed when it was opened. A broker may be running on
+/// the directory, and may delete a segment before it is read.
+pub struct OfflineLog {
+    disk: Disk,
+    dir: String,
+    /// Sorted by number, without the merged segments.
+    segments: Vec<OfflineSegment>,
+    /// The number and file length of each segment that was merged into an earlier one.
+    merged: Vec<(SegmentNo, u64)>,
+    snapshots: Vec<Offset>,
+    has_meta: bool,
+}
+
+impl OfflineLog {
+    /// Lists `dir` and reads its segment headers. The empty string is the disk's root directory.
+    /// Batches are verified with the seed of [`stored_crc_seed`].
+    ///
+    /// # Errors
+    /// The directory cannot be listed. For a file that cannot be read, see
+    /// [`OfflineSegment::header_result`].
+    pub fn open(disk: &Disk, dir: &str) -> Result<Self, DiskError> {
+        Self::open_with_seed(disk, dir, stored_crc_seed(disk, dir)?)
+    }
+
+    /// Like [`OfflineLog::open`], for a caller that knows the partition from the cluster metadata.
+    ///
+    /// # Errors
+    /// As [`OfflineLog::open`].
+    pub fn open_with_seed(disk: &Disk, dir: &str, seed: CrcSeed) -> Result<Self, DiskError> {
+        let files = Files::of(&disk.list(dir)?);
+        let (mut segments, mut merged) = (Vec::<OfflineSegment>::new(), Vec::new());
+        for (no, len) in files.segments {
+            if segments.last().is_some_and(|last| last.covers(no)) {
+                merged.push((no, len));
+            } else {
+                let path = path_in(dir, &name(no));
+                segments.push(OfflineSegment::read(disk, path, no, seed));
+            }
+        }
+        for index in (1..segments.len()).rev() {
+            let (earlier, later) = segments.split_at_mut(index);
+            earlier[index - 1].precede(&later[0]);
+        }
+        let log = Self {
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            segments,
+            merged,
+            snapshots: files.snapshots,
+            has_meta: files.meta,
+        };
+        log.check();
+        Ok(log)
+    }
+
+    /// The directory, relative to the disk's root.
+    #[must_use]
+    pub fn dir(&self) -> &str {
+        &self.dir
+    }
+
+    /// The segment files by number, except those that were merged into an earlier one.
+    #[must_use]
+    pub fn segments(&self) -> &[OfflineSegment] {
+        &self.segments
+    }
+
+    /// The segments that [are live](OfflineSegment::is_live). Their offset ranges are ascending
+    /// and do not overlap.
+    pub fn live_segments(&self) -> impl DoubleEndedIterator<Item = &OfflineSegment> {
+        self.segments.iter().filter(|segment| segment.is_live())
+    }
+
+    /// Reads `partition.meta`; `None` if the log has none.
+    fn meta(&self) -> Result<Option<MetaRead>, DiskError> {
+        let content = self.has_meta.then(|| self.read(meta::FILE)).transpose()?;
+        Ok(content.map(|content| PartitionMeta::decode(&content)))
+    }
+
+    fn read(&self, file: &str) -> Result<Bytes, DiskError> {
+        self.disk.read(&path_in(&self.dir, file))
+    }
+
+    /// Holds for any files, because each end is derived from the later start offsets.
+    fn check(&self) {
+        for (one, next) in self.live_segments().zip(self.live_segments().skip(1)) {
+            let (end, start) = (one.end(), next.start());
+            assert_eq!(
+                Some(end),
+                start,
+                "segment {} ends at its successor",
+                one.no()
+            );
+        }
+    }
+}
+
+/// Returns the CRC seed of the log in `dir`, for tools that run without the cluster metadata.
+///
+/// The seed comes from `partition.meta`, which exists from the second segment on. Without a valid
+/// one it comes from the first readable segment header. Then misdirected batches are still
+/// detected, but a whole segment of another partition is not.
+///
+/// # Errors
+/// The directory cannot be listed. Files that cannot be read are skipped.
+pub fn stored_crc_seed(disk: &Disk, dir: &str) -> Result<CrcSeed, DiskError> {
+    let content = disk.read(&path_in(dir, meta::FILE)).unwrap_or_default();
+    if let MetaRead::Good(meta) = PartitionMeta::decode(&content) {
+        return Ok(CrcSeed::new(meta.topic_id, meta.partition));
+    }
+    let segments = Files::of(&disk.list(dir)?).segments;
+    let header = segments.iter().find_map(|(no, _)| {
+        let file = SegmentFile::open(disk, &path_in(dir, &name(*no))).ok()?;
+        read_header(&file, file.len()).ok()?
+    });
+    // If no file identifies the partition, no batch can be verified.
+    let owner = header.map(|header| (header.topic_id, header.partition));
+    let (topic_id, partition) = owner.unwrap_or((TopicId::NONE, 0));
+    Ok(CrcSeed::new(topic_id, partition))
+}
+
+/// The path of `file` in a directory. The empty string is the disk's root directory.
+fn path_in(dir: &str, file: &str) -> String {
+    match dir {
+        "" => file.to_owned(),
+        _ => format!("{dir}/{file}"),
+    }
+}
