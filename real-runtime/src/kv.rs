@@ -1,28 +1,32 @@
-//! The index store: an ordered key-value store in RocksDB. Only this file and `kv/` call RocksDB's
-//! C API.
+//! The index store: an ordered key-value store in RocksDB.
 //!
 //! RocksDB's write-ahead log is disabled, because the store can be rebuilt from the partition logs.
 //! A flush writes the whole store to fsynced files. A crash keeps all writes up to some flush and
 //! none after it, since a single column family flushes its memtables in order.
 
-mod objects;
 mod write_queue;
 
-use std::ffi::{CString, c_char};
-use std::os::unix::ffi::OsStrExt;
-use std::ptr::{self, NonNull};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{DiskBackend, DiskError, DiskErrorKind, KvBackend, KvError, KvOp};
-use librocksdb_sys as ffi;
+use rocksdb::{
+    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, FlushOptions, Options,
+    ReadOptions, WriteBatch, WriteOptions,
+};
 
 use crate::blocking::Blocking;
 use crate::disk::RealDisk;
 use crate::rlimit::limit_of;
-use objects::{Batch, Options, Settings, non_null, take_error};
 use write_queue::WriteQueue;
+
+const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
+const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
+/// RocksDB's default is 4 MiB, far more than the manifest of a small index needs.
+const MANIFEST_PREALLOCATION_BYTES: usize = 64 * 1024;
+const OPEN_FILES_MAX: i32 = 64;
+const LOG_FILE_BYTES_MAX: usize = 1024 * 1024;
 
 /// Free space required before RocksDB may write: two full write buffers, their compaction, and
 /// headroom for other writers. Debian builds RocksDB with assertions enabled, and one of them
@@ -70,32 +74,87 @@ pub fn open(disk: &RealDisk, dir: &str) -> Result<RealKv, KvError> {
 /// A store that may not exist on disk yet.
 struct Store {
     location: Location,
-    db: OnceLock<Db>,
+    db: OnceLock<DB>,
 }
 
 impl Store {
     /// Returns the open store, creating it if it is missing. Calls must not overlap.
-    fn get_or_create(&self, op: &'static str) -> Result<&Db, KvError> {
+    fn get_or_create(&self, op: &'static str) -> Result<&DB, KvError> {
         self.location.check_writable(op)?;
         if let Some(db) = self.db.get() {
             return Ok(db);
         }
-        let db = Db::open(self.location.clone())?;
+        let Location { directory, disk } = &self.location;
+        let db = DB::open(&options(), disk.absolute(directory));
+        let db = db.map_err(|error| self.location.open_error(error.into_string()))?;
         Ok(self.db.get_or_init(|| db))
     }
 
     /// Applies `batch` atomically. May block on the device.
     fn write(&self, batch: &[KvOp]) -> Result<(), KvError> {
         let db = self.get_or_create("write")?;
-        let changes = Batch::new(batch);
-        let mut error = ptr::null_mut();
-        // SAFETY: all three are live objects of RocksDB.
-        unsafe {
-            let (raw, options) = (db.raw.as_ptr(), db.options.write.as_ptr());
-            ffi::rocksdb_write(raw, options, changes.raw.as_ptr(), &mut error);
+        let mut changes = WriteBatch::default();
+        for operation in batch {
+            match operation {
+                KvOp::Put { key, value } => changes.put(key, value),
+                KvOp::Delete { key } => changes.delete(key),
+                // RocksDB rejects an inverted range; here it is treated as empty.
+                KvOp::DeleteRange { from, to } if from >= to => {}
+                KvOp::DeleteRange { from, to } => changes.delete_range(from, to),
+            }
         }
-        take_error(error).map_err(|why| db.location.error("write", why))
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        let written = db.write_opt(changes, &options);
+        written.map_err(|error| self.location.error("write", error))
     }
+
+    /// Writes the memtables to fsynced files. Blocks on the device.
+    fn flush(&self) -> Result<(), KvError> {
+        let Some(db) = self.db.get() else {
+            return Ok(());
+        };
+        self.location.check_writable("sync")?;
+        let mut options = FlushOptions::default();
+        options.set_wait(true);
+        let flushed = db.flush_opt(&options);
+        flushed.map_err(|error| self.location.error("sync", error))
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        if let Some(db) = self.db.take()
+            && self.location.check_writable("close_kv").is_err()
+        {
+            // Closing would flush the memtables to the full disk. Leak the store instead, which is
+            // harmless: the process is about to exit, or continues without an index.
+            std::mem::forget(db);
+        }
+    }
+}
+
+fn options() -> Options {
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&table);
+    options.create_if_missing(true);
+    options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+    options.set_max_write_buffer_number(2);
+    options.set_max_background_jobs(1);
+    options.set_max_open_files(OPEN_FILES_MAX);
+    // The system's library may lack any given codec, and the entries are small numbers.
+    options.set_compression_type(DBCompressionType::None);
+    options.set_skip_stats_update_on_db_open(true);
+    // The default starts 16 threads at every open, for a handful of files.
+    options.set_max_file_opening_threads(1);
+    options.set_stats_dump_period_sec(0);
+    options.set_stats_persist_period_sec(0);
+    options.set_keep_log_file_num(2);
+    options.set_max_log_file_size(LOG_FILE_BYTES_MAX);
+    options.set_manifest_preallocation_size(MANIFEST_PREALLOCATION_BYTES);
+    options
 }
 
 /// Removes the store in `dir` of `disk`, if there is one.
@@ -110,55 +169,7 @@ pub fn destroy(disk: &RealDisk, dir: &str) -> Result<(), KvError> {
     }
 }
 
-/// The open store; RocksDB is safe to call from many threads at once.
-struct Db {
-    raw: NonNull<ffi::rocksdb_t>,
-    options: Options,
-    /// The block cache and table settings, which the store refers to.
-    #[expect(dead_code, reason = "must be dropped after the store")]
-    settings: Settings,
-    location: Location,
-}
-
-// SAFETY: `rocksdb_t` may be used from any thread, several at once; the options are never changed
-// after they were created, and RocksDB only reads them. Source: RocksDB wiki, "Basic Operations",
-// section Concurrency.
-unsafe impl Send for Db {}
-// SAFETY: as above.
-unsafe impl Sync for Db {}
-
-impl Db {
-    fn open(keep: Location) -> Result<Self, KvError> {
-        let absolute = keep.disk.absolute(&keep.directory);
-        let path = CString::new(absolute.as_os_str().as_bytes()).expect("a path has no zero byte");
-        let settings = Settings::new();
-        let mut error = ptr::null_mut();
-        // SAFETY: the settings and the path live through the call; RocksDB copies both.
-        let raw = unsafe { ffi::rocksdb_open(settings.raw.as_ptr(), path.as_ptr(), &mut error) };
-        take_error(error).map_err(|why| keep.open_error(why))?;
-        Ok(Self {
-            raw: NonNull::new(raw).expect("an open without an error gives a store"),
-            options: Options::new(),
-            settings,
-            location: keep,
-        })
-    }
-}
-
-impl Drop for Db {
-    fn drop(&mut self) {
-        if self.location.check_writable("close_kv").is_err() {
-            // Closing would flush the memtables to the full disk. Leak the store instead, which is
-            // harmless: the process is about to exit, or continues without an index.
-            return;
-        }
-        // SAFETY: this is the last reference, so no call is running and no iterator is alive.
-        unsafe { ffi::rocksdb_close(self.raw.as_ptr()) };
-    }
-}
-
 /// The store's location. `disk` keeps the data directory locked.
-#[derive(Clone)]
 struct Location {
     directory: String,
     disk: RealDisk,
@@ -185,14 +196,17 @@ impl Location {
     /// be rebuilt.
     fn open_error(&self, why: String) -> KvError {
         let missing_file = why.contains("No such file or directory");
-        if why.starts_with("IO error") && !missing_file {
+        // The second message comes from the `rocksdb` crate, which creates the directory itself.
+        let is_io = why.starts_with("IO error") || why.starts_with("Failed to create RocksDB");
+        if is_io && !missing_file {
             self.disk_error("open_kv", why)
         } else {
             self.corrupt(why)
         }
     }
 
-    fn error(&self, op: &'static str, why: String) -> KvError {
+    fn error(&self, op: &'static str, error: rocksdb::Error) -> KvError {
+        let why = error.into_string();
         if why.starts_with("Corruption") {
             self.corrupt(why)
         } else {
@@ -225,9 +239,16 @@ impl Location {
 
 impl RealKv {
     /// The store with all earlier writes applied; `None` if it does not exist yet.
-    fn db(&self) -> Option<&Db> {
+    fn db(&self) -> Option<&DB> {
         self.writes.drain();
         self.store.db.get()
+    }
+
+    /// Returns the iterator's error, if any. After an error the iterator is invalid, just as at the
+    /// end of the range.
+    fn check(&self, cursor: &DBRawIterator<'_>) -> Result<(), KvError> {
+        let status = cursor.status();
+        status.map_err(|error| self.store.location.error("read", error))
     }
 }
 
@@ -243,43 +264,21 @@ impl KvBackend for RealKv {
         let Some(db) = self.db() else {
             return Ok(None);
         };
-        let (mut error, mut len) = (ptr::null_mut(), 0);
-        // SAFETY: the key outlives the call; the caller must free the returned value.
-        let value = unsafe {
-            let (raw, options) = (db.raw.as_ptr(), db.options.read.as_ptr());
-            ffi::rocksdb_get(
-                raw,
-                options,
-                key.as_ptr().cast(),
-                key.len(),
-                &mut len,
-                &mut error,
-            )
-        };
-        take_error(error).map_err(|why| db.location.error("get", why))?;
-        let Some(value) = NonNull::new(value) else {
-            return Ok(None);
-        };
-        // SAFETY: RocksDB returned `len` bytes at `value`; they are freed once, after the copy.
-        let copy = unsafe {
-            let copy = Bytes::copy_from_slice(slice(value.as_ptr(), len));
-            ffi::rocksdb_free(value.as_ptr().cast());
-            copy
-        };
-        Ok(Some(copy))
+        let value = db.get_pinned(key);
+        let value = value.map_err(|error| self.store.location.error("get", error))?;
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn floor(&self, low: &[u8], key: &[u8]) -> Result<Option<(Bytes, Bytes)>, KvError> {
         let Some(db) = self.db() else {
             return Ok(None);
         };
-        let cursor = Cursor::new(db, Some(low), None);
-        // SAFETY: the iterator is live and the key lives through the call.
-        unsafe {
-            ffi::rocksdb_iter_seek_for_prev(cursor.raw.as_ptr(), key.as_ptr().cast(), key.len());
-        }
-        let found = cursor.entry();
-        cursor.check()?;
+        let mut options = ReadOptions::default();
+        options.set_iterate_lower_bound(low);
+        let mut cursor = db.raw_iterator_opt(options);
+        cursor.seek_for_prev(key);
+        let found = entry(&cursor);
+        self.check(&cursor)?;
         // The bound is only a hint to RocksDB, so check the result here too.
         Ok(found.filter(|(found, _)| &found[..] >= low && &found[..] <= key))
     }
@@ -289,19 +288,17 @@ impl KvBackend for RealKv {
         let Some(db) = self.db().filter(|_| from < to) else {
             return Ok(entries);
         };
-        let cursor = Cursor::new(db, None, Some(to));
-        // SAFETY: the iterator is live and the key lives through the call.
-        unsafe {
-            ffi::rocksdb_iter_seek(cursor.raw.as_ptr(), from.as_ptr().cast(), from.len());
-        }
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(to);
+        let mut cursor = db.raw_iterator_opt(options);
+        cursor.seek(from);
         while entries.len() < limit
-            && let Some(entry) = cursor.entry()
+            && let Some(entry) = entry(&cursor)
         {
             entries.push(entry);
-            // SAFETY: the iterator is live and positioned on an entry.
-            unsafe { ffi::rocksdb_iter_next(cursor.raw.as_ptr()) };
+            cursor.next();
         }
-        cursor.check()?;
+        self.check(&cursor)?;
         Ok(entries)
     }
 
@@ -311,14 +308,7 @@ impl KvBackend for RealKv {
         let done = self.pool.run(move || {
             writes.drain();
             writes.take_error()?;
-            let Some(db) = store.db.get() else {
-                return Ok(());
-            };
-            db.location.check_writable("sync")?;
-            let mut error = ptr::null_mut();
-            // SAFETY: both are live objects of RocksDB.
-            unsafe { ffi::rocksdb_flush(db.raw.as_ptr(), db.options.flush.as_ptr(), &mut error) };
-            take_error(error).map_err(|why| db.location.error("sync", why))
+            store.flush()
         });
         Box::pin(async move {
             done.await.unwrap_or_else(|lost| {
@@ -333,76 +323,8 @@ impl KvBackend for RealKv {
     }
 }
 
-/// # Safety
-/// `data` points to `len` bytes that outlive the returned slice, or `len` is 0.
-unsafe fn slice<'a>(data: *const c_char, len: usize) -> &'a [u8] {
-    if len == 0 {
-        return &[];
-    }
-    // SAFETY: guaranteed by the caller.
-    unsafe { std::slice::from_raw_parts(data.cast(), len) }
-}
-
-/// An iterator with bounds; it borrows the bounds and the store.
-struct Cursor<'a> {
-    raw: NonNull<ffi::rocksdb_iterator_t>,
-    options: NonNull<ffi::rocksdb_readoptions_t>,
-    db: &'a Db,
-}
-
-impl<'a> Cursor<'a> {
-    fn new(db: &'a Db, low: Option<&'a [u8]>, end: Option<&'a [u8]>) -> Self {
-        // SAFETY: RocksDB keeps pointers to the bounds, which live as long as the cursor.
-        unsafe {
-            let options = non_null(ffi::rocksdb_readoptions_create());
-            if let Some(low) = low {
-                let (data, len) = (low.as_ptr().cast(), low.len());
-                ffi::rocksdb_readoptions_set_iterate_lower_bound(options.as_ptr(), data, len);
-            }
-            if let Some(end) = end {
-                let (data, len) = (end.as_ptr().cast(), end.len());
-                ffi::rocksdb_readoptions_set_iterate_upper_bound(options.as_ptr(), data, len);
-            }
-            let raw = non_null(ffi::rocksdb_create_iterator(
-                db.raw.as_ptr(),
-                options.as_ptr(),
-            ));
-            Self { raw, options, db }
-        }
-    }
-
-    /// A copy of the current entry, if the iterator is valid.
-    fn entry(&self) -> Option<(Bytes, Bytes)> {
-        // SAFETY: the iterator is live; key and value are copied before it moves.
-        unsafe {
-            let raw = self.raw.as_ptr();
-            if ffi::rocksdb_iter_valid(raw) == 0 {
-                return None;
-            }
-            let mut len = 0;
-            let key = ffi::rocksdb_iter_key(raw, &mut len);
-            let key = Bytes::copy_from_slice(slice(key, len));
-            let value = ffi::rocksdb_iter_value(raw, &mut len);
-            Some((key, Bytes::copy_from_slice(slice(value, len))))
-        }
-    }
-
-    /// Returns the iterator's error, if any. After an error the iterator is invalid, just as at the
-    /// end of the range.
-    fn check(&self) -> Result<(), KvError> {
-        let mut error = ptr::null_mut();
-        // SAFETY: the iterator is live.
-        unsafe { ffi::rocksdb_iter_get_error(self.raw.as_ptr(), &mut error) };
-        take_error(error).map_err(|why| self.db.location.error("read", why))
-    }
-}
-
-impl Drop for Cursor<'_> {
-    fn drop(&mut self) {
-        // SAFETY: created in `new`, each freed once, the iterator before its options.
-        unsafe {
-            ffi::rocksdb_iter_destroy(self.raw.as_ptr());
-            ffi::rocksdb_readoptions_destroy(self.options.as_ptr());
-        }
-    }
+/// A copy of the current entry, if the iterator is valid.
+fn entry(cursor: &DBRawIterator<'_>) -> Option<(Bytes, Bytes)> {
+    let (key, value) = cursor.item()?;
+    Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))
 }

@@ -153,10 +153,13 @@ impl<'a> Fields<'a> {
 /// Formats the error for an unknown `name`, with a known one that it may be a misspelling of, or
 /// else with all known ones.
 pub(super) fn unknown(place: &str, name: &str, known: &[&str]) -> String {
-    let nearest = known
-        .iter()
-        .min_by_key(|known| (distance(name, known), known.len().abs_diff(name.len())));
-    let is_close = |known: &&&str| 2 * distance(name, known) <= name.len();
+    let nearest = known.iter().min_by_key(|known| {
+        (
+            strsim::levenshtein(name, known),
+            known.len().abs_diff(name.len()),
+        )
+    });
+    let is_close = |known: &&&str| 2 * strsim::levenshtein(name, known) <= name.len();
     let hint = match nearest.filter(is_close) {
         Some(nearest) => format!("did you mean {nearest:?}?"),
         None => {
@@ -165,19 +168,4 @@ pub(super) fn unknown(place: &str, name: &str, known: &[&str]) -> String {
         }
     };
     format!("{name:?} in {place} is unknown; {hint}")
-}
-
-/// The Levenshtein distance between two strings.
-fn distance(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (at, letter) in one.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], at + 1);
-        for (to, known) in other.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *known);
-            diagonal = row[to + 1];
-            row[to + 1] = changed.min(row[to] + 1).min(diagonal + 1);
-        }
-    }
-    row[other.len()]
 }
