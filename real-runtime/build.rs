@@ -9,7 +9,8 @@ const SCRIPT: &str = "PROVIDE(rocksdb_write_buffer_manager_destroy = 0);\n";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    if !env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux") {
+    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
+    if !is_linux || env::var_os("CARGO_FEATURE_ROCKSDB").is_none() {
         return;
     }
     // Unlike a linker argument, a library reaches every dependent. It may be a linker script.

@@ -4,7 +4,7 @@ use kafka_protocol::messages::CreateAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 
 use crate::LoadError;
-use crate::client::{Client, resolve};
+use crate::client::{connect, resolve};
 
 const ACLS_PER_REQUEST: usize = 1_000;
 
@@ -37,10 +37,10 @@ pub fn create(bootstrap: &str, topic: &str, count: usize) -> Result<(), LoadErro
         }
     });
     let acls: Vec<_> = unrelated.chain([acl(OWN, ALLOW, LITERAL, topic)]).collect();
-    let mut client = Client::connect(resolve(bootstrap)?)?;
+    let mut client = connect(resolve(bootstrap)?)?;
     for some in acls.chunks(ACLS_PER_REQUEST) {
         let request = CreateAclsRequest::default().with_creations(some.to_vec());
-        for result in client.call(&request, 3)?.results {
+        for result in client.call_in_version(&request, 3)?.results {
             LoadError::check("create ACLs", result.error_code)?;
         }
     }

@@ -1,13 +1,10 @@
-//! A blocking Kafka connection. Infrequent requests use kafka-protocol messages; frequent ones are
-//! sent as pre-encoded frames.
+//! Blocking Kafka connections: one for kafka-protocol messages, and one for pre-encoded frames.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::{RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use highwater_client::kafka::Connection;
 
 use crate::LoadError;
 
@@ -17,11 +14,10 @@ pub const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 /// Maximum response size in bytes; the fetch limits keep valid responses below it.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// One connection; requests go out one at a time.
+/// A connection that carries pre-encoded frames.
 #[derive(Debug)]
-pub struct Client {
+pub struct FrameConnection {
     stream: TcpStream,
-    next_correlation: i32,
 }
 
 /// Resolves `host:port` to its first address.
@@ -49,7 +45,20 @@ pub(crate) fn open(address: SocketAddr) -> Result<TcpStream, LoadError> {
     open().map_err(LoadError::io("connect"))
 }
 
-impl Client {
+/// Connects to `address`, for requests that kafka-protocol encodes.
+///
+/// # Errors
+/// If the connection fails.
+pub fn connect(address: SocketAddr) -> Result<Connection, LoadError> {
+    let socket = open(address)?;
+    Ok(Connection::plaintext(
+        address.to_string(),
+        socket,
+        SILENCE_LIMIT,
+    )?)
+}
+
+impl FrameConnection {
     /// Connects to `address`.
     ///
     /// # Errors
@@ -57,7 +66,6 @@ impl Client {
     pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
         Ok(Self {
             stream: open(address)?,
-            next_correlation: 0,
         })
     }
 
@@ -70,45 +78,7 @@ impl Client {
             .stream
             .try_clone()
             .map_err(LoadError::io("share a connection"))?;
-        Ok(Self {
-            stream,
-            next_correlation: 0,
-        })
-    }
-
-    /// Sends `request` in `version` and waits for the response.
-    ///
-    /// # Errors
-    /// [`LoadError::Io`], or [`LoadError::Malformed`] if the response is malformed.
-    pub fn call<Q>(&mut self, request: &Q, version: i16) -> Result<Q::Response, LoadError>
-    where
-        Q: Request + HeaderVersion,
-        Q::Response: HeaderVersion,
-    {
-        let malformed = |_| LoadError::Malformed {
-            during: "a request",
-            at: 0,
-        };
-        let header = RequestHeader::default()
-            .with_request_api_key(Q::KEY)
-            .with_request_api_version(version)
-            .with_correlation_id(self.next_correlation)
-            .with_client_id(Some(StrBytes::from_static_str("highwater-load")));
-        self.next_correlation += 1;
-        let mut frame = BytesMut::zeroed(4);
-        header
-            .encode(&mut frame, Q::header_version(version))
-            .map_err(malformed)?;
-        request.encode(&mut frame, version).map_err(malformed)?;
-        let len = u32::try_from(frame.len() - 4).expect("a cold request is short");
-        frame[..4].copy_from_slice(&len.to_be_bytes());
-        self.send(&frame)?;
-        let mut answer = Vec::new();
-        self.receive(&mut answer)?;
-        let mut answer = Bytes::from(answer);
-        ResponseHeader::decode(&mut answer, Q::Response::header_version(version))
-            .map_err(malformed)?;
-        Q::Response::decode(&mut answer, version).map_err(malformed)
+        Ok(Self { stream })
     }
 
     /// Sends one whole frame.

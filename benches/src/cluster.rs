@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use highwater_client::kafka::Connection;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -17,7 +18,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::LoadError;
-use crate::client::{Client, resolve};
+use crate::client::{connect, resolve};
 
 /// Timeout for every partition of a new topic to get a leader.
 const LEADERS_LIMIT: Duration = Duration::from_secs(60);
@@ -55,7 +56,7 @@ pub(crate) fn topic_name(topic: &str) -> TopicName {
 /// [`LoadError::TooLate`] when a partition gets no leader, [`LoadError::Refused`].
 pub fn leaders(bootstrap: &str, topic: &str) -> Result<Vec<Led>, LoadError> {
     let deadline = Instant::now() + LEADERS_LIMIT;
-    let mut client = Client::connect(resolve(bootstrap)?)?;
+    let mut client = connect(resolve(bootstrap)?)?;
     loop {
         if let Some(led) = leaders_now(&mut client, topic)? {
             match offsets(&led, topic, LATEST) {
@@ -83,12 +84,12 @@ pub fn leaders(bootstrap: &str, topic: &str) -> Result<Vec<Led>, LoadError> {
 ///
 /// # Errors
 /// [`LoadError::Refused`], or a connection error.
-pub fn leaders_now(client: &mut Client, topic: &str) -> Result<Option<Vec<Led>>, LoadError> {
+pub fn leaders_now(client: &mut Connection, topic: &str) -> Result<Option<Vec<Led>>, LoadError> {
     let asked = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![asked]))
         .with_allow_auto_topic_creation(true);
-    let answer = client.call(&request, 9)?;
+    let answer = client.call_in_version(&request, 9)?;
     let mut brokers: BTreeMap<BrokerId, SocketAddr> = BTreeMap::new();
     for broker in answer.brokers {
         let address = resolve(&format!("{}:{}", broker.host, broker.port))?;
@@ -146,7 +147,7 @@ pub fn create(
     let request = CreateTopicsRequest::default()
         .with_topics(topics.iter().map(creatable).collect())
         .with_timeout_ms(60_000);
-    let answer = Client::connect(resolve(bootstrap)?)?.call(&request, 5)?;
+    let answer = connect(resolve(bootstrap)?)?.call_in_version(&request, 5)?;
     let refused = answer.topics.iter().map(|topic| topic.error_code);
     match refused
         .into_iter()
@@ -186,7 +187,7 @@ pub fn set_configs(bootstrap: &str, topic: &str, configs: &[String]) -> Result<(
         resource.configs.push(change.with_value(config.value));
     }
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = Client::connect(resolve(bootstrap)?)?.call(&request, 1)?;
+    let response = connect(resolve(bootstrap)?)?.call_in_version(&request, 1)?;
     let mut results = response.responses.iter();
     results.try_for_each(|result| LoadError::check("alter the topic's configs", result.error_code))
 }
@@ -199,7 +200,7 @@ pub fn delete(bootstrap: &str, topic: &str) -> Result<(), LoadError> {
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![topic_name(topic)])
         .with_timeout_ms(60_000);
-    let answer = Client::connect(resolve(bootstrap)?)?.call(&request, 5)?;
+    let answer = connect(resolve(bootstrap)?)?.call_in_version(&request, 5)?;
     match answer
         .responses
         .first()
@@ -235,7 +236,7 @@ pub fn offsets(led: &[Led], topic: &str, time: i64) -> Result<BTreeMap<i32, i64>
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
-        let answer = Client::connect(leader)?.call(&request, 5)?;
+        let answer = connect(leader)?.call_in_version(&request, 5)?;
         for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
             if partition.error_code != 0 {
                 let code = partition.error_code;

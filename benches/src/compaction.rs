@@ -8,14 +8,12 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::LoadError;
-use crate::batch;
-use crate::client::Client;
+use crate::client::FrameConnection;
 use crate::cluster::{self, LATEST, Led};
 use crate::codec::Codec;
 use crate::read_back::ReadBack;
 use crate::usage::Usage;
-use crate::wire;
+use crate::{LoadError, batch, wire};
 
 const KEY_BYTES: usize = 16;
 /// A value starts with its record's offset.
@@ -108,7 +106,7 @@ impl Plan {
 /// # Errors
 /// [`LoadError::Usage`] if the plan or the topic is unsuitable, or a request's failure.
 pub fn fill(plan: &Plan) -> Result<(), LoadError> {
-    let mut client = Client::connect(plan.partition(0)?.leader)?;
+    let mut client = FrameConnection::connect(plan.partition(0)?.leader)?;
     let mut send = |batch: Vec<u8>| {
         client.send(&wire::produce_frame(&plan.topic, 0, -1, &batch))?;
         let mut response = Vec::new();

@@ -12,8 +12,9 @@ pub mod kafka;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use highwater_client::histogram::Histogram;
+
 use crate::LoadError;
-use crate::histogram::Histogram;
 use crate::usage::Usage;
 use crate::window::Span;
 

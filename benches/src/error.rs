@@ -2,6 +2,7 @@
 
 use std::io;
 
+use highwater_client::kafka::ClientError;
 use highwater_protocol_mqtt::{DecodeError, PacketType, ReasonCode};
 
 /// An error that aborts a workload.
@@ -16,6 +17,9 @@ pub enum LoadError {
         #[source]
         source: io::Error,
     },
+    /// A request that kafka-protocol encodes got no valid response.
+    #[error(transparent)]
+    Client(#[from] ClientError),
     /// The broker rejected a request; see the Kafka protocol guide for the error code.
     #[error("{during}: the broker returned error code {code}")]
     Refused {

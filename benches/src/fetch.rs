@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use crate::LoadError;
-use crate::batch;
+use highwater_client::histogram::Histogram;
+
 use crate::cluster::Led;
-use crate::histogram::Histogram;
 use crate::produce::{join_all, receive_answer};
 use crate::transport::{self, Tls};
 use crate::window::Progress;
 use crate::wire::{self, FetchLimits, Place};
+use crate::{LoadError, batch};
 
 /// Parameters of the consumer workload.
 #[derive(Clone, Debug)]

@@ -13,9 +13,6 @@ pub mod compaction;
 pub mod e2e;
 pub mod error;
 pub mod fetch;
-// Shared with `highwater bench`, so that both compute percentiles in the same way.
-#[path = "../../cli/src/command/bench/histogram.rs"]
-pub mod histogram;
 pub mod logs;
 pub mod mqtt;
 pub mod payload;

@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use highwater_benches::cluster::{self, EARLIEST, LATEST};
 use highwater_benches::e2e::kafka::{Consumer, Producer};
-use highwater_benches::histogram::Histogram;
 use highwater_benches::report::Report;
 use highwater_benches::usage::Usage;
 use highwater_benches::window::watch;
 use highwater_benches::{LoadError, acls, e2e, fetch, produce, start, tail};
+use highwater_client::histogram::Histogram;
 
 use crate::arguments::{
     AclArguments, Arguments, CreateArguments, E2eArguments, FetchArguments, Load, ProduceArguments,

@@ -7,17 +7,16 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use highwater_client::histogram::Histogram;
 use tokio::sync::Semaphore;
 
-use crate::LoadError;
 use crate::client::{SILENCE_LIMIT, answer_len};
 use crate::cluster::Led;
 use crate::codec::Codec;
-use crate::histogram::Histogram;
 use crate::payload::{Payload, Values};
 use crate::transport::{self, Reader, Tls, Writer};
 use crate::window::Progress;
-use crate::wire;
+use crate::{LoadError, wire};
 
 /// Parameters of the producer workload.
 #[derive(Clone, Debug)]

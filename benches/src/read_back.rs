@@ -4,18 +4,18 @@ use std::ops::Range;
 use std::time::Instant;
 
 use bytes::Bytes;
+use highwater_client::kafka::Connection;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest};
 
 use crate::LoadError;
 use crate::batch::{self, Record};
-use crate::client::{Client, SILENCE_LIMIT};
+use crate::client::{SILENCE_LIMIT, connect};
 use crate::cluster::{Led, topic_name};
 
 /// A `read_committed` consumer of one partition in which no transaction was aborted.
-#[derive(Debug)]
 pub struct ReadBack<'a> {
-    client: Client,
+    client: Connection,
     topic: &'a str,
     partition: i32,
 }
@@ -27,7 +27,7 @@ impl<'a> ReadBack<'a> {
     /// [`LoadError::Io`].
     pub fn connect(topic: &'a str, led: Led) -> Result<Self, LoadError> {
         Ok(Self {
-            client: Client::connect(led.leader)?,
+            client: connect(led.leader)?,
             topic,
             partition: led.partition,
         })
@@ -87,7 +87,7 @@ impl<'a> ReadBack<'a> {
             .with_max_wait_ms(500)
             .with_min_bytes(1)
             .with_topics(vec![topic]);
-        let response = self.client.call(&request, 12)?;
+        let response = self.client.call_in_version(&request, 12)?;
         LoadError::check("fetch", response.error_code)?;
         let topics = response.responses.into_iter();
         let Some(found) = topics.flat_map(|topic| topic.partitions).next() else {

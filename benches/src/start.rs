@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::LoadError;
-use crate::batch;
-use crate::client::{Client, resolve};
+use crate::client::{FrameConnection, connect, resolve};
 use crate::cluster::{LATEST, Led, leaders_now, offsets};
 use crate::codec::Codec;
-use crate::wire;
+use crate::{LoadError, batch, wire};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -79,7 +77,9 @@ pub fn wait(plan: &Plan, start: Instant) -> Result<Outcome, LoadError> {
         }
         std::thread::sleep(PAUSE);
     };
-    let connected = until("an open port", &mut || Client::connect(address).is_ok())?;
+    let connected = until("an open port", &mut || {
+        FrameConnection::connect(address).is_ok()
+    })?;
     let mut led = Vec::new();
     let mut records = 0;
     let acknowledged = until("a first acknowledged record", &mut || {
@@ -106,7 +106,7 @@ pub fn wait(plan: &Plan, start: Instant) -> Result<Outcome, LoadError> {
 
 /// Sends one record to the topic's first partition and waits for its acknowledgement.
 fn write_one(address: SocketAddr, topic: &str, records: &mut i64) -> Result<Vec<Led>, LoadError> {
-    let mut client = Client::connect(address)?;
+    let mut client = connect(address)?;
     let led = leaders_now(&mut client, topic)?;
     let led = led.ok_or(LoadError::TooLate {
         during: "leaders",
@@ -115,7 +115,7 @@ fn write_one(address: SocketAddr, topic: &str, records: &mut i64) -> Result<Vec<
     *records = offsets(&led[..1], topic, LATEST)?.values().sum();
     let batch = batch::encode(&[b"first"], Codec::None)?;
     let frame = wire::produce_frame(topic, led[0].partition, -1, &batch);
-    let mut client = Client::connect(led[0].leader)?;
+    let mut client = FrameConnection::connect(led[0].leader)?;
     client.send(&frame)?;
     let mut answer = Vec::new();
     client.receive(&mut answer)?;

@@ -1,10 +1,9 @@
 //! The tail workload: consumers read the end of the log while producers write to it.
 
-use crate::LoadError;
-use crate::fetch;
-use crate::histogram::Histogram;
-use crate::produce;
+use highwater_client::histogram::Histogram;
+
 use crate::window::{Span, Window, watch};
+use crate::{LoadError, fetch, produce};
 
 /// Consumer results for the window, and producer results for about the same period.
 #[derive(Debug)]

@@ -8,9 +8,10 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Instant;
 
+use highwater_client::histogram::Histogram;
+
 use crate::LoadError;
 use crate::cluster::{self, LATEST, Led};
-use crate::histogram::Histogram;
 use crate::read_back::ReadBack;
 use crate::window::{Progress, Span, Window, watch};
 use producer::Producer;

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use highwater_runtime::ProcessLimit;
 
-use crate::rlimit::limit_of;
+use crate::resources::open_files_limit;
 
 /// An environment variable that makes the broker assume a lower `vm.max_map_count`.
 const MAPS_VARIABLE: &str = "HIGHWATER_MAX_MAP_COUNT";
@@ -28,7 +28,7 @@ const FILES_PREFERRED: u64 = 1_024;
 
 /// The budget of this process. Computed at first use, which is after the soft limit was raised.
 pub(crate) static BUDGET: LazyLock<Budget> = LazyLock::new(|| {
-    let descriptors = limit_of(libc::RLIMIT_NOFILE).map_or(u64::MAX, |limit| limit.rlim_cur);
+    let descriptors = open_files_limit().unwrap_or(u64::MAX);
     let number = |text: String| text.trim().parse::<u64>().ok();
     let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count");
     let maps = maps.ok().and_then(number).unwrap_or(MAPS_DEFAULT);

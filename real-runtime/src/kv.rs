@@ -18,7 +18,7 @@ use rocksdb::{
 
 use crate::blocking::Blocking;
 use crate::disk::RealDisk;
-use crate::rlimit::limit_of;
+use crate::resources::limit_of;
 use write_queue::WriteQueue;
 
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
@@ -155,18 +155,6 @@ fn options() -> Options {
     options.set_max_log_file_size(LOG_FILE_BYTES_MAX);
     options.set_manifest_preallocation_size(MANIFEST_PREALLOCATION_BYTES);
     options
-}
-
-/// Removes the store in `dir` of `disk`, if there is one.
-///
-/// # Errors
-/// [`KvError::Disk`] when the directory cannot be removed.
-pub fn destroy(disk: &RealDisk, dir: &str) -> Result<(), KvError> {
-    match disk.remove_dir(dir) {
-        Ok(()) => Ok(()),
-        Err(error) if error.kind == DiskErrorKind::NotFound => Ok(()),
-        Err(error) => Err(KvError::Disk(error)),
-    }
 }
 
 /// The store's location. `disk` keeps the data directory locked.

@@ -1,27 +1,24 @@
 //! The production runtime: implements the engine's traits with tokio, files, memory maps and
-//! RocksDB.
-//!
-//! [`process`] runs brokers on them: listeners, threads, signals and the startup banner.
+//! RocksDB. RocksDB is the default feature `rocksdb`.
 
 pub mod blocking;
 mod budget;
-pub mod bulk_load;
 mod clock;
 pub mod disk;
+#[cfg(feature = "rocksdb")]
 pub mod kv;
-pub mod log;
 mod lookup;
 pub mod net;
 mod poll;
-pub mod process;
-mod rlimit;
+pub mod resources;
 pub mod runtime;
-pub mod subscriber;
 pub mod text;
 pub mod time;
 pub mod tls;
 
 pub use disk::{OpenError, RealDisk, RealFile};
+#[cfg(feature = "rocksdb")]
 pub use kv::RealKv;
 pub use net::{RealListener, RealNet};
+pub use poll::LongestPolls;
 pub use runtime::RealRuntime;

@@ -20,9 +20,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
 use crate::lookup::lookup;
-use crate::rlimit::limit_of;
+use crate::resources::limit_of;
 use crate::tls::TlsContext;
-pub(crate) use byte_stream::ByteStream;
+pub use byte_stream::ByteStream;
 pub(crate) use halves::advance;
 use halves::{plain_halves, tls_halves};
 

@@ -86,18 +86,18 @@ impl Future for TimedTask {
 
 /// The longest polls of a broker's event loops.
 #[derive(Default)]
-pub(crate) struct LongestPolls(Mutex<Vec<(String, Arc<LongestPoll>)>>);
+pub struct LongestPolls(Mutex<Vec<(String, Arc<LongestPoll>)>>);
 
 impl LongestPolls {
     /// Adds the event loop of the current thread as `name`.
-    pub(crate) fn watch(&self, name: String) {
+    pub fn watch(&self, name: String) {
         let mut loops = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         loops.retain(|(known, _)| *known != name);
         loops.push((name, LONGEST.with(Arc::clone)));
     }
 
     /// The name of each event loop, and its longest poll in this minute and the previous one.
-    pub(crate) fn read(&self) -> Vec<(String, Duration)> {
+    pub fn read(&self) -> Vec<(String, Duration)> {
         let minute = minute_of(Instant::now());
         let loops = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let read =

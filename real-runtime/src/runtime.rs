@@ -9,7 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_runtime::{Disk, Kv, KvError, Net, Pool, ResourceLimits, Runtime, RuntimeBackend};
+use highwater_runtime::{
+    Disk, DiskBackend, DiskErrorKind, Kv, KvError, Net, Pool, ResourceLimits, Runtime,
+    RuntimeBackend,
+};
 use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
@@ -18,7 +21,6 @@ use crate::blocking::Blocking;
 use crate::budget::BUDGET;
 use crate::clock::Clock;
 use crate::disk::RealDisk;
-use crate::kv;
 use crate::net::RealNet;
 use crate::poll::{LongestPolls, TimedTask, count_turns};
 
@@ -108,7 +110,7 @@ impl RealRuntime {
     }
 
     /// The longest polls of this broker's event loops.
-    pub(crate) fn longest_polls(&self) -> &LongestPolls {
+    pub fn longest_polls(&self) -> &LongestPolls {
         &self.longest_polls
     }
 }
@@ -175,7 +177,10 @@ pub fn core_count() -> usize {
 }
 
 /// Random bytes from the operating system.
-pub(crate) fn os_random<const N: usize>() -> io::Result<[u8; N]> {
+///
+/// # Errors
+/// If `/dev/urandom` cannot be read.
+pub fn os_random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     File::open("/dev/urandom")?.read_exact(&mut bytes)?;
     Ok(bytes)
@@ -198,12 +203,25 @@ impl RuntimeBackend for Backend {
         })
     }
 
+    #[cfg(feature = "rocksdb")]
     fn open_kv(&self, dir: &str) -> Result<Kv, KvError> {
-        kv::open(&self.disk, dir).map(Kv::new)
+        crate::kv::open(&self.disk, dir).map(Kv::new)
+    }
+
+    #[cfg(not(feature = "rocksdb"))]
+    fn open_kv(&self, dir: &str) -> Result<Kv, KvError> {
+        Err(KvError::Disk(highwater_runtime::DiskError {
+            op: "open_kv",
+            path: dir.to_owned(),
+            kind: DiskErrorKind::Failed("this build has no RocksDB".to_owned()),
+        }))
     }
 
     fn destroy_kv(&self, dir: &str) -> Result<(), KvError> {
-        kv::destroy(&self.disk, dir)
+        match self.disk.remove_dir(dir) {
+            Err(error) if error.kind != DiskErrorKind::NotFound => Err(KvError::Disk(error)),
+            _ => Ok(()),
+        }
     }
 
     fn mono(&self) -> Duration {

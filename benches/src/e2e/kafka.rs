@@ -4,12 +4,11 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::{AwaitAck, Receiver, Sender};
-use crate::LoadError;
-use crate::batch;
-use crate::client::Client;
+use crate::client::FrameConnection;
 use crate::cluster::{LATEST, Led, offsets};
 use crate::codec::Codec;
 use crate::wire::{self, FetchLimits, Place};
+use crate::{LoadError, batch};
 
 const LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 500,
@@ -21,7 +20,7 @@ const LIMITS: FetchLimits = FetchLimits {
 /// Sends one record in each request, to the partitions in turn.
 #[derive(Debug)]
 pub struct Producer {
-    client: Client,
+    client: FrameConnection,
     topic: String,
     led: Vec<Led>,
     key: Option<&'static str>,
@@ -41,7 +40,7 @@ impl Producer {
         acks: i16,
     ) -> Result<Self, LoadError> {
         Ok(Self {
-            client: Client::connect(only_leader(led)?)?,
+            client: FrameConnection::connect(only_leader(led)?)?,
             topic: topic.to_owned(),
             led: led.to_vec(),
             key,
@@ -76,7 +75,7 @@ impl Sender for Producer {
 /// Long-polls all partitions, from their end offsets at the time it connects.
 #[derive(Debug)]
 pub struct Consumer {
-    client: Client,
+    client: FrameConnection,
     topic: String,
     places: Vec<Place>,
     response: Vec<u8>,
@@ -91,7 +90,7 @@ impl Consumer {
         let place = |(partition, offset)| Place { partition, offset };
         let ends = offsets(led, topic, LATEST)?;
         Ok(Self {
-            client: Client::connect(only_leader(led)?)?,
+            client: FrameConnection::connect(only_leader(led)?)?,
             topic: topic.to_owned(),
             places: ends.into_iter().map(place).collect(),
             response: Vec::new(),

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use highwater_client::histogram::Histogram;
 use highwater_protocol_mqtt::QoS;
 
 use super::client::{Client, check_puback, encode_publish};
 use super::poll::Poll;
 use crate::LoadError;
 use crate::client::SILENCE_LIMIT;
-use crate::histogram::Histogram;
 use crate::throughput::{Meter, Throughput};
 use crate::window::Span;
 

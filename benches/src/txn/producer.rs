@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use highwater_client::kafka::Connection;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
@@ -14,11 +15,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::LoadError;
-use crate::batch;
-use crate::client::{Client, SILENCE_LIMIT, resolve};
+use crate::client::{SILENCE_LIMIT, connect, resolve};
 use crate::cluster::{Led, topic_name};
 use crate::codec::Codec;
+use crate::{LoadError, batch};
 
 /// The Java client's default `retry.backoff.ms`. Its exponential growth is omitted.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -27,15 +27,14 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 
 /// A producer with one transactional id, which writes to one partition.
-#[derive(Debug)]
 pub(super) struct Producer {
     id: TransactionalId,
     producer_id: ProducerId,
     epoch: i16,
     topic: TopicName,
     partition: i32,
-    leader: Client,
-    coordinator: Client,
+    leader: Connection,
+    coordinator: Connection,
 }
 
 /// Checks that the cluster has finalized `transaction.version` 2 or later.
@@ -43,7 +42,7 @@ pub(super) fn check_version(bootstrap: &str) -> Result<(), LoadError> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("highwater-load"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-    let response = Client::connect(resolve(bootstrap)?)?.call(&request, 3)?;
+    let response = connect(resolve(bootstrap)?)?.call_in_version(&request, 3)?;
     let mut features = response.finalized_features.iter();
     if features.any(|one| one.name.as_str() == "transaction.version" && one.max_version_level >= 2)
     {
@@ -57,7 +56,7 @@ impl Producer {
     /// Finds the coordinator of `id` and obtains a producer id from it.
     pub(super) fn init(id: String, topic: &str, led: Led) -> Result<Self, LoadError> {
         let id = TransactionalId(StrBytes::from_string(id));
-        let mut leader = Client::connect(led.leader)?;
+        let mut leader = connect(led.leader)?;
         let find = FindCoordinatorRequest::default()
             .with_key_type(1)
             .with_key(id.0.clone());
@@ -65,13 +64,13 @@ impl Producer {
             .with_transactional_id(Some(id.clone()))
             .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
         let (found, _) = retry("find the coordinator", || {
-            let found = leader.call(&find, 3)?;
+            let found = leader.call_in_version(&find, 3)?;
             Ok((found.error_code, found))
         })?;
         let address = resolve(&format!("{}:{}", found.host, found.port))?;
-        let mut coordinator = Client::connect(address)?;
+        let mut coordinator = connect(address)?;
         let (granted, _) = retry("get a producer id", || {
-            let granted = coordinator.call(&init, 5)?;
+            let granted = coordinator.call_in_version(&init, 5)?;
             Ok((granted.error_code, granted))
         })?;
         Ok(Self {
@@ -102,7 +101,7 @@ impl Producer {
             .with_timeout_ms(30_000)
             .with_topic_data(vec![topic]);
         let ((), produce_retries) = retry("produce", || {
-            let response = self.leader.call(&produce, 12)?;
+            let response = self.leader.call_in_version(&produce, 12)?;
             let topics = response.responses.iter();
             let found = topics.flat_map(|one| &one.partition_responses).next();
             let found = found.ok_or(LoadError::Malformed {
@@ -117,7 +116,7 @@ impl Producer {
             .with_producer_epoch(self.epoch)
             .with_committed(true);
         let (ended, end_retries) = retry("commit", || {
-            let ended = self.coordinator.call(&end, 5)?;
+            let ended = self.coordinator.call_in_version(&end, 5)?;
             Ok((ended.error_code, ended))
         })?;
         (self.producer_id, self.epoch) = (ended.producer_id, ended.producer_epoch);

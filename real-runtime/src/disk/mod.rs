@@ -35,7 +35,7 @@ use publish::Publishing;
 use writeback::Writeback;
 
 /// The file that marks a directory as the data directory of one broker.
-pub(crate) const META_FILE: &str = "highwater.meta";
+pub const META_FILE: &str = "highwater.meta";
 
 /// Maximum concurrent prefetches. Each issues reads for its whole range at once.
 const READERS_MAX: usize = 4;
@@ -392,7 +392,7 @@ impl DiskBackend for RealDisk {
 
 /// Rejects a data directory of an older release. Runs before the lock is taken, because locking
 /// writes to the lock file. Any other problem with `highwater.meta` is left to the engine.
-pub(crate) fn reject_older_format(root: &Path) -> Result<(), OpenError> {
+pub fn reject_older_format(root: &Path) -> Result<(), OpenError> {
     let content = fs::read(root.join(META_FILE)).unwrap_or_default();
     match highwater_log::older_format_version(&content) {
         Some(version) => Err(OpenError::OlderFormat {
@@ -404,7 +404,7 @@ pub(crate) fn reject_older_format(root: &Path) -> Result<(), OpenError> {
 }
 
 /// Rejects a log directory of Apache Kafka. Runs before anything is written to `root`.
-pub(crate) fn reject_kafka_directory(root: &Path) -> Result<(), OpenError> {
+pub fn reject_kafka_directory(root: &Path) -> Result<(), OpenError> {
     const KAFKA_FILES: [&str; 4] = [
         "meta.properties",
         "__cluster_metadata-0",

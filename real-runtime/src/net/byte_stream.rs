@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// Both halves of a connection whose TLS handshake, if any, is complete.
-pub(crate) struct ByteStream {
+pub struct ByteStream {
     reader: Reader,
     writer: Writer,
     /// Received bytes that the caller has not read.
@@ -22,7 +22,8 @@ pub(crate) struct ByteStream {
 }
 
 impl ByteStream {
-    pub(crate) fn new(reader: Reader, writer: Writer) -> Self {
+    /// Joins the two halves of a connection.
+    pub fn new(reader: Reader, writer: Writer) -> Self {
         Self {
             reader,
             writer,

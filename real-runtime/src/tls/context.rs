@@ -1,11 +1,11 @@
 //! The certificates of one listener, or of the connections between brokers, and their reloading.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use highwater_metadata::settings::{ClientAuth, TlsSettings};
-use highwater_runtime::{LogLimiter, NetError};
+use highwater_runtime::{Lock, LogLimiter, NetError};
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::ServerName;
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
@@ -34,9 +34,9 @@ const VERSIONS: &str = "the provider supports the default versions";
 /// The keystore and truststore that new connections use. Open connections keep what they had.
 pub struct TlsContext {
     settings: TlsSettings,
-    loaded: Mutex<Arc<Loaded>>,
+    loaded: Lock<Arc<Loaded>>,
     /// The files that were last loaded or rejected, and those that the last reload read.
-    history: Mutex<[Result<Files, TlsFileError>; 2]>,
+    history: Lock<[Result<Files, TlsFileError>; 2]>,
     has_failed_reload: AtomicBool,
     created: Instant,
     connect_log: LogLimiter,
@@ -75,8 +75,8 @@ impl TlsContext {
         let files = Files::read(settings)?;
         Ok(Arc::new(Self {
             settings: settings.clone(),
-            loaded: Mutex::new(Arc::new(files.parse(settings.client_auth)?)),
-            history: Mutex::new([Ok(files.clone()), Ok(files)]),
+            loaded: Lock::new(Arc::new(files.parse(settings.client_auth)?)),
+            history: Lock::new([Ok(files.clone()), Ok(files)]),
             has_failed_reload: AtomicBool::new(false),
             created: Instant::now(),
             connect_log: LogLimiter::default(),
@@ -91,14 +91,14 @@ impl TlsContext {
     /// stay in use.
     pub fn reload(&self, when: Reload) -> Result<bool, TlsFileError> {
         let files = Files::read(&self.settings);
-        let [tried, last] = &mut *lock(&self.history);
+        let [tried, last] = &mut *self.history.lock();
         let is_due = when == Reload::Always || (files != *tried && files == *last);
         last.clone_from(&files);
         if is_due {
             tried.clone_from(&files);
             let loaded = files.and_then(|it| it.parse(self.settings.client_auth));
             (self.has_failed_reload).store(loaded.is_err(), Ordering::Relaxed);
-            *lock(&self.loaded) = Arc::new(loaded?);
+            *self.loaded.lock() = Arc::new(loaded?);
         }
         Ok(is_due)
     }
@@ -176,7 +176,7 @@ impl TlsContext {
     }
 
     fn loaded(&self) -> Arc<Loaded> {
-        Arc::clone(&lock(&self.loaded))
+        Arc::clone(&self.loaded.lock())
     }
 }
 
@@ -270,10 +270,6 @@ fn roots(truststore: &PemFile) -> Result<RootCertStore, TlsFileError> {
 
 fn failed(error: impl ToString) -> NetError {
     NetError::Failed(error.to_string())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("the lock is not poisoned")
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ mod subject;
 
 pub use context::{Reload, TlsContext};
 pub use pem::TlsFileError;
-pub(crate) use pem::read_certificates;
+pub use pem::read_certificates;
 pub(crate) use stream::TlsStream;
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use rustls::crypto::{CryptoProvider, ring};
 
 /// The algorithms, with AES-128-GCM first: it is the fastest where the CPU has AES instructions.
 #[allow(deprecated, reason = "ring has no post-quantum key exchange")]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| {
         !matches!(

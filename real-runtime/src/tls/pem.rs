@@ -33,7 +33,7 @@ pub(super) struct PemFile {
 }
 
 /// The certificates in the file at `path`, which `setting` names.
-pub(crate) fn read_certificates(
+pub fn read_certificates(
     setting: &'static str,
     path: &str,
 ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {

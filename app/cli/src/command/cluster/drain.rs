@@ -1,0 +1,204 @@
+//! `highwater cluster drain` and `cluster undrain`: move leadership off a broker and back.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use highwater_client::kafka::{Client, ConfigResource, Election};
+
+use super::super::failure::{Failure, exit};
+use super::super::output;
+use super::view::{BrokerState, View};
+use super::{ChangeOptions, PartitionChange, abbreviated_list, check_all};
+use crate::units;
+
+pub(super) const DRAIN_EXAMPLES: &str = "\
+Examples:
+  highwater cluster drain 2 --dry-run
+  highwater cluster drain 2
+  highwater cluster drain 2 --timeout 300
+
+A drained broker keeps its replicas, and still leads partitions that no other in-sync replica can
+lead. SIGTERM also hands over leadership, but after a drain leadership does not return
+automatically. Exit code 5 if the handover does not finish in time; it continues in the
+background.";
+
+pub(super) const UNDRAIN_EXAMPLES: &str = "\
+Examples:
+  highwater cluster undrain 2 --dry-run
+  highwater cluster undrain 2
+
+The broker becomes leader of the partitions for which it is the preferred replica, once those
+replicas are in the ISR. Exit code 5 if some do not join the ISR in time.";
+
+/// The setting that excludes a broker from leadership.
+const SETTING: &str = "broker.drained";
+
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Arguments of `cluster drain`.
+#[derive(Args)]
+pub struct DrainArgs {
+    #[command(flatten)]
+    moving: ChangeOptions,
+    /// The broker id.
+    broker: i32,
+    /// How long to wait for other brokers to take over leadership.
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>)]
+    #[arg(default_value = "60s")]
+    timeout: u64,
+}
+
+/// Arguments of `cluster undrain`.
+#[derive(Args)]
+pub struct UndrainArgs {
+    #[command(flatten)]
+    moving: ChangeOptions,
+    /// The broker id.
+    broker: i32,
+    /// How long to wait for the broker's replicas to join the ISR.
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>)]
+    #[arg(default_value = "60s")]
+    timeout: u64,
+}
+
+pub(super) fn drain(args: &DrainArgs) -> Result<(), Failure> {
+    let (id, moving) = (args.broker, &args.moving);
+    let mut client = moving.bootstrap.connect()?;
+    let before = view_with(&mut client, id)?;
+    let led = before.partitions().filter(|(_, one)| one.leader == id);
+    let movable = led.filter(|(_, one)| before.others_can_lead(one, id));
+    let mut moved: Vec<PartitionChange> = movable
+        .map(|(topic, partition)| PartitionChange {
+            topic: topic.to_owned(),
+            partition: partition.index,
+            before: vec![id],
+            after: before.leader_candidates(partition, id).collect(),
+        })
+        .collect();
+    if moving.dry_run {
+        // `after` lists every candidate: the controller picks one during the actual drain.
+        let nothing = format!(
+            "nothing would change: broker {id} leads no partition that another broker can \
+                lead"
+        );
+        return moving.print_leaders(&moved, &nothing);
+    }
+    client.alter_configs(
+        ConfigResource::Broker(id),
+        &[(SETTING.to_owned(), Some("true".to_owned()))],
+    )?;
+    let (began, limit) = (Instant::now(), Duration::from_secs(args.timeout));
+    let left = loop {
+        let now = View::of(&mut client)?;
+        for one in &mut moved {
+            let mut partitions = now.partitions();
+            let found = partitions
+                .find(|(topic, known)| *topic == one.topic && known.index == one.partition);
+            one.after = found.map_or(Vec::new(), |(_, known)| vec![known.leader]);
+        }
+        let led = now.partitions().filter(|(_, one)| one.leader == id);
+        let (late, alone): (Vec<_>, Vec<_>) =
+            led.partition(|(_, one)| now.others_can_lead(one, id));
+        if late.is_empty() {
+            let names = alone.iter();
+            let names = names.map(|(topic, one)| format!("{topic}-{}", one.index));
+            break names.collect::<Vec<_>>();
+        }
+        if began.elapsed() >= limit {
+            return Err(Failure {
+                code: exit::TIMED_OUT,
+                message: format!(
+                    "broker {id} still leads {} that other brokers can lead after {} seconds. The \
+                     handover continues; check its progress with `highwater cluster status`.",
+                    output::count(late.len() as u64, "partition"),
+                    args.timeout
+                ),
+            });
+        }
+        thread::sleep(POLL_INTERVAL);
+    };
+    let rest = match left.len() {
+        0 => "nothing".to_owned(),
+        count => format!(
+            "only {} with no other live, undrained broker in the ISR: {}",
+            output::count(count as u64, "partition"),
+            abbreviated_list(&left)
+        ),
+    };
+    moving.print_with(&moved, &format!("broker {id} is drained: it leads {rest}"))
+}
+
+pub(super) fn undrain(args: &UndrainArgs) -> Result<(), Failure> {
+    let (id, moving) = (args.broker, &args.moving);
+    let mut client = moving.bootstrap.connect()?;
+    let view = view_with(&mut client, id)?;
+    let due = view
+        .partitions()
+        .filter(|(_, one)| one.replicas.first() == Some(&id) && one.leader != id);
+    let due: Vec<PartitionChange> = due
+        .map(|(topic, partition)| PartitionChange {
+            topic: topic.to_owned(),
+            partition: partition.index,
+            before: vec![partition.leader],
+            after: vec![id],
+        })
+        .collect();
+    if !moving.dry_run {
+        client.alter_configs(ConfigResource::Broker(id), &[(SETTING.to_owned(), None)])?;
+        if !due.is_empty() {
+            catch_up(&mut client, id, args.timeout)?;
+            let places = due.iter().map(|one| (one.topic.clone(), one.partition));
+            check_all(client.elect(Election::Preferred, &places.collect::<Vec<_>>())?)?;
+        }
+    }
+    if moving.dry_run {
+        let nothing =
+            format!("nothing would change: broker {id} leads all its preferred partitions");
+        return moving.print_leaders(&due, &nothing);
+    }
+    moving.print_with(&due, &format!("broker {id} is undrained"))
+}
+
+/// Waits until broker `id` is in the ISR of every partition for which it is the preferred replica.
+fn catch_up(client: &mut Client, id: i32, seconds: u64) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let now = client.cluster()?;
+        let partitions = now.topics.values().flat_map(|topic| &topic.partitions);
+        let late = partitions
+            .filter(|one| one.replicas.first() == Some(&id) && !one.isr.contains(&id))
+            .count() as u64;
+        if late == 0 {
+            return Ok(());
+        }
+        if began.elapsed() >= Duration::from_secs(seconds) {
+            return Err(Failure {
+                code: exit::TIMED_OUT,
+                message: format!(
+                    "broker {id} is undrained, but its replicas of {} are not in the ISR after \
+                     {seconds} seconds. Run `highwater cluster elect` later to restore its \
+                     leadership.",
+                    output::count(late, "partition")
+                ),
+            });
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Fetches the cluster view. Fails unless broker `id` is registered and unfenced.
+fn view_with(client: &mut Client, id: i32) -> Result<View, Failure> {
+    let view = View::of(client)?;
+    match view.states.get(&id) {
+        Some(BrokerState::Live | BrokerState::Drained | BrokerState::Unreachable) => Ok(view),
+        Some(BrokerState::Fenced) => Err(Failure::failed(format!(
+            "broker {id} is fenced and leads no partitions. Check its state with `highwater \
+             cluster status`."
+        ))),
+        None => Err(Failure::failed(format!(
+            "broker {id} does not exist: `highwater cluster status` lists the brokers"
+        ))),
+    }
+}

@@ -1,0 +1,153 @@
+//! `highwater cluster elect`: preferred and unclean leader elections.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+
+use clap::Args;
+use highwater_client::kafka::{Client, Cluster, Election, Partition};
+
+use super::super::confirm::confirmed;
+use super::super::failure::Failure;
+use super::super::output;
+use super::view::{BrokerState, View};
+use super::which::{self, PartitionSelector};
+use super::{ChangeOptions, PartitionChange, check_all};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater cluster elect --dry-run
+  highwater cluster elect
+  highwater cluster elect orders payments:3
+  highwater cluster elect orders:0 --unclean         when it waits for a broker that is lost
+  highwater cluster elect --unclean --all            the same for every partition without a leader
+
+With --unclean, a partition without a leader stops waiting for the brokers that `highwater cluster
+status` names. The live ISR or ELR member with the longest log becomes the leader, or else any live
+replica. Acknowledged records that the new leader lacks are lost.";
+
+/// Arguments of `cluster elect`.
+#[derive(Args)]
+pub struct ElectArgs {
+    #[command(flatten)]
+    moving: ChangeOptions,
+    /// Topics or individual partitions [default: all].
+    #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse, group = "selection")]
+    which: Vec<PartitionSelector>,
+    /// Select all partitions for an unclean election.
+    #[arg(long, group = "selection")]
+    all: bool,
+    /// Elect a live replica even if it may lack acknowledged records.
+    #[arg(long, requires = "selection")]
+    unclean: bool,
+    /// Do not ask for confirmation of an unclean election.
+    #[arg(short, long, requires = "unclean")]
+    yes: bool,
+}
+
+pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
+    let moving = &args.moving;
+    let mut client = moving.bootstrap.connect()?;
+    let before = client.cluster()?;
+    let mut due = chosen(&mut client, &before, &args.which)?;
+    due.retain(|(_, partition)| match args.unclean {
+        true => partition.leader < 0,
+        false => partition.replicas.first() != Some(&partition.leader),
+    });
+    let is_all = args.unclean || !skip_drained(&mut client, &mut due)?;
+    let place = |(topic, partition): (String, Partition)| (topic, partition.index);
+    let due: Vec<(String, i32)> = due.into_iter().map(place).collect();
+    if !moving.dry_run && !due.is_empty() {
+        let count = output::count(due.len() as u64, "partition");
+        let plan = format!("possible data loss from unclean election in {count}");
+        if args.unclean && !args.yes && !confirmed("accept", &plan)? {
+            return Err(Failure::failed("cancelled: no leader was elected"));
+        }
+        let election = match args.unclean {
+            true => Election::Unclean,
+            false => Election::Preferred,
+        };
+        check_all(client.elect(election, &due)?)?;
+    }
+    let after = match moving.dry_run {
+        true => before.clone(),
+        false => client.cluster()?,
+    };
+    let moved = due.iter().map(|(topic, index)| {
+        let leader = |cluster: &Cluster| {
+            let topic = cluster.topics.get(topic)?;
+            let known = topic.partitions.iter().find(|one| one.index == *index)?;
+            Some(known.clone())
+        };
+        let led = |known: Partition| vec![known.leader];
+        let first = |known: Partition| known.replicas.first().copied().into_iter().collect();
+        // The controller picks one of the live replicas.
+        let there = |known: Partition| {
+            let there = known.replicas.into_iter();
+            there.filter(|id| before.brokers.contains_key(id)).collect()
+        };
+        PartitionChange {
+            topic: topic.clone(),
+            partition: *index,
+            before: leader(&before).map_or_else(Vec::new, led),
+            after: match (moving.dry_run, args.unclean) {
+                (true, false) => leader(&after).map_or_else(Vec::new, first),
+                (true, true) => leader(&after).map_or_else(Vec::new, there),
+                (false, _) => leader(&after).map_or_else(Vec::new, led),
+            },
+        }
+    });
+    let nothing = match args.unclean {
+        true => "nothing to do: every partition has a leader",
+        false if is_all => "nothing to do: every partition is led by its preferred replica",
+        false => "nothing else to do",
+    };
+    moving.print_leaders(&moved.collect::<Vec<_>>(), nothing)
+}
+
+/// Removes from `due` the partitions whose preferred replica is on a drained broker, and reports
+/// them on standard error. Returns whether any were removed.
+fn skip_drained(client: &mut Client, due: &mut Vec<(String, Partition)>) -> Result<bool, Failure> {
+    if due.is_empty() {
+        return Ok(false);
+    }
+    let (all, status) = (due.len(), View::of(client)?.states);
+    for (id, _) in status.iter().filter(|(_, is)| **is == BrokerState::Drained) {
+        let before = due.len();
+        due.retain(|(_, partition)| partition.replicas.first() != Some(id));
+        if due.len() < before {
+            let count = output::count((before - due.len()) as u64, "partition");
+            writeln!(
+                io::stderr(),
+                "Broker {id} is drained: skipped {count}. Run `highwater cluster undrain {id}` to \
+                 restore its leadership."
+            )?;
+        }
+    }
+    Ok(due.len() < all)
+}
+
+/// The partitions selected by `which`, without duplicates; all partitions if it is empty.
+fn chosen(
+    client: &mut Client,
+    cluster: &Cluster,
+    which: &[PartitionSelector],
+) -> Result<Vec<(String, Partition)>, Failure> {
+    let mut chosen = Vec::new();
+    if which.is_empty() {
+        for topic in cluster.topics.values() {
+            let partitions = topic.partitions.iter().cloned();
+            chosen.extend(partitions.map(|partition| (topic.name.clone(), partition)));
+        }
+        return Ok(chosen);
+    }
+    let mut seen = BTreeSet::new();
+    for one in which {
+        let (_, topic) = client.topic(&one.topic, false)?;
+        for partition in one.of(&topic)? {
+            if seen.insert((topic.name.clone(), partition.index)) {
+                chosen.push((topic.name.clone(), partition.clone()));
+            }
+        }
+    }
+    Ok(chosen)
+}

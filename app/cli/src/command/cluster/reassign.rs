@@ -1,0 +1,229 @@
+//! `highwater cluster reassign`: reassigns replicas to other brokers.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use highwater_client::kafka::Client;
+
+use super::super::confirm::confirmed;
+use super::super::failure::{Failure, exit};
+use super::super::output;
+use super::view::original_replica_count;
+use super::which::{self, PartitionSelector};
+use super::{ChangeOptions, PartitionChange, check_all, throttle};
+use crate::units::{self, ByteRate};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater cluster reassign orders --to 1,2,4 --dry-run
+  highwater cluster reassign orders --to 1,2,4 --wait
+  highwater cluster reassign orders --to 1,2,4 --wait --throttle 50MiB
+  highwater cluster reassign orders:0 --to 4,1,2
+  highwater cluster reassign orders --cancel
+
+The first broker listed becomes the preferred leader. It takes over at the next leader rebalance,
+or immediately with `highwater cluster elect`. For a whole topic the list is rotated per partition
+to spread leadership. The old replicas are kept until the new ones have caught up. Exit code 5 if
+--wait times out; the reassignment continues. --cancel restores the old replicas but, as in Kafka,
+not their order.
+
+--throttle is removed when the reassignment has completed. If the command ends earlier, run it
+again, with the same or another rate.";
+
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Arguments of `cluster reassign`.
+#[derive(Args)]
+#[group(id = "where", required = true, args = ["to", "cancel"])]
+pub struct ReassignArgs {
+    #[command(flatten)]
+    moving: ChangeOptions,
+    /// A topic or one of its partitions.
+    #[arg(value_name = "TOPIC[:PARTITION]", value_parser = which::parse)]
+    which: PartitionSelector,
+    /// The target brokers, preferred leader first.
+    #[arg(long, value_name = "BROKER,...", value_delimiter = ',')]
+    to: Vec<i32>,
+    /// Cancel reassignments in progress.
+    #[arg(long)]
+    cancel: bool,
+    /// Do not ask for confirmation before reducing the replication factor.
+    #[arg(short, long)]
+    yes: bool,
+    /// Wait up to this long for the reassignment to complete [default: 1h].
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u64>, num_args = 0..=1)]
+    #[arg(default_missing_value = "1h")]
+    wait: Option<u64>,
+    /// Copy at most this many bytes per second to and from each broker, such as 50MiB.
+    #[arg(
+        long,
+        value_name = "RATE",
+        requires = "wait",
+        conflicts_with = "cancel"
+    )]
+    throttle: Option<ByteRate>,
+}
+
+pub(super) fn run(args: &ReassignArgs) -> Result<(), Failure> {
+    let moving = &args.moving;
+    let mut client = moving.bootstrap.connect()?;
+    let (_, topic) = client.topic(&args.which.topic, false)?;
+    // A mistyped broker id must not leave a throttle behind.
+    if moving.dry_run || args.throttle.is_some() {
+        args.check_brokers(&mut client)?;
+    }
+    let under_way = client.reassignments()?;
+    let (mut moves, mut moved) = (BTreeMap::new(), Vec::new());
+    // The current replica count of each partition whose replication factor is being reduced.
+    let mut shrinking = Vec::new();
+    for partition in args.which.of(&topic)? {
+        let place = (topic.name.clone(), partition.index);
+        let before = &partition.replicas;
+        let target = match (args.cancel, under_way.get(&place)) {
+            (true, None) => continue,
+            (true, Some(way)) => {
+                let stays = before.iter().filter(|id| !way.adding.contains(id));
+                moves.insert(place, None);
+                stays.copied().collect()
+            }
+            (false, _) => {
+                let target = args.target(partition.index);
+                let held = original_replica_count(partition, under_way.get(&place));
+                shrinking.extend((target.len() < held).then_some(held));
+                moves.insert(place, Some(target.clone()));
+                target
+            }
+        };
+        moved.push(PartitionChange {
+            topic: topic.name.clone(),
+            partition: partition.index,
+            before: before.clone(),
+            after: target,
+        });
+    }
+    if !moving.dry_run && !args.yes && !args.may_shrink(&shrinking)? {
+        return Err(Failure::failed(format!(
+            "cancelled: no replicas of topic {:?} were reassigned",
+            topic.name
+        )));
+    }
+    if !moving.dry_run && !moves.is_empty() {
+        if let Some(rate) = args.throttle {
+            throttle::set(&mut client, &topic, &moved, rate)?;
+        }
+        check_all(client.reassign(&moves)?)?;
+        args.warn_of_fenced(&mut client)?;
+        if let Some(seconds) = args.wait {
+            await_reassignment(&mut client, moves.keys().cloned().collect(), seconds)?;
+        }
+        if args.throttle.is_some() {
+            throttle::remove(&mut client, &topic.name)?;
+        }
+    }
+    // An operator may stop a broker based on this output, so it must show whether the reassignment
+    // has completed. A cancellation completes immediately, unless too few of the old replicas are
+    // in the ISR.
+    let is_back = args.cancel
+        && (moving.dry_run
+            || client
+                .reassignments()?
+                .keys()
+                .all(|place| !moves.contains_key(place)));
+    let is_there = args.wait.is_some() || is_back;
+    let now = if is_there { "now" } else { "reassigning to" };
+    let nothing = format!(
+        "nothing to cancel: no reassignment of {} is in progress",
+        args.which
+    );
+    moving.print("replicas", now, &moved, &nothing)
+}
+
+impl ReassignArgs {
+    /// Validates the target brokers as the controller would. AlterPartitionReassignments has no
+    /// validate-only mode.
+    fn check_brokers(&self, client: &mut Client) -> Result<(), Failure> {
+        let known = client.brokers()?.brokers;
+        for (at, id) in self.to.iter().enumerate() {
+            if !known.contains_key(id) {
+                return Err(Failure::failed(format!(
+                    "broker {id} is not registered: `highwater cluster status` lists the brokers"
+                )));
+            }
+            if self.to[..at].contains(id) {
+                return Err(Failure::usage(format!("--to lists broker {id} twice")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns about fenced target brokers: the reassignment waits for them.
+    fn warn_of_fenced(&self, client: &mut Client) -> Result<(), Failure> {
+        let known = client.brokers()?.brokers;
+        let is_absent = |id: &&i32| known.get(id).is_some_and(|broker| broker.is_fenced);
+        for id in self.to.iter().filter(is_absent) {
+            writeln!(
+                io::stderr(),
+                "Broker {id} is down: a reassignment that adds a replica on it waits until it is \
+                 back. Use --cancel to cancel the reassignment."
+            )?;
+        }
+        Ok(())
+    }
+
+    /// The target replicas of one partition, preferred leader first.
+    fn target(&self, partition: i32) -> Vec<i32> {
+        let mut target = self.to.clone();
+        if self.which.partition.is_none() {
+            let turns = usize::try_from(partition).unwrap_or(0) % target.len().max(1);
+            target.rotate_left(turns);
+        }
+        target
+    }
+
+    /// Asks the user to confirm a lower replication factor, unless `shrinking` is empty.
+    fn may_shrink(&self, shrinking: &[usize]) -> Result<bool, Failure> {
+        let Some(most) = shrinking.iter().max() else {
+            return Ok(true);
+        };
+        let plan = format!(
+            "{} of topic {:?} from {} to {}",
+            output::count(shrinking.len() as u64, "partition"),
+            self.which.topic,
+            output::count(*most as u64, "replica"),
+            self.to.len()
+        );
+        confirmed("shrink", &plan)
+    }
+}
+
+/// Waits until no partition in `places` is being reassigned.
+fn await_reassignment(
+    client: &mut Client,
+    places: Vec<(String, i32)>,
+    seconds: u64,
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let moves = client.reassignments()?;
+        let left = places.iter().filter(|place| moves.contains_key(place));
+        let left = left.count() as u64;
+        if left == 0 {
+            return Ok(());
+        }
+        if began.elapsed() >= Duration::from_secs(seconds) {
+            return Err(Failure {
+                code: exit::TIMED_OUT,
+                message: format!(
+                    "the reassignment of {} is still in progress after {seconds} seconds. It \
+                     continues; check its progress with `highwater cluster status`.",
+                    output::count(left, "partition")
+                ),
+            });
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}

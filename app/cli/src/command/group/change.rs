@@ -1,0 +1,184 @@
+//! `highwater group reset` and `group delete`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use clap::Args;
+use highwater_client::kafka::{Client, Cluster, OffsetSpec, Topic};
+use serde_json::json;
+
+use super::super::Bootstrap;
+use super::super::confirm::confirmed;
+use super::super::each::each;
+use super::super::failure::Failure;
+use super::super::output::{self, Output};
+use super::super::place::{self, StartPosition};
+use super::{existing, is_missing};
+
+pub(super) const RESET_EXAMPLES: &str = "\
+Examples:
+  highwater group reset billing --topic orders --to start --dry-run
+  highwater group reset billing --topic orders --to @-1h
+  highwater group reset billing --topic orders -p 0 --to 1000
+
+The group's consumers must be stopped. Like `consume --offset`, --to accepts start, end, OFFSET,
+-COUNT (before the end) or @TIME. An offset that is out of range is clamped to the partition's start
+or end.";
+
+pub(super) const DELETE_EXAMPLES: &str = "\
+Examples:
+  highwater group delete billing
+  highwater group delete billing shipping --yes
+  highwater group delete billing --dry-run";
+
+/// Arguments of `group reset`.
+#[derive(Args)]
+pub struct ResetArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The group; created if it does not exist.
+    group: String,
+    /// The topic whose offsets are reset.
+    #[arg(long)]
+    topic: String,
+    /// Reset only these partitions; may be repeated.
+    #[arg(short, long = "partition", value_name = "PARTITION")]
+    partitions: Vec<i32>,
+    /// The position to reset to.
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = place::parse)]
+    to: StartPosition,
+    /// Show the new offsets without committing them.
+    #[arg(long)]
+    dry_run: bool,
+    /// Output format.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+/// Arguments of `group delete`.
+#[derive(Args)]
+pub struct DeleteArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The groups.
+    #[arg(required = true, value_name = "GROUP")]
+    groups: Vec<String>,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    /// Show what would be deleted, without deleting it.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
+    let mut client = args.bootstrap.connect()?;
+    let (cluster, topic) = client.topic(&args.topic, false)?;
+    let group = client.group(&args.group)?;
+    if !group.members.is_empty() {
+        return Err(Failure::failed(format!(
+            "group {:?} has {}: stop its consumers first, or their commits would overwrite the \
+             reset",
+            args.group,
+            output::count(group.members.len() as u64, "member")
+        )));
+    }
+    let wanted = if args.partitions.is_empty() {
+        let all = topic.partitions.iter().map(|partition| partition.index);
+        all.collect()
+    } else {
+        args.partitions.clone()
+    };
+    let targets = targets(&mut client, &cluster, &topic, &wanted, args.to)?;
+    if !args.dry_run {
+        client.set_offsets(&args.group, &args.topic, &targets)?;
+    }
+    let before = |index: i32| group.committed.get(&(args.topic.clone(), index)).copied();
+    let row = |(index, to): (&i32, &i64)| {
+        let before = before(*index).map_or("-".to_owned(), |offset| offset.to_string());
+        vec![
+            args.topic.clone(),
+            index.to_string(),
+            before,
+            to.to_string(),
+        ]
+    };
+    let json = |(index, to): (&i32, &i64)| json!({"topic": args.topic, "partition": index, "before": before(*index), "offset": to});
+    let rows: Vec<_> = targets.iter().map(row).collect();
+    let becomes = if args.dry_run { "would be" } else { "now" };
+    let header = ["topic", "partition", "before", becomes];
+    output::print(
+        args.output,
+        &targets.iter().map(json).collect(),
+        &header,
+        &rows,
+    )?;
+    if is_missing(&group) {
+        warn_created(&args.group, args.dry_run);
+    }
+    Ok(())
+}
+
+/// Warns that the reset creates `group`, in case the name was mistyped.
+fn warn_created(group: &str, is_dry_run: bool) {
+    let text = if is_dry_run {
+        format!("Group {group:?} does not exist and would be created.")
+    } else {
+        format!(
+            "Group {group:?} did not exist and was created. If this was a mistake, run `highwater \
+             group delete {group}`."
+        )
+    };
+    // Ignore write errors: there is nowhere else to report them.
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Resolves `to` to an offset in each partition of `wanted`, clamped to the partition's range.
+fn targets(
+    client: &mut Client,
+    cluster: &Cluster,
+    topic: &Topic,
+    wanted: &[i32],
+    to: StartPosition,
+) -> Result<BTreeMap<i32, i64>, Failure> {
+    let starts = client.offsets(cluster, topic, wanted, OffsetSpec::Start)?;
+    let ends = client.offsets(cluster, topic, wanted, OffsetSpec::End)?;
+    let named = match to {
+        StartPosition::Named(spec) => client.offsets(cluster, topic, wanted, spec)?,
+        StartPosition::At(_) | StartPosition::BeforeEnd(_) => BTreeMap::new(),
+    };
+    let target = |(index, end): (&i32, &i64)| {
+        let at = match to {
+            StartPosition::Named(_) => named.get(index).copied().unwrap_or(*end),
+            StartPosition::At(offset) => offset,
+            StartPosition::BeforeEnd(count) => end.saturating_sub(count),
+        };
+        let start = starts.get(index).copied().unwrap_or(0);
+        (*index, at.min(*end).max(start))
+    };
+    Ok(ends.iter().map(target).collect())
+}
+
+pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
+    let mut client = args.bootstrap.connect()?;
+    each(&args.groups, |name| {
+        let group = existing(&mut client, name)?;
+        let plan = format!(
+            "group {name:?} with {} and {}",
+            output::count(group.members.len() as u64, "member"),
+            output::count(group.committed.len() as u64, "committed offset")
+        );
+        if args.dry_run {
+            writeln!(io::stdout(), "would delete {plan}")?;
+            return Ok(());
+        }
+        if !args.yes && !confirmed("delete", &plan)? {
+            return Err(Failure::failed(format!(
+                "cancelled: group {name:?} was not deleted"
+            )));
+        }
+        client.delete_group(name)?;
+        writeln!(io::stdout(), "deleted {plan}")?;
+        Ok(())
+    })
+}

@@ -1,0 +1,78 @@
+//! `highwater import`: turns the data directories of stopped Kafka brokers into one of Highwater.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use clap::{Args, ValueEnum};
+use highwater_tools::import::{ImportOptions, import};
+use highwater_types::BrokerId;
+
+use super::failure::Failure;
+use super::progress::Progress;
+use super::{interrupt, output};
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater import --kafka-log-dir /var/lib/kafka/data --data-dir /var/lib/highwater
+  highwater import --kafka-log-dir kafka-1 --kafka-log-dir kafka-2 --data-dir highwater-data
+
+Stop Kafka first; its directories are only read. Imports records with their offsets, timestamps,
+leader epochs, producers and transactions, topic settings and committed offsets. Does not import
+users, ACLs or quotas. Of several replicas, the most complete one is taken. The result is a single
+node, which others can join. An interrupted import leaves no usable data directory: run it again.
+
+Faults in Kafka's files go to standard output, as with `highwater log dump`. Exit code 1 if a
+partition was left out; the others are imported.";
+
+/// Arguments of `import`.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ImportArgs {
+    /// A directory of log.dirs or metadata.log.dir; repeat it for more directories and brokers.
+    #[arg(long, value_name = "DIR", required = true)]
+    kafka_log_dir: Vec<PathBuf>,
+    /// The data directory to create. It must be missing or empty.
+    #[arg(short, long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The node id of the broker that will use the data directory.
+    #[arg(long, value_name = "NUMBER", default_value = "1")]
+    #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(i32::MAX)))]
+    node_id: u32,
+    /// Import the readable records of corrupt partitions, and accept missing partitions.
+    #[arg(long)]
+    salvage: bool,
+    /// Format of the faults.
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: Output,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Output {
+    /// One line of text per fault.
+    Table,
+    /// One JSON object per fault, each on its own line.
+    Json,
+}
+
+pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
+    interrupt::catch()?;
+    let options = ImportOptions {
+        kafka_log_dirs: &args.kafka_log_dir,
+        data_dir: &args.data_dir,
+        node_id: BrokerId(args.node_id),
+        salvage: args.salvage,
+    };
+    let progress = Progress::of_import(matches!(args.output, Output::Json));
+    let imported = import(&options, Rc::new(progress))?;
+    let (dir, node) = (args.data_dir.display(), args.node_id);
+    output::note(&format!(
+        "Imported {} in {} of {}, and {}. Users, ACLs and quotas are not imported.\n\
+         Start the broker with: highwater start --data-dir {dir} --node-id {node}\n\
+         Add --config server.properties to keep the settings of the Kafka broker.",
+        output::size(imported.stored_len),
+        output::count(imported.partition_count, "partition"),
+        output::count(imported.topic_count, "topic"),
+        output::count(imported.offset_count, "committed offset"),
+    ));
+    imported.left_out.map(Failure::failed).map_or(Ok(()), Err)
+}

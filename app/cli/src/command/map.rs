@@ -1,0 +1,336 @@
+//! `highwater map`: the rules that map MQTT topic names to Kafka topics.
+
+use std::io::{self, Write};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use highwater_client::kafka::{Client, ConfigResource, TIMEOUT};
+use highwater_metadata::mapping::{MESSAGES_TOPIC, RULES_SETTING, Rule, RuleError, Rules};
+use highwater_protocol_mqtt::topic;
+use highwater_record::partition_for_key;
+use serde_json::{Value, json};
+
+use super::failure::{Failure, exit};
+use super::{Bootstrap, ListArgs, output};
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater map set 'sensors/#' sensors
+  highwater map list
+  highwater map test sensors/a/temperature
+
+The first rule that matches an MQTT topic name applies. Other names map to mqtt.messages.";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  highwater map list
+  highwater map list -o json | jq -r '.[].topic'";
+
+const SET_EXAMPLES: &str = "\
+Examples:
+  highwater map set 'sensors/#' sensors
+  highwater map set 'devices/+/#' devices --hash 2     one device stays in one partition
+  highwater map set --expose kafka orders              subscribers get kafka/orders/KEY
+
+A rule with the same filter is replaced. The command returns when all live brokers apply the rule.";
+
+const DELETE_EXAMPLES: &str = "\
+Examples:
+  highwater map delete 'sensors/#'
+  highwater map delete 'kafka/orders/#'
+
+The Kafka topic is kept, and subscribers still get the messages that it holds for them.";
+
+const TEST_EXAMPLES: &str = "\
+Examples:
+  highwater map test sensors/a/temperature
+  highwater map test devices/7/state -o json | jq .partition";
+
+/// The pause between two checks whether a broker applies new rules.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The `map` subcommands.
+#[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub enum MapCommand {
+    /// List the rules in order.
+    #[command(after_help = LIST_EXAMPLES)]
+    List(ListArgs),
+    /// Add or replace a rule.
+    #[command(after_help = SET_EXAMPLES)]
+    Set(SetArgs),
+    /// Delete rules.
+    #[command(after_help = DELETE_EXAMPLES)]
+    Delete(DeleteArgs),
+    /// Show the rule, Kafka topic and partition of an MQTT topic name.
+    #[command(after_help = TEST_EXAMPLES)]
+    Test(TestArgs),
+}
+
+/// Arguments of `map set`.
+#[derive(Args)]
+pub struct SetArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The MQTT topic filter; with --expose, the prefix.
+    filter: String,
+    /// The Kafka topic.
+    topic: String,
+    /// Choose the partition by these levels of the name, counted from 1 [default: all].
+    #[arg(long, value_name = "LEVEL,...", value_delimiter = ',')]
+    hash: Vec<u32>,
+    /// Deliver the records of TOPIC to subscribers as PREFIX/TOPIC/KEY.
+    #[arg(long, conflicts_with = "hash")]
+    expose: bool,
+    /// The rule's position, from 1 [default: before the first broader rule, or last].
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
+    position: Option<u16>,
+}
+
+/// Arguments of `map delete`.
+#[derive(Args)]
+pub struct DeleteArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The filters of the rules, as `map list` shows them.
+    #[arg(required = true, value_name = "FILTER")]
+    filters: Vec<String>,
+}
+
+/// Arguments of `map test`.
+#[derive(Args)]
+pub struct TestArgs {
+    #[command(flatten)]
+    list: ListArgs,
+    /// The MQTT topic name.
+    #[arg(value_name = "TOPIC")]
+    name: String,
+}
+
+/// Runs a map command.
+///
+/// # Errors
+/// See [`Failure`].
+pub fn run(command: MapCommand) -> Result<(), Failure> {
+    match command {
+        MapCommand::List(args) => list(&args),
+        MapCommand::Set(args) => set(&args),
+        MapCommand::Delete(args) => delete(&args),
+        MapCommand::Test(args) => test(&args),
+    }
+}
+
+impl From<RuleError> for Failure {
+    fn from(error: RuleError) -> Self {
+        Self::usage(error.to_string())
+    }
+}
+
+fn list(args: &ListArgs) -> Result<(), Failure> {
+    let status = args.bootstrap.connect()?.mapping(None)?;
+    let rules: Rules = status.active.parse()?;
+    let all = (1..).zip(rules.as_slice().iter().map(Some).chain([None]));
+    let json = all.clone().map(|(at, rule)| to_json(at, rule)).collect();
+    let rows: Vec<_> = all.map(|(at, rule)| to_row(at, rule)).collect();
+    output::print(args.output, &json, &HEADER, &rows)?;
+    report_pending(&status.pending)
+}
+
+const HEADER: [&str; 5] = ["position", "filter", "topic", "kind", "hashed levels"];
+
+/// `None` is the catch-all rule.
+fn kind(rule: Option<&Rule>) -> &'static str {
+    match rule.map(Rule::exposed_as) {
+        Some(Some(_)) => "expose",
+        Some(None) => "store",
+        None => "catch-all",
+    }
+}
+
+fn to_json(position: usize, rule: Option<&Rule>) -> Value {
+    json!({
+        "position": position,
+        "filter": rule.map(Rule::filter),
+        "topic": rule.map_or(MESSAGES_TOPIC, |it| it.topic()),
+        "kind": kind(rule),
+        "hashed_levels": rule.iter().flat_map(|it| it.hashed_levels()).collect::<Vec<_>>(),
+    })
+}
+
+fn to_row(position: usize, rule: Option<&Rule>) -> Vec<String> {
+    let levels = rule.iter().flat_map(|it| it.hashed_levels());
+    let levels: Vec<String> = levels.map(|it| it.to_string()).collect();
+    vec![
+        position.to_string(),
+        rule.map_or("(any other)", Rule::filter).to_owned(),
+        rule.map_or(MESSAGES_TOPIC, |it| it.topic()).to_owned(),
+        kind(rule).to_owned(),
+        match levels.is_empty() {
+            true => "-".to_owned(),
+            false => levels.join(","),
+        },
+    ]
+}
+
+fn set(args: &SetArgs) -> Result<(), Failure> {
+    let rule = match args.expose {
+        true => Rule::expose(&args.filter, &args.topic)?,
+        false => Rule::store(&args.filter, &args.topic, &args.hash)?,
+    };
+    let mut client = args.bootstrap.connect()?;
+    let (position, replaced) = change(&mut client, |rules| {
+        let old = rules
+            .iter()
+            .find(|it| it.filter() == rule.filter())
+            .cloned();
+        Ok((insert(rules, &rule, args.position), old))
+    })?;
+    writeln!(io::stdout(), "rule {position}: {rule}")?;
+    if let Some(old) = replaced.filter(|it| *it != rule) {
+        writeln!(io::stdout(), "replaced: {old}")?;
+    }
+    if !client.cluster()?.topics.contains_key(&args.topic) {
+        let then = match args.expose {
+            true => "it is exposed once it is created",
+            false => "the first message creates it with the broker's defaults",
+        };
+        writeln!(io::stderr(), "Topic {} does not exist; {then}.", args.topic)?;
+    }
+    Ok(())
+}
+
+/// Adds `rule` to `rules`, in place of one with its filter. Returns its position, from 1.
+fn insert(rules: &mut Vec<Rule>, rule: &Rule, position: Option<u16>) -> usize {
+    let broader = rules.iter().position(|it| it.covers(rule.filter()));
+    rules.retain(|it| it.filter() != rule.filter());
+    let at = position.map(|it| usize::from(it) - 1).or(broader);
+    let at = at.unwrap_or(usize::MAX).min(rules.len());
+    rules.insert(at, rule.clone());
+    at + 1
+}
+
+fn delete(args: &DeleteArgs) -> Result<(), Failure> {
+    change(&mut args.bootstrap.connect()?, |rules| {
+        for filter in &args.filters {
+            let at = rules.iter().position(|it| it.filter() == filter);
+            rules.remove(at.ok_or_else(|| {
+                Failure::failed(format!(
+                    "no rule has the filter {filter:?}, so nothing was deleted. `highwater map \
+                     list` shows the rules."
+                ))
+            })?);
+        }
+        Ok(())
+    })?;
+    let deleted = output::count(args.filters.len() as u64, "rule");
+    Ok(writeln!(io::stdout(), "deleted {deleted}")?)
+}
+
+/// Applies `edit` to the rules, and waits until every live broker applies the result.
+fn change<T>(
+    client: &mut Client,
+    edit: impl FnOnce(&mut Vec<Rule>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let status = client.mapping(None)?;
+    let rules: Rules = status.configured.unwrap_or(status.active).parse()?;
+    let mut rules = rules.as_slice().to_vec();
+    let result = edit(&mut rules)?;
+    let text = Rules::new(rules)?.to_string();
+    let setting = (RULES_SETTING.to_owned(), Some(text.clone()));
+    client.alter_configs(ConfigResource::AllBrokers, &[setting])?;
+    await_rules(client, &|active| active == text)?;
+    Ok(result)
+}
+
+/// Waits until the text of the active rules of every live broker satisfies `is_applied`.
+pub(super) fn await_rules(
+    client: &mut Client,
+    is_applied: &dyn Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    let (began, mut pending) = (Instant::now(), Vec::new());
+    for (id, addr) in client.cluster()?.brokers {
+        pending = loop {
+            match client.mapping(Some(&addr)) {
+                Ok(status) if is_applied(&status.active) => break status.pending,
+                // A broker that has just died gets the rules before it serves again.
+                Err(error) if error.is_unreachable() => break pending,
+                Ok(_) if began.elapsed() < TIMEOUT => thread::sleep(POLL_INTERVAL),
+                Ok(_) => return Err(not_applied(id)),
+                Err(error) => return Err(error.into()),
+            }
+        };
+    }
+    report_pending(&pending)
+}
+
+fn not_applied(broker: i32) -> Failure {
+    Failure {
+        code: exit::TIMED_OUT,
+        message: format!(
+            "the rules were stored, but broker {broker} does not apply them: the cluster has no \
+             controller, or another command changed them at the same time. Check `highwater map \
+             list`."
+        ),
+    }
+}
+
+fn report_pending(pending: &[(String, u32)]) -> Result<(), Failure> {
+    for (topic, partition) in pending {
+        writeln!(
+            io::stderr(),
+            "{topic}-{partition} is unavailable; the rules apply to it once it has a leader."
+        )?;
+    }
+    Ok(())
+}
+
+fn test(TestArgs { list, name }: &TestArgs) -> Result<(), Failure> {
+    let is_reserved = matches!(name.split('/').next(), Some("$SYS" | "$share"));
+    if topic::as_name(name.as_bytes()).is_none() || is_reserved {
+        return Err(Failure::usage(format!(
+            "{name:?} is not a topic name that rules map: it must not be empty, contain + or #, or \
+             be under $SYS or $share"
+        )));
+    }
+    let mut client = list.bootstrap.connect()?;
+    let rules: Rules = client.mapping(None)?.active.parse()?;
+    let rule = rules.find(name);
+    let position = 1 + (rules.as_slice().iter().take_while(|it| Some(*it) != rule)).count();
+    let exposed_as = rule.and_then(Rule::exposed_as);
+    let key = exposed_as.map_or(Some(&name[..]), |prefix| name.get(prefix.len() + 1..));
+    let mut buffer = Vec::new();
+    let hashed = rule.map_or(name.as_bytes(), |it| it.partition_key(name, &mut buffer));
+    // Kafka producers choose the partitions of an exposed topic.
+    let topic = client.cluster()?.topics.remove(rules.topic_of(name));
+    let topic = topic.filter(|_| exposed_as.is_none());
+    let partition = topic.map(|it| partition_for_key(hashed, it.partitions.len()));
+
+    let (mut json, mut row) = (to_json(position, rule), to_row(position, rule));
+    (json["partition"], json["key"]) = (json!(partition), json!(key));
+    row.push(partition.map_or("-".to_owned(), |it| it.to_string()));
+    row.push(key.unwrap_or("-").to_owned());
+    let header = [&HEADER[..], &["partition", "key"]].concat();
+    Ok(output::print(list.output, &json, &header, &[row])?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_replaces_its_filter_or_precedes_the_first_broader_rule() {
+        for (rule, position, expected) in [
+            ("c -> x", None, "a/# -> a,b/# -> b,c -> x"),
+            ("b/1 -> x", None, "a/# -> a,b/1 -> x,b/# -> b"),
+            ("a/# -> x", None, "a/# -> x,b/# -> b"),
+            ("b/# -> x", Some(1), "b/# -> x,a/# -> a"),
+            ("a/# -> x", Some(9), "b/# -> b,a/# -> x"),
+        ] {
+            let parse = |text: &str| text.parse::<Rule>().expect(text);
+            let mut rules = vec![parse("a/# -> a"), parse("b/# -> b")];
+            insert(&mut rules, &parse(rule), position);
+            assert_eq!(Rules::new(rules), expected.parse(), "{rule}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The options and argument parsers of the commands that use MQTT.
+
+use clap::Args;
+use highwater_client::login::{Login, Sasl};
+use highwater_client::mqtt::Connection;
+use highwater_protocol_mqtt::{QoS, topic};
+use highwater_sasl::Mechanism;
+
+use super::MQTT;
+use super::bootstrap::{self, Addresses};
+use super::failure::Failure;
+use super::login_args::LoginArgs;
+use crate::units;
+
+/// How to connect to the broker.
+#[derive(Args)]
+pub(super) struct MqttArgs {
+    /// The broker's MQTT listener; any node of a cluster [default: the host from --client-config, or
+    /// 127.0.0.1; port 1883, or 8883 with TLS].
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = MQTT,
+        hide_env_values = true,
+        value_parser = bootstrap::parse_mqtt
+    )]
+    mqtt: Option<Addresses>,
+    /// The client id; another client with the same id is disconnected [default: assigned by the
+    /// broker].
+    #[arg(long, value_name = "ID", value_parser = string)]
+    client_id: Option<String>,
+    /// The keep alive interval; 0 disables it.
+    #[arg(long, value_name = "DURATION", value_parser = units::seconds::<u16>)]
+    #[arg(default_value = "60s")]
+    keep_alive: u16,
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+impl MqttArgs {
+    pub(super) fn connect(&self) -> Result<Connection, Failure> {
+        let config = self.login.config()?;
+        let address = match &self.mqtt {
+            Some(address) => address.clone(),
+            None => Addresses::configured(&config)?.without_ports(),
+        };
+        let login = self.login.login(&config, Mechanism::Plain)?;
+        address.check_protocol(&login)?;
+        check_login(&login)?;
+        let (addr, client_id) = (address.mqtt(&login), self.client_id.as_deref());
+        Ok(Connection::open(
+            &addr,
+            login,
+            client_id.unwrap_or(""),
+            self.keep_alive,
+        )?)
+    }
+}
+
+/// The MQTT listener of a command that also uses the Kafka listener, with the same login.
+#[derive(Args)]
+pub(super) struct MqttListener {
+    /// The MQTT listener of the same cluster [default: the bootstrap host; port 1883, or 8883 with
+    /// TLS].
+    #[arg(long, value_name = "HOST:PORT", env = MQTT, hide_env_values = true)]
+    #[arg(value_parser = bootstrap::parse_mqtt)]
+    mqtt: Option<Addresses>,
+}
+
+impl MqttListener {
+    /// Returns the listener's address as `host:port`.
+    pub(super) fn resolve(&self, bootstrap: &Addresses, login: &Login) -> Result<String, Failure> {
+        let default = || bootstrap.clone().without_ports();
+        let address = self.mqtt.clone().unwrap_or_else(default);
+        address.check_protocol(login)?;
+        check_login(login)?;
+        Ok(address.mqtt(login))
+    }
+}
+
+/// Rejects credentials that MQTT cannot carry.
+pub(super) fn check_login(login: &Login) -> Result<(), Failure> {
+    match &login.sasl {
+        Some(Sasl::Token { .. }) => Err(Failure::usage(
+            "MQTT clients cannot log in with a token. Use --user NAME or --cert FILE.",
+        )),
+        Some(Sasl::Password { user, .. }) => match string(user) {
+            Ok(_) => Ok(()),
+            Err(why) => Err(Failure::usage(format!("invalid user name: {why}"))),
+        },
+        None => Ok(()),
+    }
+}
+
+pub(super) fn qos(text: &str) -> Result<QoS, &'static str> {
+    let qos = text.parse().ok().and_then(QoS::from_level);
+    qos.ok_or("expected 0, 1 or 2")
+}
+
+/// Source: MQTT 5, 1.5.4.
+pub(super) fn string(text: &str) -> Result<String, &'static str> {
+    if text.len() > usize::from(u16::MAX) {
+        return Err("longer than 65535 bytes");
+    }
+    let text = topic::as_string(text.as_bytes())
+        .ok_or("MQTT strings must not contain control characters or noncharacters")?;
+    Ok(text.to_owned())
+}
+
+pub(super) fn topic_name(text: &str) -> Result<String, &'static str> {
+    let name = string(text)?;
+    topic::as_name(name.as_bytes())
+        .ok_or("a topic name must not be empty or contain the wildcards + and #")?;
+    Ok(name)
+}
+
+pub(super) fn topic_filter(text: &str) -> Result<String, &'static str> {
+    let filter = string(text)?;
+    if !topic::is_valid_filter(&filter) {
+        return Err(
+            "not a topic filter: + must be a whole level and # the whole last level, as in \
+             'sensors/+/temperature' or 'sensors/#'",
+        );
+    }
+    Ok(filter)
+}
+
+pub(super) fn user_property(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((string(name)?, string(value)?))
+}

@@ -1,0 +1,106 @@
+//! Parsing of positions in a partition: `start`, `end`, `OFFSET`, `-COUNT` or `@TIME`.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use highwater_client::kafka::OffsetSpec;
+use highwater_real_runtime::time;
+
+use crate::units;
+
+/// Minimum digits of a timestamp in milliseconds. A shorter number would fall in the first 11 days
+/// of 1970 and is rejected.
+const MS_DIGITS_MIN: usize = 10;
+
+const TIME_HINT: &str = "expected a time such as @2026-11-30T10:00 (UTC), @-1h (an hour ago; s, m, \
+    h, d) or @1796069847123 (milliseconds since 1970, at least 10 digits)";
+
+/// A position in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartPosition {
+    /// An offset that the broker resolves with ListOffsets.
+    Named(OffsetSpec),
+    /// At this offset.
+    At(i64),
+    /// This many records before the end.
+    BeforeEnd(i64),
+}
+
+/// Parses a position.
+///
+/// # Errors
+/// A message that describes the accepted syntax.
+pub fn parse(text: &str) -> Result<StartPosition, String> {
+    Ok(match text {
+        "start" | "beginning" | "earliest" => StartPosition::Named(OffsetSpec::Start),
+        "end" | "latest" => StartPosition::Named(OffsetSpec::End),
+        _ => {
+            if let Some(at) = text.strip_prefix('@') {
+                let ms = parse_time(at, now_ms()).ok_or(TIME_HINT)?;
+                return Ok(StartPosition::Named(OffsetSpec::AtTime(ms)));
+            }
+            let number: i64 = text
+                .parse()
+                .map_err(|_| "expected start, end, OFFSET, -COUNT or @TIME".to_owned())?;
+            if number < 0 || text.starts_with('-') {
+                StartPosition::BeforeEnd(number.saturating_neg())
+            } else {
+                StartPosition::At(number)
+            }
+        }
+    })
+}
+
+/// Parses `text` into milliseconds since 1970. Accepts a date, such a number, or a duration before
+/// `now_ms`.
+fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return (text.len() >= MS_DIGITS_MIN).then(|| text.parse().ok())?;
+    }
+    let Some(ago) = text.strip_prefix('-') else {
+        return time::parse(text);
+    };
+    Some(now_ms.checked_sub(units::duration_ms(ago).ok()?)?.max(0))
+}
+
+/// The wall-clock time, in milliseconds since 1970.
+#[must_use]
+pub fn now_ms() -> i64 {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_are_parsed() {
+        assert_eq!(parse("start"), Ok(StartPosition::Named(OffsetSpec::Start)));
+        assert_eq!(parse("42"), Ok(StartPosition::At(42)));
+        assert_eq!(parse("-10"), Ok(StartPosition::BeforeEnd(10)));
+        let at = parse("@1970-01-01T00:01");
+        assert_eq!(at, Ok(StartPosition::Named(OffsetSpec::AtTime(60_000))));
+        assert!(parse("yesterday").is_err());
+    }
+
+    #[test]
+    fn a_time_is_a_date_epoch_milliseconds_or_relative_to_now() {
+        const NOW: i64 = 1_796_069_847_123;
+        for (text, ms) in [
+            ("1796069847123", Some(NOW)),
+            ("-1h", Some(NOW - 3_600_000)),
+            ("-90s", Some(NOW - 90_000)),
+            ("-2d", Some(NOW - 172_800_000)),
+            ("-9999999999999999d", None),
+            ("-99999d", Some(0)),
+            ("2027", None),
+            ("-h", None),
+            ("-1w", None),
+            ("", None),
+        ] {
+            assert_eq!(parse_time(text, NOW), ms, "{text}");
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! `highwater secure`: creates a local CA, certificates and the settings of a secured broker.
+
+mod authority;
+mod files;
+mod settings;
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use highwater_client::login::{random_bytes, shell_word};
+use highwater_real_runtime::time::rfc3339;
+use rustls::pki_types::ServerName;
+
+use super::failure::Failure;
+use crate::units::{self, Unit, UnitError};
+use authority::{Authority, Subject};
+use files::{Directory, NewFile};
+use settings::Settings;
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater secure init secure
+  highwater start --config secure/broker.toml
+  highwater secure cert secure sensor-7
+
+These commands only write files; no broker needs to run. See docs/security.md.";
+
+const INIT_EXAMPLES: &str = "\
+Examples:
+  highwater secure init secure                           for clients on this machine
+  highwater secure init /etc/highwater --host broker.example --host 192.0.2.7
+
+The broker's settings turn on TLS, login and ACLs, with the super user admin. With --host the
+broker listens on all interfaces and advertises the first host. No file is overwritten.";
+
+const CERT_EXAMPLES: &str = "\
+Examples:
+  highwater secure cert secure sensor-7                  a client certificate, for User:sensor-7
+  highwater secure cert secure node-2 --host b.example   a certificate for another broker
+  highwater secure cert secure server --renew            extend the broker's certificate
+  highwater secure cert secure server --renew --host new.example
+
+Writes DIR/NAME.pem and DIR/NAME-key.pem. --renew keeps the key and the hosts, and replaces only
+the certificate, so a running broker never reads a certificate and a key that do not match.";
+
+/// The name of the certificate that `init` issues.
+const SERVER: &str = "server";
+
+/// The hosts of every broker certificate.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+/// The longest validity that Apple's systems accept for a server certificate.
+const DAYS_DEFAULT: u16 = 825;
+
+/// The `secure` subcommands.
+#[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub enum SecureCommand {
+    /// Create a CA, a broker certificate, an admin user, and settings for the broker and clients.
+    #[command(after_help = INIT_EXAMPLES)]
+    Init(InitArgs),
+    /// Issue or renew a certificate with the CA from `secure init`.
+    #[command(after_help = CERT_EXAMPLES)]
+    Cert(CertArgs),
+}
+
+/// Arguments of `secure init`.
+#[derive(Args)]
+pub struct InitArgs {
+    /// The directory for the files; created if it is missing.
+    dir: PathBuf,
+    /// A DNS name or IP address of the brokers, in addition to loopback; may be repeated.
+    #[arg(long = "host", value_name = "NAME", value_parser = host)]
+    hosts: Vec<String>,
+}
+
+/// Arguments of `secure cert`.
+#[derive(Args)]
+pub struct CertArgs {
+    /// The directory that `secure init` wrote.
+    dir: PathBuf,
+    /// The certificate's common name, and the name of its files.
+    #[arg(value_parser = name)]
+    name: String,
+    /// Make it a broker's certificate for this DNS name or IP address; may be repeated.
+    #[arg(long = "host", value_name = "NAME", value_parser = host)]
+    hosts: Vec<String>,
+    /// Replace the existing certificate.
+    #[arg(long)]
+    renew: bool,
+    /// The validity in days.
+    #[arg(long, default_value_t = DAYS_DEFAULT, value_parser = days)]
+    days: u16,
+}
+
+fn days(text: &str) -> Result<u16, UnitError> {
+    let days = units::positive(Unit::Days.parse(text, u16::MAX.into())?)?;
+    Ok(u16::try_from(days).expect("the maximum was checked"))
+}
+
+/// Runs a secure command.
+///
+/// # Errors
+/// See [`Failure`].
+pub fn run(command: SecureCommand) -> Result<(), Failure> {
+    match command {
+        SecureCommand::Init(args) => init(&args),
+        SecureCommand::Cert(args) => cert(&args),
+    }
+}
+
+fn init(args: &InitArgs) -> Result<(), Failure> {
+    let dir = Directory::new(&args.dir)?;
+    let (authority, ca_files) = Authority::generate()?;
+    let mut subject = Subject::generate(SERVER)?;
+    subject.add_hosts(
+        LOOPBACK
+            .into_iter()
+            .chain(args.hosts.iter().map(String::as_str)),
+    );
+    let certificate = authority.issue(&subject, DAYS_DEFAULT)?;
+    let settings = Settings {
+        dir: &dir,
+        host: args.hosts.first().map(String::as_str),
+        password: &random_hex::<16>(),
+    };
+    let mut files = Vec::from(ca_files);
+    files.extend(subject.files(certificate.pem));
+    files.extend(settings.files());
+    dir.create(&files)?;
+    let mut out = io::stdout().lock();
+    writeln!(out, "wrote {}:", args.dir.display())?;
+    for file in &files {
+        writeln!(out, "  {:19} {}", file.name, file.purpose)?;
+    }
+    let path = |name| word(&args.dir.join(name));
+    writeln!(
+        out,
+        "\nThe broker's certificate expires at {}; `highwater secure cert` renews it.\n\n\
+         Start the broker:\n  highwater start --config {}\n\n\
+         Then, as admin, create a user and give it rights:\n  \
+         export HIGHWATER_CLIENT_CONFIG={}\n  \
+         highwater user set alice\n  \
+         highwater acl allow alice create,write,read topic:orders\n  \
+         highwater acl allow alice publish,subscribe 'mqtt:sensors/#'",
+        rfc3339(certificate.expiry_ms),
+        path("broker.toml"),
+        shell_word(&dir.path("client.properties")),
+    )?;
+    if args.hosts.len() > 1 {
+        writeln!(
+            out,
+            "\nbroker.toml advertises the first host. In a cluster, start each broker with its own \
+             --node-id\nand --advertised HOST:PORT; see \"A cluster\" in docs/security.md."
+        )?;
+    }
+    Ok(())
+}
+
+fn cert(args: &CertArgs) -> Result<(), Failure> {
+    let dir = Directory::new(&args.dir)?;
+    let authority = Authority::load(&dir)?;
+    let mut subject = match args.renew {
+        true => Subject::load(&dir, &args.name)?,
+        false => Subject::generate(&args.name)?,
+    };
+    if args.name == SERVER || !args.hosts.is_empty() {
+        subject.add_hosts(
+            LOOPBACK
+                .into_iter()
+                .chain(args.hosts.iter().map(String::as_str)),
+        );
+    }
+    let certificate = authority.issue(&subject, args.days)?;
+    let files: [NewFile; 2] = subject.files(certificate.pem);
+    let [path, key] = files
+        .each_ref()
+        .map(|file| word(&args.dir.join(&file.name)));
+    if args.renew {
+        dir.replace(&files[0])?;
+    } else if dir.has(&files[0].name) {
+        return Err(Failure::failed(format!(
+            "{path} already exists. Add --renew to replace it."
+        )));
+    } else {
+        dir.create(&files)?;
+    }
+    let done = if args.renew { "renewed" } else { "issued" };
+    let holder = match subject.hosts() {
+        [] => format!("the client CN={}", args.name),
+        hosts => format!("the hosts {}", hosts.join(", ")),
+    };
+    let expiry = rfc3339(certificate.expiry_ms);
+    let text = format!("{done} {path} with the key {key} for {holder}; it expires at {expiry}");
+    Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+fn word(path: &Path) -> String {
+    shell_word(&path.to_string_lossy())
+}
+
+/// `LEN` random bytes in hexadecimal, which needs no escaping in any file format.
+fn random_hex<const LEN: usize>() -> String {
+    random_bytes::<LEN>()
+        .map(|byte| format!("{byte:02x}"))
+        .concat()
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    let text = text.trim_matches(['[', ']']).trim_end_matches('.');
+    match ServerName::try_from(text) {
+        Ok(ServerName::IpAddress(ip)) if std::net::IpAddr::from(ip).is_unspecified() => {
+            Err("expected an address that clients connect to, not the listen address")
+        }
+        Ok(name) => Ok(name.to_str().to_ascii_lowercase()),
+        Err(_) => Err("expected a DNS name or an IP address, without a port"),
+    }
+}
+
+/// A name that is a file name and needs no escaping in a distinguished name. X.509 limits a common
+/// name to 64 characters.
+fn name(text: &str) -> Result<String, &'static str> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
+    let starts_well = text.starts_with(|first: char| first.is_ascii_alphanumeric());
+    if !starts_well || text.len() > 64 || !text.chars().all(is_allowed) {
+        return Err("expected a letter or digit, then up to 63 letters, digits and -_.@");
+    }
+    if text.eq_ignore_ascii_case("ca") || text.ends_with("-key") {
+        return Err("the CA's files and the key files have such names");
+    }
+    Ok(text.to_owned())
+}

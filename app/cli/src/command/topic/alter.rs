@@ -1,0 +1,64 @@
+//! `highwater topic alter`: changes topic settings and adds partitions.
+
+use std::io::{self, Write};
+
+use clap::Args;
+use highwater_client::kafka::ConfigResource;
+use highwater_metadata::settings::topic_key;
+
+use super::super::failure::Failure;
+use super::super::{Bootstrap, output};
+use super::setting;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater topic alter orders -c retention.ms=1h -c retention.bytes=10GiB
+  highwater topic alter orders --delete retention.ms
+  highwater topic alter orders --partitions 8
+
+Adding partitions changes which partition a key maps to; existing records are not moved.";
+
+/// Arguments of `topic alter`.
+#[derive(Args)]
+#[group(id = "changes", required = true, multiple = true, args = ["configs", "delete", "partitions"])]
+pub struct AlterArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The topic.
+    topic: String,
+    /// Set a topic setting; may be repeated.
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = setting)]
+    configs: Vec<(String, String)>,
+    /// Remove a topic-level override; may be repeated.
+    #[arg(long, value_name = "KEY")]
+    delete: Vec<String>,
+    /// The new partition count; it can only be increased.
+    #[arg(short, long, value_name = "COUNT")]
+    partitions: Option<i32>,
+}
+
+pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
+    // Checked here, because a broker accepts the deletion of a setting that does not exist.
+    for key in &args.delete {
+        topic_key(key).map_err(|error| Failure::usage(error.to_string()))?;
+    }
+    let mut client = args.bootstrap.connect()?;
+    let name = &args.topic;
+    let set = args.configs.iter().cloned();
+    let taken = args.delete.iter().cloned();
+    let changes: Vec<_> = set
+        .map(|(key, value)| (key, Some(value)))
+        .chain(taken.map(|key| (key, None)))
+        .collect();
+    if !changes.is_empty() {
+        client.alter_configs(ConfigResource::Topic(name), &changes)?;
+        let changed = output::count(changes.len() as u64, "setting");
+        writeln!(io::stdout(), "changed {changed} of topic {name:?}")?;
+    }
+    if let Some(count) = args.partitions {
+        client.create_partitions(name, count)?;
+        let partitions = output::count(u64::try_from(count).unwrap_or(0), "partition");
+        writeln!(io::stdout(), "topic {name:?} now has {partitions}")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! The command line of `highwater`: parses the arguments and turns failures into exit codes.
+//!
+//! This is a library so that Cargo compiles it at the same time as the engine; a binary would wait.
+
+mod command;
+mod kafka_settings;
+mod process;
+mod settings_environment;
+mod settings_file;
+mod settings_sources;
+mod units;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::process::ExitCode;
+use std::{env, panic, thread};
+
+use clap::Parser;
+
+use crate::command::{BOOTSTRAP, CLIENT_CONFIG, Cli, MQTT, PASSWORD};
+use crate::process::log;
+
+/// Runs the process. Call it before any other thread is started.
+pub fn main() -> ExitCode {
+    panic::set_hook(Box::new(report_bug));
+    unset_empty_variables();
+    let cli = Cli::parse();
+    if !cli.is_start() {
+        restore_default_sigpipe();
+    }
+    let done = command::run(cli);
+    log::flush();
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) if failure.message.is_empty() => ExitCode::from(failure.code),
+        Err(failure) => {
+            log::write(format!("highwater: {failure}\n"));
+            log::flush();
+            ExitCode::from(failure.code)
+        }
+    }
+}
+
+/// Treats an empty `HIGHWATER_*` variable as unset, as most shell scripts do.
+fn unset_empty_variables() {
+    for name in [BOOTSTRAP, MQTT, CLIENT_CONFIG, PASSWORD] {
+        if env::var_os(name).is_some_and(|value| value.is_empty()) {
+            // SAFETY: no other thread runs yet.
+            unsafe { env::remove_var(name) };
+        }
+    }
+}
+
+/// The panic hook. A panic is a bug, so the process aborts before it can write bad data.
+fn report_bug(facts: &panic::PanicHookInfo<'_>) {
+    let what = facts.payload_as_str().unwrap_or("no message");
+    let place = facts
+        .location()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    let thread = thread::current().name().unwrap_or("unnamed").to_owned();
+    let version = env!("CARGO_PKG_VERSION");
+    log::write(format!(
+        "highwater {version}: internal error, please report these lines as a bug.\n  {what}\n  \
+         at {place}, thread {thread}\n\
+         Aborting to avoid writing bad data. The next startup recovers the logs, and no \
+         acknowledged data is lost.\n"
+    ));
+    let trace = Backtrace::capture();
+    if trace.status() == BacktraceStatus::Captured {
+        log::write(format!("{trace}\n"));
+    }
+    // `flush` has a timeout: a stalled reader of standard error must not keep the process alive.
+    log::flush();
+    std::process::abort();
+}
+
+/// Restores the default SIGPIPE action, so that `highwater consume t | head` exits silently when
+/// `head` does. Not for the broker, where a write to a closed connection must remain an error.
+fn restore_default_sigpipe() {
+    // SAFETY: no other thread runs yet, and the default action needs no handler.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
+}

@@ -1,0 +1,94 @@
+//! Generates the table of APIs in `docs/compatibility.md`, and checks that it is up to date.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::{env, fs};
+
+use highwater_protocol_kafka::message::api::{APIS, ApiKey, find};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md");
+const BEGIN: &str = "<!-- begin generated: APIs -->\n";
+const END: &str = "<!-- end generated: APIs -->";
+
+/// The APIs for which a Kafka 4.3.1 broker lists another range than the kafka-protocol crate has.
+const KAFKA_RANGES: &[(i16, &str, i16, i16)] = &[
+    (0, "Produce", 0, 13),
+    (2, "ListOffsets", 1, 11),
+    (22, "InitProducerId", 0, 5),
+    (27, "WriteTxnMarkers", 1, 2),
+    (35, "DescribeLogDirs", 1, 5),
+    (78, "ShareFetch", 1, 2),
+    (79, "ShareAcknowledge", 1, 2),
+    (80, "AddRaftVoter", 0, 1),
+    (85, "WriteShareGroupState", 0, 1),
+    (87, "ReadShareGroupStateSummary", 0, 1),
+    (88, "StreamsGroupHeartbeat", 0, 0),
+    (89, "StreamsGroupDescribe", 0, 0),
+    (90, "DescribeShareGroupOffsets", 0, 1),
+];
+
+/// The keys that a Kafka 4.3.1 broker with default settings does not list: the controller's APIs,
+/// and those of client telemetry, which need a plugin.
+const NOT_LISTED_BY_KAFKA: &[i16] = &[52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 71, 72, 73, 82];
+
+fn range(min: i16, max: i16) -> String {
+    match min == max {
+        true => min.to_string(),
+        false => format!("{min}-{max}"),
+    }
+}
+
+/// The name and the version range of each API that a Kafka 4.3.1 broker lists, by key.
+fn kafka_apis() -> BTreeMap<i16, (String, String)> {
+    let mut apis = BTreeMap::new();
+    for key in ApiKey::iter().filter(|key| !NOT_LISTED_BY_KAFKA.contains(&(*key as i16))) {
+        let known = key.valid_versions();
+        apis.insert(
+            key as i16,
+            (format!("{key:?}"), range(known.min, known.max)),
+        );
+    }
+    for &(key, name, min, max) in KAFKA_RANGES {
+        apis.insert(key, (name.to_owned(), range(min, max)));
+    }
+    apis
+}
+
+fn table() -> String {
+    let kafka = kafka_apis();
+    for api in &APIS {
+        assert!(kafka.contains_key(&(api.key as i16)), "{api:?} needs a row");
+    }
+    let mut table = format!(
+        "Highwater lists {} of the {} APIs that a Kafka 4.3.1 broker lists.\n\n\
+         | key | API | Highwater | Kafka 4.3.1 |\n|---|---|---|---|\n",
+        APIS.len(),
+        kafka.len()
+    );
+    for (key, (name, theirs)) in kafka {
+        let ours = find(key).map_or("none".to_owned(), |api| {
+            let listed = range(api.advertised_min, api.served_max);
+            match api.served_min == api.advertised_min {
+                true => listed,
+                false => format!("{listed}, served from {}", api.served_min),
+            }
+        });
+        writeln!(table, "| {key} | {name} | {ours} | {theirs} |").expect("it is a String");
+    }
+    table
+}
+
+#[test]
+fn the_compatibility_page_is_up_to_date() {
+    let page = fs::read_to_string(PAGE).expect("the page exists");
+    let (before, rest) = page.split_once(BEGIN).expect("the page has the marker");
+    let (_, after) = rest.split_once(END).expect("the page has the marker");
+    let expected = [before, BEGIN, &table(), END, after].concat();
+    if env::var_os("HIGHWATER_TEST_UPDATE").is_some() {
+        return fs::write(PAGE, expected).expect("the page is writable");
+    }
+    assert!(
+        page == expected,
+        "regenerate it: HIGHWATER_TEST_UPDATE=1 cargo test -p highwater --test cli compatibility"
+    );
+}

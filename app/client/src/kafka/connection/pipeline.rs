@@ -1,0 +1,120 @@
+//! Produce requests with several in flight on one connection, for load generation.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};
+use kafka_protocol::protocol::{Decodable, HeaderVersion, StrBytes};
+
+use super::Connection;
+use crate::kafka::producer::PRODUCE_MAX;
+use crate::kafka::{Acks, ClientError};
+use crate::login::Login;
+
+/// The `timeout_ms` of a request. It is below the response timeout, so the broker's error is seen.
+const ACK_TIMEOUT_MS: i32 = 20_000;
+
+/// Sends encoded batches of one topic to one leader. It neither retries nor follows the leader.
+pub struct ProducePipeline {
+    connection: Connection,
+    topic: TopicName,
+    acks: Acks,
+    version: i16,
+    /// Requests whose response has not been read.
+    in_flight_count: i32,
+    is_throttled: bool,
+}
+
+impl ProducePipeline {
+    /// Connects to the leader at `addr`.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn open(addr: &str, login: &Login, topic: &str, acks: Acks) -> Result<Self, ClientError> {
+        let connection = Connection::open(addr, login)?;
+        Ok(Self {
+            version: connection.version::<ProduceRequest>(PRODUCE_MAX)?,
+            connection,
+            topic: TopicName(StrBytes::from_string(topic.to_owned())),
+            acks,
+            in_flight_count: 0,
+            is_throttled: false,
+        })
+    }
+
+    /// Whether all responses must be read before the next request, to re-authenticate.
+    #[must_use]
+    pub fn must_drain(&self) -> bool {
+        let Connection {
+            login, login_due, ..
+        } = &self.connection;
+        login.sasl.is_some() && login_due.is_some_and(|due| due <= Instant::now())
+    }
+
+    /// Whether any response had a `throttle_time_ms`.
+    #[must_use]
+    pub fn is_throttled(&self) -> bool {
+        self.is_throttled
+    }
+
+    /// Sends `batch` without waiting for the response.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn send(&mut self, partition: i32, batch: Bytes) -> Result<(), ClientError> {
+        if self.in_flight_count == 0 {
+            self.connection.authenticate_if_due()?;
+        }
+        let data = PartitionProduceData::default()
+            .with_index(partition)
+            .with_records(Some(batch));
+        let topic = TopicProduceData::default()
+            .with_name(self.topic.clone())
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_transactional_id(None)
+            .with_acks(self.acks as i16)
+            .with_timeout_ms(ACK_TIMEOUT_MS)
+            .with_topic_data(vec![topic]);
+        self.connection.send(&request, self.version)?;
+        self.in_flight_count += i32::from(self.acks != Acks::None);
+        Ok(())
+    }
+
+    /// Waits for the response to the oldest request; with acks=0, returns at once.
+    ///
+    /// # Errors
+    /// [`ClientError::Rejected`] if the batch is rejected. Others: see [`ClientError`].
+    pub fn receive(&mut self) -> Result<(), ClientError> {
+        if self.in_flight_count == 0 {
+            return Ok(());
+        }
+        self.in_flight_count -= 1;
+        let connection = &mut self.connection;
+        let oldest = connection.correlation_id.wrapping_sub(self.in_flight_count);
+        let mut body = connection.receive(oldest, ProduceResponse::header_version(self.version))?;
+        let response = ProduceResponse::decode(&mut body, self.version)
+            .map_err(|error| connection.malformed(error.to_string()))?;
+        self.is_throttled |= response.throttle_time_ms > 0;
+        let results = response.responses.into_iter();
+        for result in results.flat_map(|topic| topic.partition_responses) {
+            let what = format!("write to {}-{}", self.topic.as_str(), result.index);
+            let message = result.error_message.map(|text| text.to_string());
+            ClientError::check(what, result.error_code, message)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the broker has read all requests, which acks=0 does not confirm.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn flush(&mut self) -> Result<(), ClientError> {
+        assert_eq!(self.in_flight_count, 0, "responses are outstanding");
+        if self.acks == Acks::None {
+            self.connection.overview(false)?;
+        }
+        Ok(())
+    }
+}

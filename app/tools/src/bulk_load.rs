@@ -1,0 +1,293 @@
+//! Writes a new data directory without running a broker, for `highwater import` (ADR 28).
+//!
+//! Batches take the path of a follower's appends, which verifies them and derives indexes, leader
+//! epochs and producer state. The result is a directory after a clean shutdown.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+use highwater_broker::KV_DIR;
+pub use highwater_broker::coordinator::partition_of;
+use highwater_log::{
+    AppendError, DataDir, DataDirError, DataDirOptions, Log, LogCheckpoint, LogConfig, LogError,
+    ReplicaError, delete_partition_index,
+};
+use highwater_metadata::{MetadataRecord, MetadataState, bootstrap_journal};
+use highwater_runtime::{DiskError, Kv, KvError};
+use highwater_types::{
+    BrokerId, CompactionState, EpochEnd, LeaderEpoch, Offset, ProducerId, SegmentNo, TopicId,
+    TopicPartition,
+};
+
+use highwater_real_runtime::{OpenError, RealDisk, RealRuntime};
+
+/// A log is fsynced after this many bytes or rolls, which bounds its unwritten index entries and
+/// open files.
+const UNSYNCED_BYTES_MAX: u64 = 256 << 20;
+const UNSYNCED_ROLLS_MAX: u32 = 32;
+
+/// Above this many producers in one partition, those of the older half of the log are forgotten.
+const PRODUCERS_MAX: usize = 100_000;
+
+/// Why the directory could not be written. It is incomplete: remove it, fix the cause, and retry.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "each variant wraps the error of its name")]
+pub enum BulkLoadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error(transparent)]
+    Kv(#[from] KvError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+}
+
+/// A data directory that is being written. It is not usable before [`BulkLoader::finish`].
+pub struct BulkLoader {
+    tokio: tokio::runtime::Runtime,
+    runtime: RealRuntime,
+    data_dir: DataDir,
+    kv: Kv,
+    checkpoints: Vec<(TopicId, u32, LogCheckpoint)>,
+}
+
+/// A log that is being written. End it with [`BulkLoader::close_log`] or
+/// [`BulkLoader::discard_log`].
+pub struct BulkLog {
+    log: Log,
+    name: TopicPartition,
+    topic_id: TopicId,
+    segment_bytes: u64,
+    has_batches: bool,
+    active_len: u64,
+    unsynced_len: u64,
+    unsynced_roll_count: u32,
+    /// The producers that last appended before this offset were forgotten.
+    producers_from: Offset,
+}
+
+impl BulkLoader {
+    /// Initializes the empty directory `root` for the node `node_id` of a new cluster.
+    ///
+    /// # Errors
+    /// [`BulkLoadError`].
+    pub fn create(root: &Path, node_id: BrokerId) -> Result<Self, BulkLoadError> {
+        let tokio = tokio::runtime::Builder::new_current_thread().build()?;
+        let runtime = RealRuntime::new(RealDisk::open(root)?)?;
+        let options = DataDirOptions {
+            node_id,
+            cluster_id: Some(random_id(&runtime).kafka_text()),
+            ignored: Vec::new(),
+        };
+        let data_dir = tokio.block_on(DataDir::open(&runtime, options))?;
+        Ok(Self {
+            kv: runtime.open_kv(KV_DIR)?,
+            tokio,
+            runtime,
+            data_dir,
+            checkpoints: Vec::new(),
+        })
+    }
+
+    /// A new topic id.
+    #[must_use]
+    pub fn new_topic_id(&self) -> TopicId {
+        random_id(&self.runtime)
+    }
+
+    /// The wall-clock time in ms since the Unix epoch.
+    #[must_use]
+    pub fn now_ms(&self) -> i64 {
+        self.runtime.wall_ms()
+    }
+
+    /// Creates the log of a partition, with segments of about `segment_bytes`.
+    ///
+    /// # Errors
+    /// [`BulkLoadError`].
+    pub fn create_log(
+        &self,
+        name: &TopicPartition,
+        topic_id: TopicId,
+        segment_bytes: u64,
+    ) -> Result<BulkLog, BulkLoadError> {
+        let config = LogConfig {
+            // Nothing is read, so no index is needed in memory; the index store gets its entries.
+            index_bytes: 1 << 32,
+            ..LogConfig::default()
+        };
+        let (kv, now_ms) = (Some(&self.kv), self.now_ms());
+        Ok(BulkLog {
+            log: Log::create(&self.runtime, kv, name, topic_id, config, now_ms)?,
+            name: name.clone(),
+            topic_id,
+            segment_bytes,
+            has_batches: false,
+            active_len: 0,
+            unsynced_len: 0,
+            unsynced_roll_count: 0,
+            producers_from: Offset::ZERO,
+        })
+    }
+
+    /// Appends the stored `batches`, the first of which has the base offset `base`: the log end
+    /// offset, unless the log is empty. With `rolls` they begin a new segment.
+    ///
+    /// # Errors
+    /// [`BulkLoadError`].
+    pub fn append(
+        &self,
+        bulk: &mut BulkLog,
+        base: Offset,
+        batches: &[u8],
+        rolls: bool,
+    ) -> Result<(), BulkLoadError> {
+        let (len, now_ms) = (batches.len() as u64, self.now_ms());
+        if !bulk.has_batches && base > Offset::ZERO {
+            bulk.log.reset_to(base, now_ms)?;
+            bulk.log.accept_producer_loss();
+            self.sync(bulk)?;
+        }
+        bulk.has_batches = true;
+        if (rolls || bulk.active_len + len > bulk.segment_bytes) && bulk.log.roll(now_ms)? {
+            bulk.active_len = 0;
+            bulk.unsynced_roll_count += 1;
+        }
+        let log = &mut bulk.log;
+        let appended =
+            log.append_replicated(batches, log.active_segment(), LeaderEpoch::MAX, now_ms)?;
+        bulk.unsynced_roll_count += u32::from(appended.rolled);
+        // Forgets the ended transactions: all markers are committed.
+        log.first_unstable(appended.end);
+        if log.producers().size_hint().0 > PRODUCERS_MAX {
+            let from = bulk.producers_from.max(log.start());
+            bulk.producers_from = Offset(from.0.midpoint(appended.end.0));
+            log.expire_producers_before(bulk.producers_from);
+        }
+        bulk.active_len += len;
+        bulk.unsynced_len += len;
+        if bulk.unsynced_len > UNSYNCED_BYTES_MAX || bulk.unsynced_roll_count > UNSYNCED_ROLLS_MAX {
+            self.sync(bulk)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the log durable with the log start offset `start`, and returns its size in bytes. No
+    /// batch at or above `gaps_end` lacks records; 0 if none does. A log without records from
+    /// `start` on keeps `epoch` as its leader epoch.
+    ///
+    /// # Errors
+    /// [`BulkLoadError`].
+    pub fn close_log(
+        &mut self,
+        mut bulk: BulkLog,
+        start: Offset,
+        gaps_end: Offset,
+        epoch: Option<LeaderEpoch>,
+    ) -> Result<u64, BulkLoadError> {
+        let log = &mut bulk.log;
+        if gaps_end > Offset::ZERO {
+            // Reads and followers expect placeholders only below `basis`. `clean` stays 0, because
+            // records are still flagged as transactional (ADR 23).
+            let basis = EpochEnd {
+                epoch: log.epoch_at(Offset(gaps_end.0 - 1)).unwrap_or_default(),
+                end_offset: gaps_end,
+            };
+            log.adopt_compaction(CompactionState {
+                basis: Some(basis),
+                ..CompactionState::default()
+            });
+            log.expect_old_producers(ProducerId(i64::MAX));
+        }
+        log.follow_start(start)?;
+        log.accept_producer_loss();
+        if let Some(epoch) = epoch.filter(|it| start == log.end() && Some(*it) > log.epoch_newest())
+        {
+            log.become_leader(epoch)?;
+        }
+        log.close();
+        self.sync(&mut bulk)?;
+        let checkpoint = bulk.log.checkpoint();
+        self.checkpoints
+            .push((bulk.topic_id, bulk.name.partition, checkpoint));
+        Ok(bulk.log.size())
+    }
+
+    /// Removes the log, so that it can be created again.
+    ///
+    /// # Errors
+    /// [`BulkLoadError`].
+    pub fn discard_log(&self, bulk: BulkLog) -> Result<(), BulkLoadError> {
+        drop(bulk.log);
+        delete_partition_index(&self.kv, bulk.topic_id, bulk.name.partition)?;
+        Ok(self.runtime.disk().remove_dir(&bulk.name.to_string())?)
+    }
+
+    /// Records that a partition without a log had the records at `offsets`. The broker then reports
+    /// them as lost at its first startup, and does not assign their offsets again.
+    pub fn record_loss(&mut self, topic_id: TopicId, partition: u32, offsets: Range<Offset>) {
+        let checkpoint = LogCheckpoint {
+            clean: true,
+            segment: SegmentNo(0),
+            // With position 0, recovery assumes that nothing was ever durable.
+            position: 1,
+            synced: offsets.end,
+            log_start: offsets.start,
+            next_segment: SegmentNo(1),
+            max_timestamp: -1,
+            first_timestamp: -1,
+            producers_empty: false,
+            epoch_newest: None,
+        };
+        self.checkpoints.push((topic_id, partition, checkpoint));
+    }
+
+    /// Writes the metadata `state`, which has no cluster id yet, and the checkpoint. All files are
+    /// durable and closed when this returns.
+    ///
+    /// # Errors
+    /// [`BulkLoadError`].
+    pub fn finish(self, mut state: MetadataState) -> Result<(), BulkLoadError> {
+        let id = self.data_dir.cluster_id().into();
+        let applied = state.apply(&MetadataRecord::Cluster { id });
+        applied.expect("the state has no cluster id");
+        let (path, journal) = bootstrap_journal(self.data_dir.node_id(), &state);
+        let disk = self.runtime.disk();
+        disk.create_dir(path.split_once('/').expect("it is in a directory").0)?;
+        self.tokio.block_on(async {
+            self.kv.sync().await?;
+            disk.publish(&path, journal).await?;
+            Ok(self.data_dir.close(self.checkpoints).await?)
+        })
+    }
+
+    fn sync(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {
+        while let Some(job) = bulk.log.begin_sync() {
+            bulk.log.finish_sync(self.tokio.block_on(job.run())?);
+        }
+        (bulk.unsynced_len, bulk.unsynced_roll_count) = (0, 0);
+        // A job succeeds even if there is no space for `partition.meta`, and none starts after a
+        // file could not be opened.
+        if bulk.log.needs_sync() || bulk.log.checkpoint().epoch_newest > Some(LeaderEpoch::MAX) {
+            let name = &bulk.name;
+            return Err(io::Error::other(format!("cannot fsync all files of {name}")).into());
+        }
+        Ok(())
+    }
+}
+
+/// 128 random bits. Their text does not start with a dash, which Kafka's tools take for an option.
+fn random_id(runtime: &RealRuntime) -> TopicId {
+    let (high, low) = (runtime.draw("id"), runtime.draw("id"));
+    TopicId((u128::from(high >> 1 | 1) << 64 | u128::from(low)).to_be_bytes())
+}

@@ -1,0 +1,140 @@
+//! The files of an export that Kafka's tools read, and the script that runs those tools.
+
+use std::fmt::Write as _;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use highwater_kafka_log::write::{WriteError, restore_file, write_file};
+use highwater_metadata::Topic;
+use highwater_metadata::settings::{Configs, TOPIC_KEYS};
+use highwater_real_runtime::text;
+
+use super::coordinators::GroupOffsets;
+use super::source::Source;
+
+/// Settings that Kafka lacks, or that name brokers of the exported cluster.
+const OMITTED_SETTINGS: [&str; 6] = [
+    "durability",
+    "inflated.batch.bytes.max",
+    "segment.compression",
+    "segment.compression.delay.ms",
+    "follower.replication.throttled.replicas",
+    "leader.replication.throttled.replicas",
+];
+
+/// Writes `topics.txt`: for each topic, one line of arguments for `kafka-topics.sh --create`. No
+/// name or value contains white space.
+pub(super) fn write_topics(
+    dir: &Path,
+    source: &Source,
+    topics: &[Arc<Topic>],
+) -> Result<(), WriteError> {
+    let (mut text, mut unlimited_count) = (String::new(), 0);
+    for topic in topics {
+        let mut settings = settings_of(source, topic);
+        // The retention in the broker's settings file is unknown here, and Kafka's default of seven
+        // days could delete records right after the start.
+        if !settings.contains_key("retention.ms") {
+            settings.insert("retention.ms".to_owned(), "-1".to_owned());
+            unlimited_count += 1;
+        }
+        let (name, partitions) = (&topic.name, topic.partitions.len());
+        let _ = write!(text, "--topic={name} --partitions={partitions}");
+        for (key, value) in &settings {
+            let _ = write!(text, " --config={key}={}", value.replace(' ', ""));
+        }
+        text.push('\n');
+    }
+    if unlimited_count > 0 {
+        source.observer().note(&format!(
+            "topics.txt has retention.ms=-1 for {} without that setting, so that Kafka's default \
+             deletes no records",
+            text::count(unlimited_count, "topic")
+        ));
+    }
+    write_file(&dir.join(restore_file::TOPICS), text.as_bytes())
+}
+
+/// The overrides of `topic` and the dynamic broker defaults, as far as Kafka accepts them.
+fn settings_of(source: &Source, topic: &Topic) -> Configs {
+    let mut settings = topic.configs.clone();
+    for key in TOPIC_KEYS {
+        if let Some(value) = source.setting(topic, key.name) {
+            settings.insert(key.name.to_owned(), value);
+        }
+    }
+    for key in OMITTED_SETTINGS {
+        settings.remove(key);
+    }
+    // An empty policy keeps all records. `kafka-topics.sh` rejects an empty value.
+    if settings.get("cleanup.policy").is_some_and(String::is_empty) {
+        for (key, value) in [
+            ("cleanup.policy", "delete"),
+            ("retention.bytes", "-1"),
+            ("retention.ms", "-1"),
+        ] {
+            settings.insert(key.to_owned(), value.to_owned());
+        }
+    }
+    settings
+}
+
+/// Writes `group-offsets.csv` for `kafka-consumer-groups.sh --reset-offsets --from-file`, and
+/// `groups.txt` with one group id per line. Returns the number of groups.
+pub(super) fn write_groups(
+    dir: &Path,
+    source: &Source,
+    offsets: &GroupOffsets,
+) -> Result<usize, WriteError> {
+    let (mut csv, mut ids, mut group_count) = (String::new(), String::new(), 0);
+    let mut previous = None;
+    for ((group, topic, partition), offset) in offsets.iter() {
+        let is_new = previous.replace(group) != Some(group);
+        if group.is_empty() || group.contains(['\n', '\r', '\0']) {
+            if is_new {
+                source.observer().note(&format!(
+                    "warning: left out the offsets of group {group:?}: Kafka's tools cannot read \
+                     this id"
+                ));
+            }
+            continue;
+        }
+        if is_new {
+            let _ = writeln!(ids, "{group}");
+            group_count += 1;
+        }
+        let quoted = group.replace('"', "\"\"");
+        let _ = writeln!(csv, "\"{quoted}\",{topic},{partition},{offset}");
+    }
+    write_file(&dir.join(restore_file::GROUP_OFFSETS), csv.as_bytes())?;
+    write_file(&dir.join(restore_file::GROUPS), ids.as_bytes())?;
+    Ok(group_count)
+}
+
+/// Writes the script that loads the export into a Kafka cluster.
+pub(super) fn write_script(dir: &Path) -> Result<(), WriteError> {
+    let path = dir.join(restore_file::SCRIPT);
+    write_file(&path, include_bytes!("restore.sh"))?;
+    // On a file system without modes, `bash restore.sh` runs it.
+    let _ = fs::set_permissions(path, Permissions::from_mode(0o755));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_metadata::settings::TOPIC_KEYS;
+
+    use super::OMITTED_SETTINGS;
+
+    #[test]
+    fn every_topic_setting_that_kafka_lacks_is_omitted() {
+        let own = TOPIC_KEYS
+            .iter()
+            .filter(|key| key.doc.contains("Specific to Highwater"));
+        for key in own {
+            assert!(OMITTED_SETTINGS.contains(&key.name), "{}", key.name);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Writes the log of one partition from the batches of a Kafka replica.
+
+use highwater_kafka_log::convert::{Chunk, ConvertError, Converted, Converter};
+use highwater_kafka_log::{Batch, Partition, Summary};
+use highwater_record::CrcSeed;
+use highwater_types::{Offset, TopicId, TopicPartition};
+
+use super::replicas::{Stop, Target};
+use super::{ToolError, write_failure};
+use crate::bulk_load::{BulkLoader, BulkLog};
+
+/// The log of a partition that is being imported.
+pub(super) struct PartitionWriter<'a> {
+    loader: &'a mut BulkLoader,
+    name: &'a TopicPartition,
+    topic_id: TopicId,
+    segment_bytes: u64,
+    open: Option<(BulkLog, Converter)>,
+    /// The offsets below this one were used, even if their records are lost.
+    end_min: Offset,
+    /// What the conversion saw and the size of the log in bytes, once it is complete.
+    pub(super) written: (Converted, u64),
+}
+
+impl<'a> PartitionWriter<'a> {
+    pub(super) fn new(
+        loader: &'a mut BulkLoader,
+        name: &'a TopicPartition,
+        topic_id: TopicId,
+        segment_bytes: u64,
+    ) -> Self {
+        Self {
+            loader,
+            name,
+            topic_id,
+            segment_bytes,
+            open: None,
+            end_min: Offset::ZERO,
+            written: Default::default(),
+        }
+    }
+
+    /// Removes the log, unless it is complete.
+    pub(super) fn discard(&mut self) -> Result<(), ToolError> {
+        match self.open.take() {
+            Some((log, _)) => Ok(self.loader.discard_log(log)?),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Target for PartitionWriter<'_> {
+    fn begin(&mut self, partition: &Partition) -> Result<(), Stop> {
+        self.discard().map_err(Stop::Failed)?;
+        self.end_min = partition.flushed_end();
+        let epochs = partition.checkpointed_epochs()?.unwrap_or_default();
+        let seed = CrcSeed::new(self.topic_id, self.name.partition);
+        let log = (self.loader).create_log(self.name, self.topic_id, self.segment_bytes);
+        let log = log.map_err(|error| Stop::Failed(error.into()))?;
+        self.open = Some((log, Converter::new(seed, partition.log_start, epochs)));
+        Ok(())
+    }
+
+    fn push(&mut self, batch: &Batch<'_>) -> Result<(), Stop> {
+        let (log, converter) = self.open.as_mut().expect("a replica has begun");
+        Ok(converter.push(batch, &mut |chunk| append(self.loader, log, &chunk))?)
+    }
+
+    fn end(&mut self, summary: &Summary) -> Result<(), Stop> {
+        let (log, converter) = self.open.as_mut().expect("a replica has begun");
+        let sink = &mut |chunk: Chunk<'_>| append(self.loader, log, &chunk);
+        let converted = converter.finish(summary.log_end.max(self.end_min), sink)?;
+        let (log, _) = self.open.take().expect("a replica has begun");
+        let epoch = summary.epochs.last().map(|it| it.epoch);
+        let len = (self.loader).close_log(log, summary.log_start, converted.gaps_end, epoch);
+        self.written = (converted, len.map_err(|error| Stop::Failed(error.into()))?);
+        Ok(())
+    }
+}
+
+fn append(
+    loader: &BulkLoader,
+    log: &mut BulkLog,
+    chunk: &Chunk<'_>,
+) -> Result<(), Box<dyn std::error::Error>> {
+    Ok(loader.append(log, chunk.base, chunk.batches, chunk.rolls)?)
+}
+
+impl From<ConvertError> for Stop {
+    fn from(error: ConvertError) -> Self {
+        match error {
+            ConvertError::Gap(..) => Self::Unusable(error.to_string()),
+            ConvertError::Sink(error) => Self::Failed(write_failure(&error)),
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! The offline tools: import, export, and reading, comparing and repairing data directories.
+//!
+//! They need no broker and print nothing: results are returned, and progress goes to an
+//! [`Observer`].
+
+mod bulk_load;
+pub mod diff;
+pub mod directory;
+mod error;
+pub mod export;
+pub mod import;
+pub mod logs;
+mod observer;
+pub mod repair;
+pub mod sealed;
+mod staging;
+pub mod stored;
+pub mod verify;
+
+pub use error::{ToolError, ToolErrorKind};
+pub use observer::Observer;
