@@ -117,7 +117,7 @@ fn a_large_batch_waits_while_unread_responses_hold_twice_their_budget() {
     let world = TestRuntime::new(1);
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
-        let mut client = Client::connect(&world, &address).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
         client.make("t").await;
         let large = "v".repeat(100 << 10);
         assert_eq!(

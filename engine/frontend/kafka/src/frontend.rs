@@ -115,7 +115,7 @@ impl KafkaFrontend {
     pub(crate) fn access<'a>(&'a self, caller: &'a Caller) -> Access<'a> {
         Access {
             identity: &caller.identity,
-            policy: &*self.security,
+            security: &self.security,
             allowed: &caller.allowed,
         }
     }

@@ -140,7 +140,7 @@ fn a_forwarded_request_whose_response_is_lost_times_out() {
         let address = format!("10.0.0.{}:9092", id_of(false));
         let mut it = Survivor {
             world: world.clone(),
-            client: Client::connect(&world.machine(9), &address).await,
+            client: KafkaClient::connect(&world.machine(9), &address).await,
             limit: Duration::from_secs(19),
         };
         world.sim_net().block(id_of(true), id_of(false));

@@ -21,46 +21,11 @@ pub(crate) use rules::denial;
 /// The authorized-operations field if the client did not request it.
 pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
-/// [`Security`] without its type parameter, which the request context does not have.
-pub(crate) trait Policy {
-    fn authorizer(&self) -> Authorizer;
-
-    fn version(&self) -> u64;
-
-    fn enforce(
-        &self,
-        who: &Identity,
-        operation: Operation,
-        resource: (ResourceType, &str),
-        decision: Decision<'_>,
-    ) -> bool;
-}
-
-impl Policy for Security {
-    fn authorizer(&self) -> Authorizer {
-        Security::authorizer(self)
-    }
-
-    fn version(&self) -> u64 {
-        Security::version(self)
-    }
-
-    fn enforce(
-        &self,
-        who: &Identity,
-        operation: Operation,
-        resource: (ResourceType, &str),
-        decision: Decision<'_>,
-    ) -> bool {
-        Security::enforce(self, who, operation, resource, decision)
-    }
-}
-
 /// The rights of one client, by the current ACLs.
 #[derive(Clone, Copy)]
 pub(crate) struct Access<'a> {
     pub(crate) identity: &'a Identity,
-    pub(crate) policy: &'a dyn Policy,
+    pub(crate) security: &'a Security,
     pub(crate) allowed: &'a AllowedCache,
 }
 
@@ -89,7 +54,7 @@ impl Access<'_> {
     /// Decides without logging a denial: for listings, and for a right that is an alternative.
     pub(crate) fn allows(self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.is_exempt() || {
-            let authorizer = self.policy.authorizer();
+            let authorizer = self.security.authorizer();
             let decision = authorizer.decide(self.identity, operation, kind, name);
             decision.is_allowed()
         }
@@ -176,15 +141,15 @@ impl Access<'_> {
         }
         let (who, version, action) = (
             self.identity,
-            self.policy.version(),
+            self.security.version(),
             (operation, kind, name),
         );
         if self.allowed.contains(version, who, action) {
             return Ok(());
         }
-        let authorizer = self.policy.authorizer();
+        let authorizer = self.security.authorizer();
         let decision = authorizer.decide(who, operation, kind, name);
-        if self.policy.enforce(who, operation, (kind, name), decision) {
+        if self.security.enforce(who, operation, (kind, name), decision) {
             self.allowed.insert(version, who, action);
             return Ok(());
         }

@@ -194,7 +194,7 @@ fn transactional_produce(
 
 /// A producer id needs WRITE on any topic, or IDEMPOTENT_WRITE on the cluster. Source: KIP-679.
 fn idempotent_produce(access: Access<'_>) -> Result<(), ResponseError> {
-    let authorizer = access.policy.authorizer();
+    let authorizer = access.security.authorizer();
     match authorizer.allows_any(access.identity, Write, ResourceType::Topic) {
         true => Ok(()),
         false => access.cluster(IdempotentWrite),

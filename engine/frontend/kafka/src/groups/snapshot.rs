@@ -24,7 +24,7 @@ struct Snapshot {
 pub(crate) fn metadata_handle(broker: &Broker, access: Access<'_>) -> MetadataHandle {
     // Read first: a version that is newer than the state would hide a change from the group.
     let version = broker.metadata().version();
-    let client = || (access.identity.clone(), access.policy.authorizer());
+    let client = || (access.identity.clone(), access.security.authorizer());
     Arc::new(Snapshot {
         version,
         state: broker.metadata().state(),
