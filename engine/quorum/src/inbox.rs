@@ -21,6 +21,7 @@ const MESSAGES_MAX: usize = 1024;
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// The events queued since the task took the previous batch.
+#[derive(Default)]
 pub(crate) struct Batch {
     /// The journal, handed back by a completed write, and the result of that write.
     pub written: Option<(Journal, Result<(), DiskError>)>,
@@ -40,21 +41,6 @@ pub(crate) struct Proposal {
     pub term: u64,
     pub ticket: u64,
     pub payload: Bytes,
-}
-
-impl Default for Batch {
-    fn default() -> Self {
-        Self {
-            written: None,
-            messages: Vec::new(),
-            proposals: VecDeque::new(),
-            changes: Vec::new(),
-            transfer: None,
-            confirmations: Vec::new(),
-            stops: Vec::new(),
-            message_bytes: 0,
-        }
-    }
 }
 
 impl Batch {

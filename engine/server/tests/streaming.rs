@@ -118,7 +118,7 @@ fn a_large_batch_waits_while_unread_responses_hold_twice_their_budget() {
     world.block_on(async {
         let (broker, _, address) = start(&world).await;
         let mut client = KafkaClient::connect(&world, &address).await;
-        client.make("t").await;
+        client.auto_create("t").await;
         let large = "v".repeat(100 << 10);
         assert_eq!(
             client.produce("t", &batch_of(&[&large])).await.error_code,

@@ -63,7 +63,7 @@ pub(crate) fn only<'a, T>(
 
 /// A request or response that lists topics by name or, in newer versions, by id. The clients work
 /// with names, and translate at the connection.
-pub(super) trait ListsTopics {
+pub(crate) trait ListsTopics {
     /// Calls `visit` with the name and the id of each topic, and stores the id that it returns.
     fn for_each_topic(&mut self, visit: impl Fn(&mut TopicName, TopicId) -> TopicId);
 }

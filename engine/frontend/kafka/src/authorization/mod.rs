@@ -9,9 +9,7 @@ pub(crate) mod denials;
 mod rules;
 
 use highwater_broker::Security;
-use highwater_metadata::acl::{
-    Authorizer, CLUSTER_NAME, Decision, Identity, Operation, ResourceType,
-};
+use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 
 use crate::error_code::ResponseError;
 use crate::handlers::topics::ApiError;
@@ -149,7 +147,10 @@ impl Access<'_> {
         }
         let authorizer = self.security.authorizer();
         let decision = authorizer.decide(who, operation, kind, name);
-        if self.security.enforce(who, operation, (kind, name), decision) {
+        if self
+            .security
+            .enforce(who, operation, (kind, name), decision)
+        {
             self.allowed.insert(version, who, action);
             return Ok(());
         }

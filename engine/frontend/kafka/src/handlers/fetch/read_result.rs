@@ -65,22 +65,13 @@ impl ReadResult {
 }
 
 /// The v2 batches of one partition.
+#[derive(Default)]
 pub(super) struct Records {
     pub(super) encoded: Vec<Bytes>,
     /// The batches after `encoded`.
     pub(super) remainder: Option<Remainder>,
     /// Whether the batches were encoded from the log, and so are uncompressed.
     pub(super) is_from_log: bool,
-}
-
-impl Default for Records {
-    fn default() -> Self {
-        Self {
-            encoded: Vec::new(),
-            remainder: None,
-            is_from_log: false,
-        }
-    }
 }
 
 impl Records {
