@@ -2,28 +2,17 @@
 //!
 //! A checker draws no random numbers and has no side effects. Each has its own file.
 
-mod availability;
-mod clients;
-mod commits;
-mod consumed;
-mod durable;
-mod fenced;
-mod groups;
-mod invented;
-mod judged;
-pub mod keyed;
-pub mod mqtt;
-mod offsets;
-mod producers;
-mod starts;
-mod topics;
-
 use crate::exemption::{Exemption, Exemptions};
+use crate::groups::check::{commits, groups};
 use crate::history::{Failure, History, SentRecord, TopicPartition};
+use crate::log::check::{
+    availability, clients, consumed, durable, fenced, invented, offsets, producers, starts, topics,
+};
 use crate::plan::Plan;
 use crate::workload::FinalState;
+use crate::{keyed, mqtt};
 
-pub use judged::Judged;
+pub use crate::log::check::judged::Judged;
 
 /// The input of every checker.
 pub struct CheckInput<'a> {
@@ -54,8 +43,8 @@ pub fn all(evidence: &CheckInput<'_>) -> Vec<Failure> {
         commits::check,
         groups::check,
         topics::check,
-        mqtt::check,
-        keyed::check,
+        mqtt::check::check,
+        keyed::check::check,
     ]
     .iter()
     .filter_map(|check| check(evidence).err())
@@ -64,31 +53,35 @@ pub fn all(evidence: &CheckInput<'_>) -> Vec<Failure> {
 
 impl CheckInput<'_> {
     /// Whether a fault may legitimately have lost acknowledged records of `place`.
-    fn may_lose(&self, place: TopicPartition) -> bool {
+    pub(crate) fn may_lose(&self, place: TopicPartition) -> bool {
         self.history.losses.any(place)
     }
 
     /// Whether `place` may have lost acknowledged records and the loss was reported, either in the
     /// metadata or by a failed fsync. No report is required if there is only one replica.
-    fn is_loss_reported(&self, place: TopicPartition) -> bool {
+    pub(crate) fn is_loss_reported(&self, place: TopicPartition) -> bool {
         let topic = self.plan.topic(place);
         let is_told = self.plan.brokers == 1 || topic.replicas == 1 || self.has_failed_syncs;
         self.may_lose(place) && (is_told || self.history.declared_unclean.contains_key(&place))
     }
 
     /// Why `record` of `place` may legitimately be lost or stored at another offset, if it may.
-    fn loss_exemption(&self, place: TopicPartition, record: &SentRecord) -> Option<Exemption> {
+    pub(crate) fn loss_exemption(
+        &self,
+        place: TopicPartition,
+        record: &SentRecord,
+    ) -> Option<Exemption> {
         let losses = &self.history.losses;
         losses.of_record(place, record.offset, record.timestamp)
     }
 
     /// Why whatever was at `offset` of `place` may legitimately have been lost, if it may.
-    fn offset_exemption(&self, place: TopicPartition, offset: i64) -> Option<Exemption> {
+    pub(crate) fn offset_exemption(&self, place: TopicPartition, offset: i64) -> Option<Exemption> {
         self.history.losses.of_record(place, Some(offset), 0)
     }
 
     /// Whether there is an `exemption`. If so, counts its use.
-    fn excuses(&self, exemption: Option<Exemption>) -> bool {
+    pub(crate) fn excuses(&self, exemption: Option<Exemption>) -> bool {
         exemption.is_some_and(|exemption| self.exemptions.excuses(exemption, true))
     }
 }

@@ -1,16 +1,13 @@
 //! The client history: the requests and responses of a run, which are the input of the checkers.
 
-pub mod clients;
-pub mod keyed;
-pub mod losses;
-pub mod mqtt;
-pub mod ownership;
-
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+
+use crate::log::history::{clients, losses};
+use crate::{groups, keyed, mqtt};
 
 /// How long after a fault brokers may still be fenced, or unreachable for each other. A broker
 /// whose request was lost retries after 5.5 s.
@@ -296,7 +293,7 @@ pub struct History {
     /// The commits and reads of the group that uses the consumer protocol.
     pub consumer_group: GroupHistory,
     /// The partitions that the members of that group owned.
-    pub ownerships: ownership::Ownerships,
+    pub ownerships: groups::history::Ownerships,
     /// The creations and deletions of each short-lived topic, in order.
     pub topics: BTreeMap<String, Vec<TopicRequest>>,
     /// The largest log start offset in a DeleteRecords response. That offset is durable.
@@ -322,9 +319,9 @@ pub struct History {
     /// The history of epoch bumps and of the acks=0 producer.
     pub clients: clients::ClientsHistory,
     /// The history of the MQTT clients.
-    pub mqtt: mqtt::MqttHistory,
+    pub mqtt: mqtt::history::MqttHistory,
     /// The history of the keyed workload.
-    pub keyed: keyed::KeyedHistory,
+    pub keyed: keyed::history::KeyedHistory,
     /// When each fault was active. The end is `Duration::MAX` until it is known.
     pub faults: Vec<Range<Duration>>,
     /// Property violations detected during the run.

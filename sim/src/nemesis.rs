@@ -15,10 +15,11 @@ use highwater_sim_runtime::Tear;
 
 use crate::exec;
 use crate::history::Failure;
+use crate::log::clients::operator;
 use crate::node::{Node, Status};
 use crate::plan::{Fault, SequentialFault};
 use crate::trace::Event;
-use crate::workload::{Workload, operator};
+use crate::workload::Workload;
 
 pub use activity::{FaultActivity, Scope};
 pub use marks::MarkTraps;

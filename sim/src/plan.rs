@@ -2,20 +2,14 @@
 
 mod bad_disks;
 mod clients;
-mod cluster;
+pub(crate) mod cluster;
 mod compression;
-mod consumer_group;
 mod controller;
 mod describe;
 mod expiring;
-mod fault;
-mod keyed;
+pub(crate) mod fault;
 mod mark_fault;
-mod mqtt;
-mod mqtt_sessions;
-mod qos2_step;
 mod rare;
-mod secure;
 mod settings;
 mod single_node;
 mod staged;
@@ -32,23 +26,25 @@ use crate::history::{MQTT_TOPIC, TopicPartition};
 use crate::mutant::Mutant;
 use crate::runtime::{Buggify, Clock};
 
+pub use crate::groups::plan::{
+    ASSIGNORS, CONSUMER_GROUP, ConsumerGroupPlan, GroupProtocol, MemberPlan,
+};
+pub use crate::keyed::plan::{
+    CompactionPlan, KeyedPlan, ReaderPlan, TRANSACTIONAL_IDS, TransactionPlan, TransactionVersion,
+    WriterPlan,
+};
+pub use crate::mqtt::plan::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
+pub use crate::mqtt::qos2_step::Qos2Step;
+pub use crate::mqtt::session_plan::{SessionPlan, SharePlan};
+pub use crate::security::plan::SecurePlan;
 pub use bad_disks::DiskChange;
 pub use clients::{ClientsPlan, ExtraClient};
 pub use cluster::kind;
 pub use compression::CompressionPlan;
-pub use consumer_group::{ASSIGNORS, CONSUMER_GROUP, ConsumerGroupPlan, GroupProtocol, MemberPlan};
 pub use describe::counted;
 pub use expiring::Expiring;
 pub use fault::{Fault, SequentialFault};
-pub use keyed::{
-    CompactionPlan, KeyedPlan, ReaderPlan, TRANSACTIONAL_IDS, TransactionPlan, TransactionVersion,
-    WriterPlan,
-};
 pub use mark_fault::{MarkFault, MarkHit};
-pub use mqtt::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
-pub use mqtt_sessions::{SessionPlan, SharePlan};
-pub use qos2_step::Qos2Step;
-pub use secure::SecurePlan;
 pub use settings::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
 pub use step::{
     Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
@@ -368,12 +364,12 @@ impl Plan {
 }
 
 /// Draws a number in `[low, high]`.
-fn pick(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
+pub(crate) fn pick(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
     low + rng.next_u64() % (high - low + 1)
 }
 
 /// Draws a duration in `[low, high]` milliseconds, log-uniformly.
-fn pick_ms(rng: &mut ChaCha8Rng, low: u64, high: u64) -> Duration {
+pub(crate) fn pick_ms(rng: &mut ChaCha8Rng, low: u64, high: u64) -> Duration {
     let factor = (high as f64 / low as f64).powf(pick(rng, 0, 1_000) as f64 / 1_000.0);
     Duration::from_micros((low as f64 * 1_000.0 * factor) as u64)
 }

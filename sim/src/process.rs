@@ -11,9 +11,10 @@ use highwater_runtime::Runtime;
 use highwater_server::Server;
 use highwater_types::{BrokerId, Endpoint};
 
+use crate::log::clients::repeater;
 use crate::node::Node;
 use crate::plan::{Expiring, Plan, counted};
-use crate::workload::{repeater, secure};
+use crate::security;
 
 /// The directory of the broker's index store.
 pub const KV_DIR: &str = "index";
@@ -124,7 +125,9 @@ fn config(plan: &Plan, node: u8) -> BrokerConfig {
 
 /// The value of `mqtt.mapping.rules`, with `repeater_rules` if the plan has that client.
 pub fn mapping_rules(plan: &Plan, repeater_rules: &str) -> String {
-    let tenants = plan.has_mqtt_tenants().then(secure::mapping_rule);
+    let tenants = plan
+        .has_mqtt_tenants()
+        .then(security::clients::mapping_rule);
     let repeater = plan.has_repeater().then(|| repeater_rules.to_owned());
     Vec::from_iter(tenants.into_iter().chain(repeater)).join(", ")
 }
@@ -218,7 +221,7 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
         ]);
     }
     if let Some(secure) = plan.secure {
-        pairs.extend(secure::broker_settings(secure));
+        pairs.extend(security::clients::broker_settings(secure));
         let protocols = "MQTT_SASL:SASL_PLAINTEXT".to_owned();
         pairs.push(("listener.security.protocol.map", protocols));
     }

@@ -15,11 +15,11 @@ use crate::nemesis::{self, FaultCounts};
 use crate::node::Node;
 use crate::plan::{MarkHit, Plan};
 use crate::runtime::Marks;
+use crate::security::clients::SecureWorkload;
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
-use crate::workload::secure::SecureWorkload;
-use crate::workload::{Phase, Workload, keyed, mqtt};
+use crate::workload::{Phase, Workload};
 use crate::world::SimCluster;
-use crate::{converge, quorum, watch};
+use crate::{converge, keyed, mqtt, quorum, watch};
 
 /// The virtual time after which a run fails. No healthy run comes close.
 const VIRTUAL_LIMIT: Duration = Duration::from_secs(600);
@@ -354,8 +354,8 @@ async fn heal_and_check(
     if let Some(secure) = secure {
         secure.finish().await?;
     }
-    mqtt::finish(workload).await?;
-    let keyed = keyed::finish(workload).await?;
+    mqtt::clients::finish(workload).await?;
+    let keyed = keyed::clients::finish(workload).await?;
     if !is_single_node {
         converge::await_equal_replicas(workload).await?;
     }

@@ -4,14 +4,11 @@
 //! unspecified, from task order to fsync latency.
 
 mod at;
-mod cluster;
-mod consumer_group;
-mod document;
+pub(crate) mod cluster;
+pub(crate) mod document;
 pub(crate) mod fault_keys;
-mod fields;
+pub(crate) mod fields;
 mod key_reader;
-mod keyed;
-mod mqtt;
 mod target;
 mod write;
 
@@ -23,6 +20,7 @@ use kafka_protocol::messages::ApiKey;
 use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
 use crate::plan::{Expiring, ExtraClient, Plan, ProducerPlan, SecurePlan, Target, TopicPlan};
 use crate::workload::CODECS;
+use crate::{groups, keyed, mqtt};
 
 pub use document::{Document, Key, Value};
 use fields::Fields;
@@ -69,19 +67,19 @@ impl Scenario {
         let mut mqtt_topic = None;
         for topic in file.tables("topic")? {
             match topic.text("name")? {
-                None => keyed::add_topic(&mut plan, &topic)?,
+                None => keyed::scenario::add_topic(&mut plan, &topic)?,
                 Some(name) => add_named_topic(&mut plan, &mut mqtt_topic, &name, &topic)?,
             }
         }
         for client in file.tables("client")? {
             add_client(&mut plan, &client)?;
         }
-        mqtt::configure(&mut plan, mqtt_topic, file.table("mqtt")?)?;
+        mqtt::scenario::configure(&mut plan, mqtt_topic, file.table("mqtt")?)?;
         if let Some(settings) = file.table("keyed")? {
-            keyed::configure(&mut plan, &settings)?;
+            keyed::scenario::configure(&mut plan, &settings)?;
         }
         if let Some(settings) = file.table("consumer_group")? {
-            consumer_group::configure(&mut plan, &settings)?;
+            groups::scenario::configure(&mut plan, &settings)?;
         }
         if let Some(settings) = file.table("settings")? {
             add_settings(&mut plan, &settings)?;
@@ -253,18 +251,20 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
             plan.producers.extend(all);
         }
         "consumer" => plan.consumers += count()? as u16,
-        "mqtt" => mqtt::add_clients(plan, client)?,
+        "mqtt" => mqtt::scenario::add_clients(plan, client)?,
         "vanishing" => add_vanishing_clients(plan, client)?,
         "commits" => plan.commits = true,
         "group" => plan.members += count()? as u16,
-        consumer_group::CLIENT => consumer_group::add_members(plan, client)?,
+        groups::scenario::CLIENT => groups::scenario::add_members(plan, client)?,
         "admin" => plan.churn = true,
         "latency" => plan.measures_latency = true,
         "reassign" => plan.reassigns = true,
         "alter-min-isr" => plan.alters_min_isr = true,
         "recreate" => plan.recreate = true,
         "delete-records" => plan.topics[0].deletes_records = true,
-        kind if keyed::CLIENTS.contains(&kind) => keyed::add_clients(plan, kind, client)?,
+        kind if keyed::scenario::CLIENTS.contains(&kind) => {
+            keyed::scenario::add_clients(plan, kind, client)?
+        }
         other => {
             let kinds = [
                 "producer",
@@ -272,7 +272,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "mqtt",
                 "commits",
                 "group",
-                consumer_group::CLIENT,
+                groups::scenario::CLIENT,
                 "admin",
                 "recreate",
                 "delete-records",
@@ -282,7 +282,7 @@ fn add_client(plan: &mut Plan, client: &Fields<'_>) -> Result<(), String> {
                 "vanishing",
             ];
             let extra = ExtraClient::ALL.map(ExtraClient::kind);
-            let kinds = [&kinds[..], &keyed::CLIENTS, &extra].concat();
+            let kinds = [&kinds[..], &keyed::scenario::CLIENTS, &extra].concat();
             return Err(fields::unknown("client", other, &kinds));
         }
     }
@@ -391,7 +391,12 @@ mod tests {
     fn every_forbidden_event_exists_in_the_code() {
         // An event that neither the engine nor a client emits would trivially satisfy `never`.
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let code = sources(&root.join("engine")) + &sources(&root.join("sim/src/workload"));
+        let mut code = sources(&root.join("engine")) + &sources(&root.join("sim/src/workload"));
+        for workload in ["log", "groups", "keyed", "mqtt", "security"] {
+            let clients = root.join(format!("sim/src/{workload}/clients"));
+            code += &sources(&clients);
+            code += &std::fs::read_to_string(clients.with_extension("rs")).expect("it can be read");
+        }
         let mut count = 0;
         for path in scenario_files() {
             let text = std::fs::read_to_string(&path).expect("it can be read");

@@ -1,8 +1,7 @@
 //! Scripted runs for snapshot tests: a failover, and in [`keyed`] compaction and transactions. Each
 //! leaves the same records on each replica's disk under every schedule.
 
-pub mod keyed;
-mod replica;
+pub(crate) mod replica;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -61,7 +60,7 @@ pub fn isolate_leader(plan: Plan, power_fails: bool) -> Result<Logs, Failure> {
 }
 
 /// Builds the cluster of `plan` and runs `script`.
-fn tell<T: Send + 'static>(
+pub(crate) fn tell<T: Send + 'static>(
     plan: Plan,
     script: impl AsyncFnOnce(&Rc<Workload>) -> T + Send + 'static,
 ) -> T {

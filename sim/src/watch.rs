@@ -14,7 +14,6 @@ mod lag;
 mod leaders;
 mod log;
 mod losses;
-pub mod mqtt_log;
 mod offsets;
 mod resources;
 mod retention;

@@ -1,40 +1,16 @@
 //! The workload of a run: producers, consumers, groups, transactions, admin and MQTT clients.
 
-mod acks_zero;
-mod admin;
 mod codec;
-mod commits;
-mod consumer;
-mod consumer_group;
-mod delete_records;
-mod deposed;
-mod direct;
-mod fence;
+pub(crate) mod deposed;
+pub(crate) mod direct;
 mod finals;
-mod group;
-mod idle_member;
 mod inspector;
-pub(crate) mod keyed;
-mod latency;
-mod lookup;
-mod min_bytes;
-pub(crate) mod mqtt;
-pub(crate) mod operator;
-mod probe;
-mod producer;
-mod reassignment;
 mod reconfigurer;
-mod records;
-mod recreate;
-pub(crate) mod repeater;
-mod route;
-mod rules;
-pub(crate) mod secure;
-mod session;
-mod single;
-mod static_members;
-mod vanishing;
-mod wire;
+pub(crate) mod records;
+pub(crate) mod route;
+pub(crate) mod single;
+pub(crate) mod vanishing;
+pub(crate) mod wire;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -43,20 +19,25 @@ use std::time::Duration;
 use highwater_sim_runtime::SimNet;
 use highwater_testkit::{ClientError, Connector};
 
-use crate::exec;
 use crate::exemption::Exemptions;
+use crate::groups::clients::{commits, consumer_group, group, idle_member, static_members};
 use crate::history::{Failure, History, TopicPartition};
+use crate::log::clients::{
+    acks_zero, admin, consumer, delete_records, latency, lookup, min_bytes, probe, producer,
+    reassignment, recreate, repeater, rules,
+};
 use crate::nemesis::FaultActivity;
 use crate::plan::{Durability, ExtraClient, Plan};
 use crate::runtime::Marks;
 use crate::trace::{Event, Trace, VIOLATION};
-use crate::watch::{LossTracker, Retention, mqtt_log};
+use crate::watch::{LossTracker, Retention};
 use crate::world::{CLIENTS, SimCluster};
+use crate::{exec, keyed, mqtt};
 
+pub(crate) use crate::groups::clients::consumer_group::MEMBER_TRANSACTIONAL_IDS;
+pub use crate::keyed::clients::KeyedFinals;
 pub(crate) use codec::CODECS;
-pub(crate) use consumer_group::MEMBER_TRANSACTIONAL_IDS;
 pub use finals::{FinalLog, FinalState};
-pub use keyed::KeyedFinals;
 pub(crate) use single::{Acks, SingleProducer};
 pub(crate) use wire::API_EVENTS;
 
@@ -101,9 +82,9 @@ pub struct Workload {
     /// The state of the topic that is deleted and recreated.
     pub recreated: RefCell<recreate::Recreated>,
     /// How far the replicas of `mqtt.messages` have been read into the history.
-    pub(crate) mqtt_cursors: RefCell<mqtt_log::Cursors>,
+    pub(crate) mqtt_cursors: RefCell<mqtt::watch::Cursors>,
     /// The steps of the QoS 2 exchange that faults wait for.
-    pub(crate) qos2_traps: mqtt::Qos2Traps,
+    pub(crate) qos2_traps: mqtt::clients::Qos2Traps,
     /// The coverage counters of the run.
     pub marks: Marks,
     /// Clients that have not finished, by name.
@@ -132,7 +113,7 @@ impl Workload {
             reassignments_stopped: Cell::new(false),
             recreated: RefCell::default(),
             mqtt_cursors: RefCell::default(),
-            qos2_traps: mqtt::Qos2Traps::default(),
+            qos2_traps: mqtt::clients::Qos2Traps::default(),
             marks,
             busy: RefCell::default(),
             faults: FaultActivity::default(),
@@ -201,8 +182,8 @@ impl Workload {
         }
         consumer_group::start(self);
         vanishing::start(self);
-        mqtt::start(self);
-        keyed::start(self);
+        mqtt::clients::start(self);
+        keyed::clients::start(self);
     }
 
     fn start_extra(self: &Rc<Self>, client: ExtraClient) {
@@ -218,7 +199,7 @@ impl Workload {
         }
     }
 
-    fn spawn(self: &Rc<Self>, name: String, client: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn(self: &Rc<Self>, name: String, client: impl Future<Output = ()> + 'static) {
         self.busy.borrow_mut().insert(name.clone());
         let workload = self.clone();
         exec::spawn(async move {

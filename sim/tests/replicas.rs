@@ -2,9 +2,10 @@
 //! result is the same under every schedule.
 
 use highwater_sim::history::Failure;
+use highwater_sim::keyed::story;
 use highwater_sim::plan::{Plan, TransactionVersion};
 use highwater_sim::scenario::Scenario;
-use highwater_sim::story::{Logs, REPLICAS, isolate_leader, keyed};
+use highwater_sim::story::{Logs, REPLICAS, isolate_leader};
 
 const SCHEDULES: std::ops::RangeInclusive<u64> = 1..=25;
 
@@ -62,7 +63,7 @@ fn compaction_keeps_the_newest_value_of_each_key_and_drops_deleted_keys() {
     // Each batch fills a segment. The last one stays in the active segment, which is not compacted.
     let batches = &["a b c d", "a -b e f", "c -d a e", "a -f g g"];
     let topic = "cleanup = \"compact\"\nsegment_bytes = 512";
-    let dump = common_dump(topic, |plan| keyed::compact(plan, batches));
+    let dump = common_dump(topic, |plan| story::compact(plan, batches));
     insta::assert_snapshot!("compacted", dump);
 }
 
@@ -73,6 +74,6 @@ fn a_takeover_aborts_the_open_transaction_and_fences_its_producer() {
         ("fenced_transaction_v2", TransactionVersion::V2),
     ];
     for (name, version) in versions {
-        insta::assert_snapshot!(name, common_dump("", |plan| keyed::fence(plan, version)));
+        insta::assert_snapshot!(name, common_dump("", |plan| story::fence(plan, version)));
     }
 }

@@ -132,7 +132,7 @@ impl Plan {
 }
 
 impl TopicPlan {
-    pub(super) fn replicate(&mut self, brokers: u8, rng: &mut ChaCha8Rng) {
+    pub(crate) fn replicate(&mut self, brokers: u8, rng: &mut ChaCha8Rng) {
         self.replicas = match chance(rng, 850) {
             true => brokers.min(3),
             false => pick(rng, 1, u64::from(brokers)) as u8,
@@ -209,7 +209,7 @@ fn draw_action(plan: &Plan, family: &str, rng: &mut ChaCha8Rng) -> Action {
     }
 }
 
-pub(super) fn draw_target(plan: &Plan, rng: &mut ChaCha8Rng) -> Target {
+pub(crate) fn draw_target(plan: &Plan, rng: &mut ChaCha8Rng) -> Target {
     let place = plan.nth_partition(pick(rng, 0, 1_000));
     match pick(rng, 0, 9) {
         0..3 => Target::Node(pick(rng, 1, u64::from(plan.brokers)) as u8),
@@ -235,7 +235,7 @@ const MESSAGE_KINDS: [&str; 10] = [
 ];
 
 /// Draws a fault of one of the kinds of peer messages in `names`.
-pub(super) fn draw_message(names: &[&str], who: Target, rng: &mut ChaCha8Rng) -> MessageRule {
+pub(crate) fn draw_message(names: &[&str], who: Target, rng: &mut ChaCha8Rng) -> MessageRule {
     let name = names[pick(rng, 0, names.len() as u64 - 1) as usize];
     let late = MessageFault::Delay(pick_ms(rng, 50, 2_000));
     MessageRule {

@@ -96,7 +96,7 @@ impl Plan {
 }
 
 impl TopicPlan {
-    pub(super) fn draw(rng: &mut ChaCha8Rng) -> Self {
+    pub(crate) fn draw(rng: &mut ChaCha8Rng) -> Self {
         Self {
             partitions: pick(rng, 1, 4) as i32,
             durability: match chance(rng, 150) {

@@ -104,7 +104,7 @@ pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
 
 /// The defaults of a `[[topic]]` table: the replication and durability of `t0`, in one partition
 /// with small segments that keeps all its records.
-pub(super) fn further_topic(plan: &Plan) -> TopicPlan {
+pub(crate) fn further_topic(plan: &Plan) -> TopicPlan {
     TopicPlan {
         partitions: 1,
         segment_bytes: 2_048,
@@ -116,7 +116,7 @@ pub(super) fn further_topic(plan: &Plan) -> TopicPlan {
 }
 
 /// Parses the settings of a topic. Those that `fields` omits are taken from `defaults`.
-pub(super) fn topic(fields: &Fields<'_>, defaults: &TopicPlan) -> Result<TopicPlan, String> {
+pub(crate) fn topic(fields: &Fields<'_>, defaults: &TopicPlan) -> Result<TopicPlan, String> {
     let number = |key, default: u64| Ok::<u64, String>(fields.number(key)?.unwrap_or(default));
     Ok(TopicPlan {
         partitions: number("partitions", defaults.partitions as u64)? as i32,

@@ -15,7 +15,7 @@ pub struct Document {
 
 /// One table of a [`Document`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Table {
+pub(crate) struct Table {
     /// The header line, such as `[[at]]`. Empty for the top level.
     pub header: &'static str,
     /// The keys in file order. Those of nested tables are dotted.

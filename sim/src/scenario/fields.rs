@@ -8,7 +8,7 @@ use std::time::Duration;
 use toml::{Table, Value};
 
 /// A TOML table and the keys that the parser has looked up. Any other key is unknown.
-pub(super) struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     table_name: &'static str,
     table: &'a Table,
     known_keys: RefCell<Vec<&'static str>>,
@@ -157,7 +157,7 @@ impl<'a> Fields<'a> {
 
 /// Formats the error for an unknown `name`, with a known one that it may be a misspelling of, or
 /// else with all known ones.
-pub(super) fn unknown(place: &str, name: &str, known: &[&str]) -> String {
+pub(crate) fn unknown(place: &str, name: &str, known: &[&str]) -> String {
     let nearest = known
         .iter()
         .min_by_key(|known| (distance(name, known), known.len().abs_diff(name.len())));

@@ -5,7 +5,8 @@ use std::time::Duration;
 use highwater_protocol_mqtt::Version;
 
 use super::document::{Document, Table};
-use super::{CODEC_NAMES, at, consumer_group};
+use super::{CODEC_NAMES, at};
+use crate::groups;
 use crate::history::{MQTT_TOPIC, topic_name};
 use crate::plan::{
     Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
@@ -55,7 +56,7 @@ impl Document {
             .map(|kind| format!("[{:?}]", kind.name()));
         tables.extend(leaves.map(|kind| client("vanishing").plain("leaves", kind)));
         let group = plan.clients.consumer_group.iter();
-        tables.extend(group.flat_map(consumer_group::tables));
+        tables.extend(group.flat_map(groups::scenario::tables));
         let mqtt_clients = plan.mqtt.iter().flat_map(|mqtt| &mqtt.clients);
         tables.extend(mqtt_clients.map(mqtt_client));
         tables.extend(plan.keyed.iter().flat_map(keyed_clients));

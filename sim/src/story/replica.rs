@@ -13,7 +13,7 @@ use crate::watch::{Cursor, RecordSummary, read_batches};
 use crate::workload::Workload;
 
 /// A replica's records on disk, with its fsynced offset and watermarks.
-pub(super) struct Replica {
+pub(crate) struct Replica {
     offsets: Offsets,
     synced: Offset,
     /// ISR membership according to the controller. An isolated broker may have a stale view.
@@ -29,7 +29,7 @@ struct Record {
 
 impl Replica {
     /// Reads `place` on `node`. Returns `None` if that broker is down or does not host it.
-    pub(super) fn read(workload: &Workload, node: u8, place: TopicPartition) -> Option<Self> {
+    pub(crate) fn read(workload: &Workload, node: u8, place: TopicPartition) -> Option<Self> {
         let machine = workload.cluster.node(node);
         let catalog = machine.broker()?.catalog();
         let partition = catalog.with_key(key(workload, place)?)?;
@@ -63,13 +63,13 @@ impl Replica {
     }
 
     /// The leader epoch of each record.
-    pub(super) fn epochs(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn epochs(&self) -> impl Iterator<Item = u32> {
         self.records.iter().map(|record| record.epoch)
     }
 
     /// Formats the replica. Leader epochs differ between schedules but their order does not, so the
     /// text shows each epoch's rank in `epochs`, the epochs of all replicas.
-    pub(super) fn text(&self, epochs: &BTreeSet<u32>) -> String {
+    pub(crate) fn text(&self, epochs: &BTreeSet<u32>) -> String {
         let offsets = self.offsets;
         let mut text = format!(
             "in sync: {}\nlog start {}, last stable offset {}, high watermark {}, log end {}\n",

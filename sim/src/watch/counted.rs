@@ -20,7 +20,7 @@ pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure
     let topic = truth.topic_by_id(topic);
     let state = topic.and_then(|topic| topic.partitions.get(partition as usize));
     let me = id_of(replica.node.number());
-    // Only current leaders: `check/fenced.rs` covers what a deposed one commits.
+    // Only current leaders: `log/check/fenced.rs` covers what a deposed one commits.
     let is_current =
         |state: &&PartitionState| state.leader == Some(me) && state.leader_epoch == replica.epoch;
     let state = state.filter(is_current);

@@ -5,7 +5,7 @@
 //! - with `durability=replicated`, every member of the ISR and ELR may have lost its page cache,
 //!   and at least `min.insync.replicas` replicas have (KIP-966).
 //!
-//! Either opens a [`LossWindow`](crate::history::losses::LossWindow). It closes when all replicas
+//! Either opens a [`LossWindow`](crate::log::history::losses::LossWindow). It closes when all replicas
 //! are back in the ISR, and all checks then apply again.
 
 use std::collections::BTreeMap;

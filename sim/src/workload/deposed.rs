@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use highwater_testkit::ClientError;
 
-use super::commits::committed;
-use super::lookup::list_offset;
 use super::route::Router;
 use super::{Phase, Workload};
 use crate::exec;
 use crate::exemption::Exemption;
+use crate::groups::clients::commits::committed;
 use crate::history::{Failure, TopicPartition};
+use crate::log::clients::lookup::list_offset;
 use crate::node::{Node, Status};
 use crate::world::OFFSETS_TOPIC;
 
@@ -58,7 +58,7 @@ fn standing(workload: &Workload, node: u8, partition: (&str, i32), sent: Duratio
 
 /// Whether a wrong response about `place` is excused: `broker` is a deposed leader, and the request
 /// was `sent` within its lease. Counts the exemption.
-pub(super) fn excuses(
+pub(crate) fn excuses(
     workload: &Workload,
     broker: u8,
     place: TopicPartition,
@@ -74,7 +74,7 @@ pub(super) fn excuses(
 }
 
 /// Like [`excuses`] for the last response that `route` received from a coordinator of `group`.
-pub(super) fn excuses_coordinator(workload: &Workload, route: &Router, group: &str) -> bool {
+pub(crate) fn excuses_coordinator(workload: &Workload, route: &Router, group: &str) -> bool {
     let (broker, sent) = route.last_answered();
     let partition = workload.cluster.partition_of_key(OFFSETS_TOPIC, group);
     let standing = partition.map(|at| standing(workload, broker, (OFFSETS_TOPIC, at), sent));
@@ -83,7 +83,7 @@ pub(super) fn excuses_coordinator(workload: &Workload, route: &Router, group: &s
 }
 
 /// Like [`excuses`] for a Produce request, which `broker` may have forwarded to any other.
-pub(super) fn excuses_produce(
+pub(crate) fn excuses_produce(
     workload: &Workload,
     broker: u8,
     place: TopicPartition,
@@ -96,7 +96,7 @@ pub(super) fn excuses_produce(
 
 /// Whether a deposed leader of any partition of `topics` is within its lease now. Counts the
 /// exemption.
-pub(super) fn excuses_any(workload: &Workload, topics: &[&str]) -> bool {
+pub(crate) fn excuses_any(workload: &Workload, topics: &[&str]) -> bool {
     let is_within_lease = |(topic, partition, node, _): &(String, i32, u8, Duration)| {
         topics.contains(&topic.as_str())
             && standing(workload, *node, (topic, *partition), exec::now()) == Standing::WithinLease
@@ -107,7 +107,7 @@ pub(super) fn excuses_any(workload: &Workload, topics: &[&str]) -> bool {
 
 /// Judges the last response that `route` received, a successful OffsetFetch for `group`. Returns
 /// whether the offset must be current. Reports a violation if the coordinator's lease had expired.
-pub(super) fn is_offset_current(workload: &Workload, route: &Router, group: &str) -> bool {
+pub(crate) fn is_offset_current(workload: &Workload, route: &Router, group: &str) -> bool {
     let (broker, sent) = route.last_answered();
     let Some(partition) = workload.cluster.partition_of_key(OFFSETS_TOPIC, group) else {
         return true;
@@ -143,7 +143,7 @@ fn served_too_long(
 }
 
 /// Sends requests to each deposed leader and coordinator after its lease, until the faults end.
-pub(super) async fn run(workload: Rc<Workload>) {
+pub(crate) async fn run(workload: Rc<Workload>) {
     let mut route = Router::new(&workload, "stale");
     let mut next_at = BTreeMap::new();
     while workload.phase.get() == Phase::Faults {

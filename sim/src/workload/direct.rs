@@ -22,7 +22,7 @@ use super::{Workload, wire};
 use crate::history::ReadRecord;
 use crate::world::OFFSETS_TOPIC;
 
-pub(super) struct DirectClient {
+pub(crate) struct DirectClient {
     pub workload: Rc<Workload>,
     pub route: Router,
 }
@@ -159,7 +159,7 @@ pub(super) fn fetch_request((topic, index): (&str, i32), offset: i64) -> FetchRe
     FetchRequest::default().with_topics(vec![topic])
 }
 
-pub(super) fn record(key: &str, value: Option<&str>, timestamp: i64) -> ReadRecord {
+pub(crate) fn record(key: &str, value: Option<&str>, timestamp: i64) -> ReadRecord {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     ReadRecord {
         offset: 0,
@@ -171,7 +171,7 @@ pub(super) fn record(key: &str, value: Option<&str>, timestamp: i64) -> ReadReco
 }
 
 /// The partition count of `topic` in the newest metadata.
-pub(super) fn partition_count(workload: &Workload, topic: &str) -> i32 {
+pub(crate) fn partition_count(workload: &Workload, topic: &str) -> i32 {
     let state = workload.cluster.latest_metadata();
     let count = state.and_then(|state| Some(state.topic(topic)?.partitions.len()));
     count.expect("the topic was created before the clients started") as i32

@@ -7,14 +7,15 @@ use std::time::Duration;
 use highwater_testkit::ClientError;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 
-use super::commits::committed;
-use super::consumer::{FetchPosition, fetch_request};
-use super::delete_records::log_start;
 use super::records::decode;
 use super::route::Router;
-use super::{KeyedFinals, Workload, commits, group};
+use super::{KeyedFinals, Workload};
 use crate::exec;
+use crate::groups::clients::commits::committed;
+use crate::groups::clients::{commits, group};
 use crate::history::{Failure, ReadRecord, TopicPartition};
+use crate::log::clients::consumer::{FetchPosition, fetch_request};
+use crate::log::clients::delete_records::log_start;
 
 /// Timeout for reading the final state.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -49,7 +50,7 @@ pub struct FinalState {
 ///
 /// # Errors
 /// A liveness failure with the last error.
-pub(super) async fn read(workload: &Rc<Workload>) -> Result<FinalState, Failure> {
+pub(crate) async fn read(workload: &Rc<Workload>) -> Result<FinalState, Failure> {
     let began = exec::now();
     let mut finals = FinalState::default();
     let mut route = Router::new(workload, "reader");

@@ -13,12 +13,13 @@ use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
-use super::mqtt::one_of;
 use super::route::Router;
-use super::rules::{BROKER, TOPIC, alter_resource};
-use super::{Phase, Workload, is_retriable, repeater, wire};
+use super::{Phase, Workload, is_retriable, wire};
 use crate::exec;
 use crate::history::{CONSUMER_GROUP_TOPIC, Failure, topic_name};
+use crate::log::clients::repeater;
+use crate::log::clients::rules::{BROKER, TOPIC, alter_resource};
+use crate::mqtt::clients::one_of;
 use crate::plan::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
 
 const NAME: &str = "reconfigurer";
@@ -37,7 +38,7 @@ struct Reconfigurer {
 }
 
 /// Makes random changes until the faults end.
-pub(super) async fn run(workload: Rc<Workload>) {
+pub(crate) async fn run(workload: Rc<Workload>) {
     let mut client = Reconfigurer {
         route: Router::new(&workload, NAME),
         rng: stream(workload.plan.seed, NAME),

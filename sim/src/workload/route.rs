@@ -26,7 +26,7 @@ const METADATA_BACKOFF: Duration = Duration::from_millis(40);
 
 /// A partition's leader, as a client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Leader {
+pub(crate) struct Leader {
     pub broker: u8,
     /// -1 where it is not known.
     pub epoch: i32,
@@ -34,7 +34,7 @@ pub(super) struct Leader {
 
 /// The coordinator of a group or of a transactional id.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Coordinator {
+pub(crate) enum Coordinator {
     Group(&'static str),
     Transaction(&'static str),
 }
@@ -49,7 +49,7 @@ impl Coordinator {
 }
 
 /// One client's connections and metadata cache.
-pub(super) struct Router {
+pub(crate) struct Router {
     workload: Rc<Workload>,
     name: String,
     rng: ChaCha8Rng,

@@ -105,7 +105,7 @@ impl SingleProducer {
     }
 
     /// The producer's connections and metadata.
-    pub(super) fn route(&mut self) -> &mut Router {
+    pub(crate) fn route(&mut self) -> &mut Router {
         &mut self.route
     }
 

@@ -47,7 +47,7 @@ pub(super) fn start(workload: &Rc<Workload>) {
 }
 
 /// The settings of the topic of `kind`; `None` if it needs no topic.
-pub(super) fn topic_settings(plan: &Plan, kind: Expiring) -> Option<Vec<(&'static str, String)>> {
+pub(crate) fn topic_settings(plan: &Plan, kind: Expiring) -> Option<Vec<(&'static str, String)>> {
     let key = match kind {
         Expiring::Transaction | Expiring::ProducerId => return Some(Vec::new()),
         Expiring::ActiveSegment => "segment.ms",

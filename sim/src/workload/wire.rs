@@ -24,31 +24,31 @@ pub(crate) static API_EVENTS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
 });
 
 /// The coverage event that counts requests of type `R`.
-pub(super) fn api_event<R: Request>() -> &'static str {
+pub(crate) fn api_event<R: Request>() -> &'static str {
     let at = APIS.iter().position(|api| api.key as i16 == R::KEY);
     API_EVENTS[at.expect("clients send only served APIs")]
 }
 
 /// The newest version of `R` that the broker serves and the `kafka-protocol` crate can encode.
-pub(super) fn newest_version<R: Request>() -> i16 {
+pub(crate) fn newest_version<R: Request>() -> i16 {
     let api = api::find(R::KEY).expect("clients send only served APIs");
     api.served_max.min(R::VERSIONS.max)
 }
 
-pub(super) fn text(text: &str) -> StrBytes {
+pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-pub(super) fn topic(name: &str) -> TopicName {
+pub(crate) fn topic(name: &str) -> TopicName {
     TopicName(text(name))
 }
 
-pub(super) fn group(name: &'static str) -> GroupId {
+pub(crate) fn group(name: &'static str) -> GroupId {
     GroupId(StrBytes::from_static_str(name))
 }
 
 /// The only element of a list in a response to a request for one element.
-pub(super) fn only<'a, T>(
+pub(crate) fn only<'a, T>(
     api: &str,
     list: impl IntoIterator<Item = &'a T>,
 ) -> Result<&'a T, ClientError> {
@@ -63,7 +63,7 @@ pub(super) fn only<'a, T>(
 
 /// A request or response that lists topics by name or, in newer versions, by id. The clients work
 /// with names, and translate at the connection.
-pub(super) trait ListsTopics {
+pub(crate) trait ListsTopics {
     /// Calls `visit` with the name and the id of each topic, and stores the id that it returns.
     fn for_each_topic(&mut self, visit: impl Fn(&mut TopicName, TopicId) -> TopicId);
 }
@@ -88,7 +88,7 @@ lists_topics!(ProduceResponse, name, responses);
 
 impl Workload {
     /// The version for a request of type `R`: `usual`, unless the plan asks for the newest.
-    pub(super) fn version<R: Request>(&self, usual: i16) -> i16 {
+    pub(crate) fn version<R: Request>(&self, usual: i16) -> i16 {
         match self.plan.clients.newest_versions {
             true => newest_version::<R>(),
             false => usual,
@@ -96,7 +96,7 @@ impl Workload {
     }
 
     /// Replaces the topic names of `request` with ids, if `version` requires it.
-    pub(super) fn with_topic_ids<M: ListsTopics>(&self, version: i16, mut request: M) -> M {
+    pub(crate) fn with_topic_ids<M: ListsTopics>(&self, version: i16, mut request: M) -> M {
         if version >= TOPIC_IDS_SINCE {
             request.for_each_topic(|name, _| self.topic_id(&std::mem::take(name)));
         }
@@ -105,7 +105,7 @@ impl Workload {
 
     /// Fills in the topic names of `response`, if `version` has only ids. The name of an id that is
     /// not in the plan stays empty, so the caller finds a topic that it did not request.
-    pub(super) fn with_topic_names<M: ListsTopics>(&self, version: i16, mut response: M) -> M {
+    pub(crate) fn with_topic_names<M: ListsTopics>(&self, version: i16, mut response: M) -> M {
         if version >= TOPIC_IDS_SINCE {
             response.for_each_topic(|name, id| {
                 let mut names = self.plan.all_topics().map(|(index, _)| topic_name(index));

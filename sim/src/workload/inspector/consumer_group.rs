@@ -6,8 +6,8 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, IncrementalAlterConfigsRequest};
 
 use super::{Inspected, Inspector, only};
-use crate::workload::consumer_group::{GROUP_ID_NOT_FOUND, describe};
-use crate::workload::group::UNKNOWN_MEMBER_ID;
+use crate::groups::clients::consumer_group::{GROUP_ID_NOT_FOUND, describe};
+use crate::groups::clients::group::UNKNOWN_MEMBER_ID;
 use crate::workload::route::Coordinator;
 use crate::workload::wire::{group, text, topic};
 

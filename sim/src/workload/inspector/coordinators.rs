@@ -14,8 +14,8 @@ use kafka_protocol::messages::{
 
 use super::{Inspected, Inspector, NAME, only};
 use crate::exemption::Exemption;
+use crate::groups::clients::commits::{commit_request, committed};
 use crate::history::TopicPartition;
-use crate::workload::commits::{commit_request, committed};
 use crate::workload::deposed::excuses_coordinator;
 use crate::workload::route::Coordinator;
 use crate::workload::wire::{group, text, topic};

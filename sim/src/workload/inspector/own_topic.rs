@@ -21,7 +21,7 @@ use kafka_protocol::messages::{
 use super::cluster::TOPIC_RESOURCE;
 use super::{Inspected, Inspector, NAME, only};
 use crate::exec;
-use crate::workload::admin;
+use crate::log::clients::admin;
 use crate::workload::wire::{text, topic};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;

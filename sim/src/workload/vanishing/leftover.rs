@@ -10,9 +10,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use crate::groups::clients::consumer_group::GROUP_ID_NOT_FOUND;
 use crate::history::ReadRecord;
 use crate::plan::Expiring;
-use crate::workload::consumer_group::GROUP_ID_NOT_FOUND;
 use crate::workload::direct::{DirectClient, fetch_request};
 use crate::workload::records::{ProducerSequence, decode};
 use crate::workload::wire::only;

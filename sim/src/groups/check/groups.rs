@@ -1,0 +1,57 @@
+//! Linearizability of the committed offsets of the groups with members: OffsetFetch returns the
+//! latest commit or a concurrent one, never a rejected one.
+
+use std::time::Duration;
+
+use crate::check::CheckInput;
+use crate::history::{Failure, GroupCommit, GroupHistory, Outcome};
+
+/// Checks every OffsetFetch result of every partition.
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    check_group(&evidence.history.group)?;
+    check_group(&evidence.history.consumer_group)
+}
+
+fn check_group(group: &GroupHistory) -> Result<(), Failure> {
+    for (place, reads) in &group.reads {
+        let commits = group.commits.get(place).map_or(&[][..], Vec::as_slice);
+        for read in reads {
+            let found = commits.iter().find(|commit| commit.offset == read.offset);
+            let broken = |why: String| {
+                Err(Failure::safety(
+                    "offset linearizability: OffsetFetch returns the latest or a concurrent commit",
+                    format!("{place}: {read:?}: {why}"),
+                ))
+            };
+            // The time by which the returned commit had certainly taken effect.
+            let since = match found {
+                Some(commit) if commit.rejected => return broken(format!("{commit:?}")),
+                Some(commit) if commit.sent > read.ended => return broken(format!("{commit:?}")),
+                Some(commit) => {
+                    let seen = reads
+                        .iter()
+                        .filter(|other| other.offset == commit.offset)
+                        .map(|other| other.ended);
+                    acked(commit).into_iter().chain(seen).min()
+                }
+                None if read.offset == -1 => Some(Duration::ZERO),
+                None => return broken("no member committed this offset".to_owned()),
+            };
+            let over = commits.iter().find(|later| {
+                since.is_some_and(|since| later.sent > since)
+                    && acked(later).is_some_and(|at| at < read.began)
+            });
+            if let Some(later) = over {
+                return broken(format!("it was already overwritten by {later:?}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn acked(commit: &GroupCommit) -> Option<Duration> {
+    match commit.outcome {
+        Outcome::Acked(at) => Some(at),
+        Outcome::Unknown => None,
+    }
+}

@@ -1,0 +1,211 @@
+//! The end of the keyed workload: waits for transactions and compaction to complete, and then reads
+//! every replica with a new `read_committed` consumer.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_testkit::ClientError;
+
+use super::fetch::{self, OFFSET_OUT_OF_RANGE};
+use super::{RETRY_BACKOFF, plan_of};
+use crate::exec;
+use crate::groups::clients::commits::stable_offset;
+use crate::history::{Failure, TopicPartition};
+use crate::keyed::check::subscribers;
+use crate::plan::TRANSACTIONAL_IDS;
+use crate::watch::KeyIndex;
+use crate::workload::route::Router;
+use crate::workload::{Workload, deposed};
+
+/// Timeout for each step. It exceeds every transaction timeout and `delete.retention.ms`.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// The final state of the keyed workload.
+#[derive(Clone, Debug, Default)]
+pub struct KeyedFinals {
+    /// The content of each replica, by partition and broker.
+    pub replicas: BTreeMap<(TopicPartition, u8), ReplicaContent>,
+    /// The committed offset of the group of each transactional id; -1 for none.
+    pub offsets: BTreeMap<usize, i64>,
+}
+
+/// What a `read_committed` consumer gets from one replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaContent {
+    /// The log start offset.
+    pub log_start: i64,
+    /// The offset and index of each record.
+    pub records: Vec<(i64, usize)>,
+}
+
+/// Reads the final state, if the plan has the keyed workload.
+///
+/// # Errors
+/// A liveness failure that names what did not complete.
+pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<KeyedFinals, Failure> {
+    let mut finals = KeyedFinals::default();
+    if workload.plan.keyed.is_none() {
+        return Ok(finals);
+    }
+    await_settled(workload).await?;
+    let behind = || subscribers::check_caught_up(&workload.history.borrow().keyed).err();
+    exec::wait(LIMIT, behind).await.map_or(Ok(()), Err)?;
+    let (mut route, until) = (Router::new(workload, "last-reader"), exec::now() + LIMIT);
+    while let Err(error) = read(workload, &mut route, &mut finals).await {
+        workload.log_error("last-reader", &error);
+        if exec::now() > until {
+            let property = "availability: every replica serves read_committed after the faults end";
+            return Err(Failure::liveness(property, format!("{error:?}")));
+        }
+        exec::sleep(RETRY_BACKOFF).await;
+    }
+    Ok(finals)
+}
+
+/// Waits until no transaction is open and the log cleaners have nothing left to remove.
+///
+/// # Errors
+/// A liveness failure that names the replica.
+pub(crate) async fn await_settled(workload: &Workload) -> Result<(), Failure> {
+    if let Some(what) = exec::wait(LIMIT, || open_transaction(workload)).await {
+        let property = "no hanging transactions: the last stable offset reaches the high watermark";
+        return Err(Failure::liveness(property, what));
+    }
+    if let Some(what) = exec::wait(LIMIT, || uncompacted(workload)).await {
+        let property = "compaction progress: obsolete records are removed from sealed segments";
+        return Err(Failure::liveness(property, what));
+    }
+    Ok(())
+}
+
+/// Describes a replica of any topic whose last stable offset is below its high watermark.
+fn open_transaction(workload: &Workload) -> Option<String> {
+    workload.cluster.brokers().find_map(|(node, broker)| {
+        let catalog = broker.catalog();
+        let mut partitions = catalog.partitions();
+        partitions.find_map(|partition| {
+            let (name, offsets) = (partition.name(), partition.offsets());
+            let describe = || format!("{name} on broker {}: {offsets:?}", node.number());
+            (offsets.last_stable < offsets.high_watermark).then(describe)
+        })
+    })
+}
+
+/// Describes a replica whose sealed segments hold records that compaction must remove.
+fn uncompacted(workload: &Workload) -> Option<String> {
+    let cluster = &workload.cluster;
+    for place in plan_of(workload).partitions() {
+        let compaction = workload.plan.topic(place).compaction;
+        // After its clock has stepped back, a broker waits for hours for `min.compaction.lag.ms`.
+        let may_wait = |lag: Duration| !lag.is_zero() && workload.plan.steps_clocks();
+        if compaction.is_none_or(|it| it.dirty_percent > 0 || may_wait(it.lag_min)) {
+            continue;
+        }
+        let mut replicas = Vec::new();
+        for (node, broker) in cluster.brokers() {
+            let catalog = broker.catalog();
+            let topic = catalog.named(&place.topic_name());
+            let key = topic.map(|topic| (topic.id, place.partition as u32));
+            let Some(partition) = key.and_then(|key| catalog.with_key(key)) else {
+                continue;
+            };
+            let active = partition.with_log(|log| log.segments().last().map(|last| last.start.0));
+            let sealed_end = active.unwrap_or(0);
+            replicas.push((
+                node.number(),
+                sealed_end,
+                KeyIndex::read(node, partition, sealed_end),
+            ));
+        }
+        // A tombstone stays until its horizon, and until every replica has compacted up to it.
+        let mut assigned = cluster.replicas(place).into_iter();
+        let purge_end = match assigned.any(|one| cluster.is_permanently_down(one)) {
+            false if !workload.plan.steps_clocks() => replicas.iter().map(|one| one.1).min(),
+            _ => None,
+        };
+        for (node, _, keys) in &replicas {
+            let tombstone = keys.first_tombstone().filter(|one| Some(*one) < purge_end);
+            if let Some(offset) = keys.first_obsolete.or(tombstone) {
+                return Some(format!(
+                    "{place} on broker {node} still has offset {offset}"
+                ));
+            }
+        }
+    }
+    None
+}
+
+/// Reads whatever `finals` lacks.
+async fn read(
+    workload: &Workload,
+    route: &mut Router,
+    finals: &mut KeyedFinals,
+) -> Result<(), ClientError> {
+    let plan = plan_of(workload);
+    for place in plan.partitions() {
+        for node in workload.cluster.replicas(place) {
+            let is_read = finals.replicas.contains_key(&(place, node));
+            if is_read || workload.cluster.is_permanently_down(node) {
+                continue;
+            }
+            // A consumer that is slower than `delete.retention.ms` may get a value and miss its
+            // tombstone. Two equal passes show that the log did not change meanwhile.
+            let content = read_replica(workload, route, place, node).await?;
+            let is_compacted = workload.plan.topic(place).compaction.is_some();
+            if is_compacted && content != read_replica(workload, route, place, node).await? {
+                return Err(ClientError::TimedOut);
+            }
+            finals.replicas.insert((place, node), content);
+        }
+    }
+    for writer in plan.writers.iter().filter_map(|one| one.transactions) {
+        let group = TRANSACTIONAL_IDS[writer.id].1;
+        let offset = stable_offset(route, group, plan.input()).await?;
+        let offset = offset.filter(|_| deposed::is_offset_current(workload, route, group));
+        let offset = offset.ok_or(ClientError::TimedOut)?;
+        finals.offsets.insert(writer.id, offset);
+    }
+    Ok(())
+}
+
+/// Reads the replica of `place` on `node` from its log start offset to its high watermark.
+async fn read_replica(
+    workload: &Workload,
+    route: &mut Router,
+    place: TopicPartition,
+    node: u8,
+) -> Result<ReplicaContent, ClientError> {
+    let log_start = workload.cluster.log_start(node, place);
+    let mut content = ReplicaContent {
+        log_start: log_start.ok_or(ClientError::NoLeader)?,
+        records: Vec::new(),
+    };
+    let acked = workload
+        .history
+        .borrow()
+        .keyed
+        .acked_ends
+        .get(&place)
+        .copied();
+    let acked = acked.filter(|_| !workload.may_lose(place)).unwrap_or(0);
+    let mut next = content.log_start;
+    loop {
+        let delivered = match fetch::once(workload, route, Some(node), place, next).await? {
+            Ok(delivered) => delivered,
+            Err(OFFSET_OUT_OF_RANGE) => return Err(ClientError::TimedOut),
+            Err(_) => return Err(ClientError::NoLeader),
+        };
+        content.records.extend(delivered.records);
+        if delivered.next >= delivered.high_watermark.max(acked) {
+            return Ok(content);
+        }
+        if delivered.next == next {
+            route.log(format!(
+                "{place} on broker {node}: nothing at offset {next}"
+            ));
+            return Err(ClientError::TimedOut);
+        }
+        next = delivered.next;
+    }
+}

@@ -1,0 +1,61 @@
+//! Builds Fetch requests.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{BrokerId, FetchRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+
+use super::FetchPosition;
+use crate::history::topic_name;
+
+/// Builds a sessionless Fetch request.
+pub(crate) fn fetch_request(parts: &[FetchPosition], bytes_max: i32, wait_ms: i32) -> FetchRequest {
+    let mut topics: BTreeMap<u16, Vec<FetchPosition>> = BTreeMap::new();
+    for part in parts {
+        topics
+            .entry(part.topic_partition.topic)
+            .or_default()
+            .push(*part);
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(topic, parts)| topic_to_fetch(&topic_name(topic), &parts, bytes_max));
+    of_topics(topics.collect(), bytes_max, wait_ms)
+}
+
+/// Builds a sessionless Fetch request for one partition of `topic`.
+pub(crate) fn fetch_topic(
+    topic: &str,
+    part: FetchPosition,
+    bytes_max: i32,
+    wait_ms: i32,
+) -> FetchRequest {
+    let topic = topic_to_fetch(topic, &[part], bytes_max);
+    of_topics(vec![topic], bytes_max, wait_ms)
+}
+
+fn topic_to_fetch(topic: &str, parts: &[FetchPosition], bytes_max: i32) -> FetchTopic {
+    let parts = parts.iter().map(|part| {
+        FetchPartition::default()
+            .with_partition(part.topic_partition.partition)
+            .with_current_leader_epoch(part.epoch)
+            .with_fetch_offset(part.offset)
+            .with_log_start_offset(-1)
+            .with_partition_max_bytes(bytes_max)
+    });
+    FetchTopic::default()
+        .with_topic(TopicName(StrBytes::from_string(topic.to_owned())))
+        .with_partitions(parts.collect())
+}
+
+fn of_topics(topics: Vec<FetchTopic>, bytes_max: i32, wait_ms: i32) -> FetchRequest {
+    FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_max_wait_ms(wait_ms)
+        .with_min_bytes(1)
+        .with_max_bytes(bytes_max.saturating_mul(4))
+        .with_session_id(0)
+        .with_session_epoch(-1)
+        .with_topics(topics)
+}

@@ -1,0 +1,227 @@
+//! A client that measures latency between faults: of Produce with acks=all, and from that commit to
+//! the response to a Fetch that was parked at the high watermark.
+//!
+//! A measurement is judged if the partition has a full ISR that does not change, and the previous
+//! write succeeded after the last fault, which shows that the partition has recovered from it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_sim_runtime::stream;
+use highwater_testkit::ClientError;
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use rand_chacha::rand_core::RngCore;
+
+use super::consumer::{FetchPosition, fetch_request};
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::{Failure, TopicPartition};
+use crate::workload::route::Router;
+use crate::workload::single::{Acks, SingleProducer};
+use crate::workload::{Phase, Workload};
+use crate::world::id_of;
+
+const NAME: &str = "latency";
+
+/// This client's producer number, above those of the plan's producers.
+const PRODUCER: u16 = 998;
+
+const OFFSET_OUT_OF_RANGE: i16 = 1;
+
+const FETCH_VERSION: i16 = 11;
+
+/// The `max_wait_ms` of the parked Fetch, far above any limit.
+const FETCH_WAIT_MS: i32 = 2_000;
+
+/// How long after a fault no latency is judged: a lease may still run out.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// How long after a fault a write must have succeeded. An offline log is retried every 8 s.
+const RECOVERY_LIMIT: Duration = Duration::from_secs(10);
+
+struct LatencyProbe {
+    workload: Rc<Workload>,
+    place: TopicPartition,
+    producer: SingleProducer,
+    consumer: Router,
+    sent_count: u64,
+    /// When the last successful write was sent.
+    last_success: Option<Duration>,
+    /// The partition epoch at that time.
+    epoch: Option<u32>,
+}
+
+/// One write, and the Fetch that waited for it.
+struct Measurement {
+    sent: Duration,
+    produce: Duration,
+    /// From the acknowledgement to the Fetch response; `None` if either failed.
+    fetch: Option<Duration>,
+    /// The broker that both requests were sent to.
+    broker: u8,
+    /// What went wrong with one of them.
+    error: Option<String>,
+}
+
+/// Measures one partition until the faults end.
+pub(crate) async fn run(workload: Rc<Workload>) {
+    let mut rng = stream(workload.plan.seed, NAME);
+    let places = workload.plain_partitions();
+    let mut probe = LatencyProbe {
+        place: places[(rng.next_u64() % places.len() as u64) as usize],
+        producer: SingleProducer::new(&workload, NAME, PRODUCER),
+        consumer: Router::new(&workload, NAME),
+        workload,
+        sent_count: 0,
+        last_success: None,
+        epoch: None,
+    };
+    while probe.workload.phase.get() == Phase::Faults {
+        if let Err(failure) = probe.round().await {
+            return probe.workload.fail(failure);
+        }
+        exec::sleep(Duration::from_millis(50 + rng.next_u64() % 500)).await;
+    }
+}
+
+impl LatencyProbe {
+    async fn round(&mut self) -> Result<(), Failure> {
+        let (workload, place) = (Rc::clone(&self.workload), self.place);
+        let state = || (workload.cluster).partition(&place.topic_name(), place.partition);
+        let (before, previous_success) = (state(), self.last_success);
+        let measured = self.measure().await;
+        let last_fault = workload.faults.last_active(&workload.cluster, |_| true);
+        if let Some(last_fault) = last_fault
+            && self.last_success < Some(last_fault)
+            && exec::now() > last_fault + RECOVERY_LIMIT
+        {
+            let property = "progress: a partition accepts writes again between faults";
+            let what = format!("{place}: no write for {RECOVERY_LIMIT:?} after the last fault");
+            return Err(Failure::liveness(property, what).since(last_fault));
+        }
+        let previous_epoch = self.epoch;
+        if self.last_success != previous_success {
+            self.epoch = before.as_ref().map(|state| state.partition_epoch);
+        }
+        let is_stable = |measured: &Measurement| {
+            let before = before.as_ref().filter(|_| before == state());
+            before.is_some_and(|state| {
+                state.in_sync.len() == state.replicas.len()
+                    && state.leader == Some(id_of(measured.broker))
+                    && Some(state.partition_epoch) == previous_epoch
+            })
+        };
+        let Some(measured) = measured.filter(|one| is_stable(one) && previous_success > last_fault)
+        else {
+            return Ok(());
+        };
+        if last_fault.is_some_and(|at| measured.sent < at + SETTLE_TIME) {
+            return Ok(());
+        }
+        workload.marks.add("workload.latency-judged");
+        let limit = workload.plan.commit_time_max();
+        let check = |property: &str, what: &str, took: Duration, limit: Duration| {
+            let (took, limit) = (took.as_millis(), limit.as_millis());
+            let what = format!("{place}: {what} took {took} ms without a fault; limit {limit} ms");
+            let failure = Failure::liveness(property, what).since(measured.sent);
+            if took > limit { Err(failure) } else { Ok(()) }
+        };
+        let property = "produce latency: a healthy partition acknowledges promptly";
+        check(property, "a Produce request", measured.produce, limit)?;
+        let property = "fetch latency: a commit promptly completes a parked Fetch";
+        let what = "the response to a parked Fetch after the commit";
+        let took = measured.fetch.unwrap_or_default();
+        check(property, what, took, limit / 2)?;
+        measured.error.map_or(Ok(()), |error| {
+            let property = "availability: a healthy partition serves every request";
+            let what = format!("{place}: {error} without a fault");
+            Err(Failure::liveness(property, what).since(measured.sent))
+        })
+    }
+
+    /// Parks a Fetch on the leader and writes one record. Returns `None` if the leader is unknown.
+    async fn measure(&mut self) -> Option<Measurement> {
+        let place = self.place;
+        let (broker, correlation) = match self.park_fetch().await {
+            Ok(parked) => parked,
+            Err(error) => {
+                self.workload.log_error(NAME, &error);
+                return None;
+            }
+        };
+        self.sent_count += 1;
+        let value = format!("latency {} of {place}", self.sent_count);
+        let sent = exec::now();
+        let code = (self.producer.write(place, Some(broker), Acks::All, value)).await;
+        let acked = exec::now();
+        let (produce, mut fetch) = (acked - sent, None);
+        let took = produce.as_millis();
+        let error = match code {
+            Ok(0) => {
+                self.last_success = Some(sent);
+                let response =
+                    (self.consumer).receive::<FetchRequest>(broker, FETCH_VERSION, correlation);
+                let response = response.await;
+                fetch = response.is_ok().then(|| exec::now() - acked);
+                let delay = (exec::now() - acked).as_millis();
+                let what = format!("{place}: acked after {took} ms, fetched {delay} ms later");
+                self.workload.log(NAME, what);
+                match response {
+                    Ok(response) => self.fetch_error(&response),
+                    Err(error) => Some(format!("the parked Fetch failed ({error})")),
+                }
+            }
+            Ok(code) => {
+                self.consumer.on_partition_error(place, code);
+                let what = format!("{place}: error {code} after {took} ms");
+                self.workload.log(NAME, what);
+                Some(format!("Produce returned error {code}"))
+            }
+            Err(error) => {
+                self.workload.log_error(NAME, &error);
+                Some(format!("Produce failed ({error})"))
+            }
+        };
+        if fetch.is_none() {
+            self.consumer.disconnect(broker);
+        }
+        Some(Measurement {
+            sent,
+            produce,
+            fetch,
+            broker,
+            error,
+        })
+    }
+
+    /// What is wrong with the `response` to the parked Fetch, if it has no records.
+    fn fetch_error(&self, response: &FetchResponse) -> Option<String> {
+        let mut parts = (response.responses.iter()).flat_map(|topic| &topic.partitions);
+        let part = parts.next();
+        let code = part.map_or(response.error_code, |part| part.error_code);
+        let is_empty = part.is_none_or(|part| part.records.as_ref().is_none_or(Bytes::is_empty));
+        let (workload, is_deleted) = (&self.workload, code == OFFSET_OUT_OF_RANGE);
+        let may_be_early = code == 0 && workload.plan.buggify.fire_permille > 0;
+        let is_wrong = is_empty
+            && !(is_deleted && workload.may_advance_log_start(self.place))
+            && !(workload.exemptions).excuses(Exemption::EarlyFetchInjected, may_be_early);
+        is_wrong.then(|| format!("the parked Fetch returned no records (error {code})"))
+    }
+
+    /// Sends a Fetch at the leader's high watermark. Returns the broker and the correlation id.
+    async fn park_fetch(&mut self) -> Result<(u8, i32), ClientError> {
+        let broker = self.consumer.leader(self.place).await?.broker;
+        let end = self.workload.cluster.high_watermark(broker, self.place);
+        let position = FetchPosition {
+            topic_partition: self.place,
+            offset: end.unwrap_or(0),
+            epoch: -1,
+        };
+        let request = fetch_request(&[position], 1, FETCH_WAIT_MS);
+        let correlation = self.consumer.send(broker, FETCH_VERSION, &request).await?;
+        // The Fetch should arrive before the write.
+        exec::sleep(Duration::from_millis(5)).await;
+        Ok((broker, correlation))
+    }
+}

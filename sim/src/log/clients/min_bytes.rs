@@ -1,0 +1,237 @@
+//! A consumer with a `min_bytes` above 1, which checks when the broker responds (kafka rule 62).
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_sim_runtime::{chance, stream};
+use highwater_testkit::ClientError;
+use highwater_types::Offset;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::RngCore;
+
+use super::consumer::{FetchPosition, fetch_request};
+use super::delete_records::log_start;
+use crate::exec;
+use crate::exemption::Exemption;
+use crate::history::{Failure, ReadRecord, TopicPartition};
+use crate::workload::records::decode;
+use crate::workload::route::Router;
+use crate::workload::{Phase, Workload, is_retriable};
+
+const NAME: &str = "minbytes";
+
+const OFFSET_OUT_OF_RANGE: i16 = 1;
+
+/// The `max_wait_ms` of each request.
+const WAIT: Duration = Duration::from_millis(400);
+
+/// The shortest time in which a broker's drifting clock can measure [`WAIT`].
+const WAIT_MIN: Duration = Duration::from_millis(390);
+
+/// The longest time until the response without faults, allowing for a slow network.
+const WAIT_MAX: Duration = Duration::from_millis(650);
+
+/// An upper bound of the bytes that a record and its batch occupy beyond the record's content. A
+/// broker compares `min_bytes` with stored bytes, which a client does not see.
+const RECORD_OVERHEAD_BYTES: usize = 200;
+
+/// How many fetches the consumer goes back when it rewinds, so that it also reads older segments.
+const REWIND_FETCHES: usize = 10;
+
+struct MinBytesConsumer {
+    workload: Rc<Workload>,
+    route: Router,
+    rng: ChaCha8Rng,
+    place: TopicPartition,
+    /// The positions of the last fetches, oldest first, and then the next one.
+    positions: VecDeque<i64>,
+    /// The position that the consumer was last reset to. It may be inside a batch.
+    reset_to: i64,
+    /// The previous fetch, if it succeeded: when it was sent, and its high watermark.
+    previous: Option<(Duration, i64)>,
+}
+
+/// One fetch that had no error.
+struct Fetched {
+    broker: u8,
+    offset: i64,
+    min_bytes: usize,
+    sent: Duration,
+    records: Vec<ReadRecord>,
+    high_watermark: i64,
+}
+
+impl Fetched {
+    fn end(&self) -> i64 {
+        let last = self.records.last();
+        last.map_or(self.offset, |record| record.offset + 1)
+    }
+
+    /// An upper bound of the stored size of the records.
+    fn bytes_max(&self) -> usize {
+        let len = |field: &Option<bytes::Bytes>| field.as_ref().map_or(0, |bytes| bytes.len());
+        let size = |record: &ReadRecord| {
+            let headers = record.headers.iter();
+            let headers: usize = headers.map(|(name, value)| name.len() + len(value)).sum();
+            len(&record.key) + len(&record.value) + headers + RECORD_OVERHEAD_BYTES
+        };
+        self.records.iter().map(size).sum()
+    }
+}
+
+/// Consumes one partition until the faults end.
+pub(crate) async fn run(workload: Rc<Workload>) {
+    let mut rng = stream(workload.plan.seed, NAME);
+    let places = workload.plain_partitions();
+    let mut consumer = MinBytesConsumer {
+        place: places[rng.next_u64() as usize % places.len()],
+        route: Router::new(&workload, NAME),
+        workload,
+        rng,
+        positions: VecDeque::from([0]),
+        reset_to: -1,
+        previous: None,
+    };
+    while consumer.workload.phase.get() == Phase::Faults {
+        if let Err(error) = consumer.poll().await {
+            consumer.workload.log_error(NAME, &error);
+        }
+        exec::sleep(Duration::from_millis(20 + consumer.rng.next_u64() % 200)).await;
+    }
+}
+
+impl MinBytesConsumer {
+    async fn poll(&mut self) -> Result<(), ClientError> {
+        let previous = self.previous.take();
+        let Some(fetched) = self.fetch().await? else {
+            return Ok(());
+        };
+        self.check_timing(&fetched, previous);
+        self.previous = Some((fetched.sent, fetched.high_watermark));
+        self.positions.push_back(fetched.end());
+        if self.positions.len() > REWIND_FETCHES {
+            self.positions.pop_front();
+        }
+        if fetched.end() >= fetched.high_watermark && chance(&mut self.rng, 200) {
+            self.positions.truncate(1);
+        }
+        Ok(())
+    }
+
+    /// Sends one Fetch request. Returns `None` if the response has an error code.
+    async fn fetch(&mut self) -> Result<Option<Fetched>, ClientError> {
+        let (place, version) = (self.place, self.workload.plan.fetch_version);
+        let offset = *self.positions.back().expect("there is a next position");
+        let min_bytes = [1_000, 4_000, 20_000][self.rng.next_u64() as usize % 3];
+        let leader = self.route.leader(place).await?;
+        let position = FetchPosition {
+            topic_partition: place,
+            offset,
+            epoch: leader.epoch,
+        };
+        let request = fetch_request(&[position], 1 << 20, WAIT.as_millis() as i32);
+        let request = request.with_min_bytes(min_bytes as i32);
+        let request = self.workload.with_topic_ids(version, request);
+        let sent = exec::now();
+        let response = self.route.call(leader.broker, version, &request).await?;
+        let mut parts = (response.responses.iter()).flat_map(|topic| &topic.partitions);
+        let omitted = || ClientError::Malformed(format!("Fetch response omits {place}"));
+        let part = parts.next().ok_or_else(omitted)?;
+        if part.error_code != 0 {
+            self.on_error(offset, part.error_code).await?;
+            return Ok(None);
+        }
+        let records = decode(part.records.clone().unwrap_or_default())
+            .map_err(|why| ClientError::Malformed(format!("{place} at offset {offset}: {why}")))?;
+        Ok(Some(Fetched {
+            broker: leader.broker,
+            offset,
+            min_bytes,
+            sent,
+            records,
+            high_watermark: part.high_watermark,
+        }))
+    }
+
+    async fn on_error(&mut self, offset: i64, code: i16) -> Result<(), ClientError> {
+        let what = format!("fetch of {} at {offset} rejected: error {code}", self.place);
+        self.workload.log(NAME, what.clone());
+        self.route.on_partition_error(self.place, code);
+        if code == OFFSET_OUT_OF_RANGE {
+            if let Some(start) = log_start(&mut self.route, self.place).await? {
+                (self.positions, self.reset_to) = (VecDeque::from([start]), start);
+            }
+        } else if !is_retriable(code) {
+            let property = "error codes: Fetch returns only expected errors";
+            self.workload.fail(Failure::safety(property, what));
+        }
+        Ok(())
+    }
+
+    fn check_timing(&self, fetched: &Fetched, previous: Option<(Duration, i64)>) {
+        let (workload, place, end) = (&self.workload, self.place, fetched.end());
+        let elapsed = exec::now() - fetched.sent;
+        let what = format!(
+            "{place}: broker {} returned offsets {} to {end} after {elapsed:.3?}, with high \
+             watermark {}, for min_bytes {} and max_wait_ms {}",
+            fetched.broker,
+            fetched.offset,
+            fetched.high_watermark,
+            fetched.min_bytes,
+            WAIT.as_millis(),
+        );
+        workload.log(NAME, what.clone());
+        let property = if elapsed < WAIT_MIN {
+            self.is_early(fetched)
+                .then_some("min_bytes: a fetch waits for min_bytes or max_wait_ms")
+        } else {
+            workload.marks.add("workload.min-bytes-awaited");
+            // The previous response shows that the broker had recovered from earlier faults.
+            let disturbed = workload.faults.last_active(&workload.cluster, |_| true);
+            let undisturbed = previous.filter(|(since, _)| disturbed < Some(*since));
+            match undisturbed {
+                Some(_) if elapsed > WAIT_MAX => Some("max_wait_ms: a fetch returns in time"),
+                Some((_, committed)) if end < committed => {
+                    Some("min_bytes: a fetch does not wait while it leaves out committed records")
+                }
+                _ => None,
+            }
+        };
+        if let Some(property) = property {
+            workload.fail(Failure::safety(property, what).since(fetched.sent));
+        }
+    }
+
+    /// Whether the broker had no reason to respond to `fetched` before `max_wait_ms`.
+    fn is_early(&self, fetched: &Fetched) -> bool {
+        // The broker counts the whole first batch, but may leave out the records before the
+        // position. A position can be inside a batch after a reset or after data loss.
+        let is_at_batch = fetched.offset != self.reset_to;
+        let (workload, exemptions) = (&self.workload, &self.workload.exemptions);
+        let is_injected = workload.plan.buggify.fire_permille > 0;
+        is_at_batch
+            && fetched.bytes_max() < fetched.min_bytes
+            && self.is_in_last_segment(fetched)
+            && !exemptions.excuses(Exemption::EarlyFetchInjected, is_injected)
+            && !exemptions.excuses(Exemption::LogRolledBack, workload.may_lose(self.place))
+    }
+
+    /// Whether the broker still has the fetch offset in the segment of the last committed record.
+    /// As in Kafka, a fetch from an older segment does not wait.
+    fn is_in_last_segment(&self, fetched: &Fetched) -> bool {
+        let segment_end = || {
+            let catalog = self
+                .workload
+                .cluster
+                .node(fetched.broker)
+                .broker()?
+                .catalog();
+            let topic = catalog.named(&self.place.topic_name())?;
+            let partition = catalog.with_key((topic.id, self.place.partition as u32))?;
+            let offset = Offset::from_wire(fetched.offset)?;
+            partition.with_log(|log| (log.start() <= offset).then(|| log.segment_end(offset)))
+        };
+        segment_end().is_some_and(|end| end.wire() >= fetched.high_watermark)
+    }
+}

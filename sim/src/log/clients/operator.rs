@@ -1,0 +1,80 @@
+//! The operator, who follows the broker's advice when a partition's last replica is corrupt.
+//!
+//! After an unclean election, or a power loss of all replicas with `durability=replicated`, the ISR
+//! and ELR have one member. If its log is corrupt where the others need it, only an unclean election
+//! can end the wait.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::{ElectLeadersRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::exemption::Exemption;
+use crate::history::TopicPartition;
+use crate::workload::Workload;
+use crate::workload::route::Router;
+use crate::{exec, nemesis};
+
+/// How long a partition may take to recover without the operator.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Timeout for the election, and for the startup after it.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+
+const UNCLEAN_ELECTION: i8 = 1;
+
+/// For each such partition: stops the broker, elects another replica, and starts the broker again.
+/// Later checks report a partition that is still unavailable.
+pub async fn replace_corrupt_leaders(workload: &Rc<Workload>) {
+    for place in workload.plan.partitions() {
+        let Some(number) = exec::wait(PATIENCE, || corrupt_last_member(workload, place)).await
+        else {
+            continue;
+        };
+        workload
+            .exemptions
+            .excuses(Exemption::OperatorElection, true);
+        workload.log(
+            "operator",
+            format!("{place}: unclean election without broker {number}"),
+        );
+        let index = workload.history.borrow_mut().begin_fault(exec::now());
+        let node = workload.cluster.node(number);
+        nemesis::stop(node).await;
+        node.kill();
+        let (mut route, until) = (
+            Router::new(workload, "operator"),
+            exec::now() + STEP_TIMEOUT,
+        );
+        while corrupt_last_member(workload, place).is_some() && exec::now() < until {
+            if let Err(error) = route.call_any(1, &election(place)).await {
+                workload.log_error("operator", &error);
+            }
+            exec::sleep(Duration::from_millis(200)).await;
+        }
+        nemesis::restart(workload, node);
+        node.wait_until_up(STEP_TIMEOUT).await;
+        workload.history.borrow_mut().faults[index].end = exec::now();
+    }
+}
+
+/// The only member of the ISR and ELR of `place`, if it has a corrupt segment and the partition may
+/// lose records anyway.
+fn corrupt_last_member(workload: &Workload, place: TopicPartition) -> Option<u8> {
+    let world = &workload.cluster;
+    let state = world.partition(&place.topic_name(), place.partition)?;
+    let node = state.in_sync.first()?.0 as u8;
+    world.first_corrupt_segment(node, &place.to_string())?;
+    (state.isr_and_elr().count() == 1 && workload.may_lose(place)).then_some(node)
+}
+
+fn election(place: TopicPartition) -> ElectLeadersRequest {
+    let partition = TopicPartitions::default()
+        .with_topic(TopicName(StrBytes::from_string(place.topic_name())))
+        .with_partitions(vec![place.partition]);
+    ElectLeadersRequest::default()
+        .with_election_type(UNCLEAN_ELECTION)
+        .with_topic_partitions(Some(vec![partition]))
+}

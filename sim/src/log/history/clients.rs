@@ -1,0 +1,71 @@
+//! The history of epoch bumps and of the acks=0 producer, and the identity of a record.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::history::{EPOCH_MS, Outcome, ReadRecord, SentRecord, TopicPartition};
+
+/// A record whose presence or absence in the final log is known without an acknowledgement.
+#[derive(Clone, Copy, Debug)]
+pub struct Expected {
+    /// The record's partition.
+    pub place: TopicPartition,
+    /// The record's index in [`History::sent`](crate::history::History::sent).
+    pub index: usize,
+    /// When the record was sent.
+    pub sent: Duration,
+}
+
+/// What the clients know beyond the outcome of each record.
+#[derive(Debug, Default)]
+pub struct ClientsHistory {
+    /// Records that were sent in a producer epoch after the partition had acknowledged a newer one.
+    /// None may be stored.
+    pub fenced: Vec<Expected>,
+    /// Records that were sent with acks=0 and must be stored, each with a lower bound of its
+    /// offset.
+    pub acks_zero: Vec<(Expected, i64)>,
+    /// The largest acknowledged producer epoch and sequence number, by partition and producer id.
+    pub sequences: BTreeMap<TopicPartition, BTreeMap<i64, (i16, i32)>>,
+}
+
+impl SentRecord {
+    /// A record with only a value, which a producer without idempotence sends once, `at` that time
+    /// and with acks=all.
+    pub fn single(producer: u16, number: u64, value: Bytes, at: Duration) -> Self {
+        Self {
+            producer,
+            idempotent: false,
+            acks_all: true,
+            number,
+            key: None,
+            value: Some(value),
+            timestamp: EPOCH_MS + at.as_millis() as i64,
+            headers: Vec::new(),
+            outcome: Outcome::Unknown,
+            offset: None,
+            abandoned: false,
+            possible_writes: 1,
+        }
+    }
+
+    /// The bytes that are unique to this record within the run: its value or, if that is null or
+    /// empty, its key.
+    pub fn id(&self) -> &[u8] {
+        id(self.key.as_ref(), self.value.as_ref())
+    }
+}
+
+impl ReadRecord {
+    /// Equals the [`SentRecord::id`] of the produced record.
+    pub fn id(&self) -> &[u8] {
+        id(self.key.as_ref(), self.value.as_ref())
+    }
+}
+
+fn id<'a>(key: Option<&'a Bytes>, value: Option<&'a Bytes>) -> &'a [u8] {
+    let unique = value.filter(|value| !value.is_empty()).or(key);
+    unique.map_or(&[], |bytes| bytes)
+}

@@ -1,0 +1,79 @@
+//! The MQTT checkers. They compare what the clients saw with everything that was committed in
+//! `mqtt.messages`, which `mqtt/watch.rs` records.
+
+mod cross_protocol;
+mod delivery;
+pub mod expiry;
+pub mod presence;
+mod resends;
+mod retained;
+mod shared;
+pub(crate) mod stored;
+pub mod takeover;
+pub mod wills;
+
+use std::time::Duration;
+
+use crate::check::CheckInput;
+use crate::history::{Failure, History, TopicPartition};
+use crate::workload::Workload;
+
+/// Runs all MQTT checkers and returns the first violation.
+pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
+    let history = evidence.history;
+    stored::check(evidence)?;
+    cross_protocol::check(evidence)?;
+    for session in &history.mqtt.sessions {
+        resends::check_not_replaced(history, session)?;
+        // A lost message is not resent.
+        if is_all_exact(history) {
+            resends::check(history, evidence.exemptions, session)?;
+        }
+        let first_live = delivery::check(history, session)?;
+        retained::check(history, evidence.exemptions, session, &first_live)?;
+    }
+    shared::check(history, evidence.exemptions)?;
+    for connection in 0..history.mqtt.connections.len() {
+        takeover::check(history, evidence.exemptions, connection)?;
+        wills::check(evidence, connection)?;
+    }
+    Ok(())
+}
+
+/// Checks that every connected session and shared subscription group has received all that it
+/// must. Of a partition that may have lost records, that is what was sent after `since`.
+///
+/// # Errors
+/// A liveness failure that names the first missing message, or a violation in the deliveries.
+pub fn check_caught_up(workload: &Workload, since: Duration) -> Result<(), Failure> {
+    let history = workload.history.borrow();
+    // A duplicate would otherwise be reported as a wrong delivery.
+    stored::check_unique(&history)?;
+    for session in &history.mqtt.sessions {
+        if history.mqtt.connections[session.last_connection()]
+            .end
+            .is_none()
+        {
+            delivery::check_caught_up(workload, session, since)?;
+            if is_all_exact(&history) {
+                resends::check_completed(&history, session)?;
+            }
+        }
+    }
+    shared::check_caught_up(&history)
+}
+
+fn is_all_exact(history: &History) -> bool {
+    history
+        .mqtt
+        .logs
+        .keys()
+        .all(|place| is_exact(history, *place))
+}
+
+/// Whether the recorded log of `place` is all that was ever committed in it, and no fault may
+/// legitimately have lost any of that.
+fn is_exact(history: &History, place: TopicPartition) -> bool {
+    let log = history.mqtt.logs.get(&place);
+    !history.losses.any(place) && log.is_none_or(|log| !log.has_gap)
+}

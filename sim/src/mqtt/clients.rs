@@ -1,0 +1,153 @@
+//! The MQTT workload: starts the clients, and checks that they make progress after the faults end.
+
+mod client;
+mod connection;
+mod message;
+mod publisher;
+mod session_list;
+mod subscriber;
+mod traps;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::{QoS, Version};
+
+use crate::history::Failure;
+use crate::mqtt::check;
+use crate::plan::{MqttClientPlan, PublishPlan, SubscribePlan};
+use crate::workload::{Phase, Workload};
+use crate::world::SESSIONS_TOPIC;
+use crate::{exec, mqtt};
+use client::MqttClient;
+pub(crate) use message::{SHARED_FILTERS, SHARED_TOPICS, TOPICS, kafka_headers};
+pub(crate) use message::{address_record, one_of};
+pub(crate) use traps::Qos2Traps;
+
+/// The time between two reads of the committed logs.
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Timeout for each step of [`finish`].
+const FINISH_LIMIT: Duration = Duration::from_secs(30);
+
+/// Starts the MQTT clients of the plan, if it has any.
+pub(crate) fn start(workload: &Rc<Workload>) {
+    let Some(plan) = &workload.plan.mqtt else {
+        return;
+    };
+    {
+        let history = &mut workload.history.borrow_mut().mqtt;
+        // Kafka producers set deadlines by the virtual time.
+        let (behind_ms, ahead_ms) = workload.plan.clock_errors_ms();
+        history.clock_error = Duration::from_millis((behind_ms.max(0) + ahead_ms.max(0)) as u64);
+        history.message_expiry_s = plan.message_expiry_s;
+        history.is_single_node = workload.cluster.is_single_node();
+    }
+    for (number, client) in plan.clients.iter().enumerate() {
+        MqttClient::spawn(workload, format!("mqtt{number}"), client.clone());
+    }
+    let workload = Rc::clone(workload);
+    exec::spawn(async move {
+        let mut epochs = None;
+        while workload.phase.get() != Phase::Done {
+            mqtt::watch::observe(&workload);
+            observe_faults(&workload);
+            observe_coordinators(&workload, &mut epochs);
+            exec::sleep(OBSERVE_INTERVAL).await;
+        }
+    });
+}
+
+/// Records a change of the leader `epochs` of `__mqtt_sessions`, whose sum is kept between calls.
+fn observe_coordinators(workload: &Workload, epochs: &mut Option<u32>) {
+    let metadata = workload.cluster.latest_metadata();
+    let Some(topic) = metadata.as_ref().and_then(|it| it.topic(SESSIONS_TOPIC)) else {
+        return;
+    };
+    let sum = topic.partitions.iter().map(|it| it.leader_epoch.0).sum();
+    if epochs.replace(sum).is_some_and(|before| before != sum) {
+        let changes = &mut workload.history.borrow_mut().mqtt.coordinator_changes;
+        changes.record(exec::now()..exec::now());
+    }
+}
+
+/// Brings the history's disturbances up to date.
+fn observe_faults(workload: &Workload) {
+    let previous_call = exec::now().saturating_sub(2 * OBSERVE_INTERVAL);
+    let active = workload.faults.last_active(&workload.cluster, |_| true);
+    if let Some(until) = active.filter(|until| *until >= previous_call) {
+        let disturbances = &mut workload.history.borrow_mut().mqtt.disturbances;
+        disturbances.record(previous_call..until);
+    }
+}
+
+/// Waits for takeovers, wills and session expiry. A new client then reads the retained messages and
+/// publishes to every topic, and all open connections must catch up.
+///
+/// # Errors
+/// A liveness failure that names what is missing.
+pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
+    if workload.plan.mqtt.is_none() {
+        return Ok(());
+    }
+    let wait = async |check: &dyn Fn() -> Result<(), Failure>| {
+        let failure = exec::wait(FINISH_LIMIT, || check().err()).await;
+        failure.map_or(Ok(()), Err)
+    };
+    wait(&|| check::takeover::check_settled(&workload.history.borrow())).await?;
+    wait(&|| check::wills::check_published(&workload.history.borrow())).await?;
+    session_list::await_expiry(workload).await?;
+    let last_client_began = exec::now();
+    MqttClient::spawn(workload, "mqtt-last".to_owned(), last_client());
+    let property = "MQTT progress: a new client can subscribe and publish after the faults end";
+    wait(&|| match workload.busy.borrow().is_empty() {
+        true => Ok(()),
+        false => Err(Failure::liveness(
+            property,
+            format!("after {FINISH_LIMIT:?}"),
+        )),
+    })
+    .await?;
+    // With a receive maximum of 1, a long backlog takes longer than any fixed limit.
+    loop {
+        let before = workload.history.borrow().records_read;
+        let result = wait(&|| check::check_caught_up(workload, last_client_began)).await;
+        let is_progressing = workload.history.borrow().records_read > before;
+        if !(is_progressing && result.as_ref().is_err_and(|failure| failure.liveness)) {
+            return result;
+        }
+    }
+}
+
+fn last_client() -> MqttClientPlan {
+    MqttClientPlan {
+        client_id: "last".to_owned(),
+        version: Some(Version::V5),
+        node: None,
+        lifetime_max: None,
+        reconnect_max: Duration::from_millis(200),
+        vanishes_after: None,
+        has_will: false,
+        will_delay: Duration::ZERO,
+        session: None,
+        publish: Some(PublishPlan {
+            qos: Some(QoS::AtLeastOnce),
+            window: 1,
+            pause_max: Duration::ZERO,
+            payload_max: 0,
+            retain_permille: 0,
+        }),
+        subscribe: Some(SubscribePlan {
+            to_all: true,
+            share: None,
+            receive_max: u16::MAX,
+            read_pause_max: Duration::ZERO,
+        }),
+    }
+}
+
+/// The failure for a packet that the MQTT protocol does not allow.
+fn protocol_violation(detail: String) -> Failure {
+    let property = "MQTT conformance: every packet is well-formed and expected";
+    Failure::safety(property, detail)
+}

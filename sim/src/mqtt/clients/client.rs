@@ -1,0 +1,213 @@
+//! An MQTT client, which opens one connection after the other until the run ends.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::Version;
+use highwater_sim_runtime::stream;
+use highwater_testkit::{ClientError, MqttConnection};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::RngCore;
+
+use super::connection::ClientConnection;
+use super::message::one_of;
+use super::publisher::Publisher;
+use super::subscriber::Subscriber;
+use crate::exec;
+use crate::mqtt::history::{Connection, Session};
+use crate::plan::MqttClientPlan;
+use crate::process::MQTT_PORT;
+use crate::workload::{Phase, Workload};
+
+/// One client.
+pub(super) struct MqttClient {
+    workload: Rc<Workload>,
+    name: String,
+    plan: MqttClientPlan,
+    rng: ChaCha8Rng,
+    state: ClientState,
+    vanishes_at: Duration,
+}
+
+/// What a client keeps from one connection to the next. Source: MQTT 5, 4.1.
+#[derive(Default)]
+pub(super) struct ClientState {
+    /// The session that the next connection tries to resume.
+    pub session: Option<usize>,
+    /// Whether the client has discarded a session that the broker may still have.
+    pub needs_clean_start: bool,
+    pub publisher: Publisher,
+    pub subscriber: Subscriber,
+}
+
+/// What the parts of a connection share.
+pub(super) struct Context<'a> {
+    pub workload: &'a Workload,
+    /// The client's name in the trace and in [`Workload::busy`].
+    pub name: &'a str,
+    pub rng: &'a mut ChaCha8Rng,
+    pub socket: MqttConnection,
+    /// The connection's index in the history.
+    pub connection: usize,
+    /// When the client leaves for good; `Duration::MAX` for never.
+    pub vanishes_at: Duration,
+}
+
+impl MqttClient {
+    /// Starts a client. It is busy until it has completed its work on a connection after the
+    /// faults, and keeps that connection open until the run ends.
+    pub fn spawn(workload: &Rc<Workload>, name: String, mut plan: MqttClientPlan) {
+        workload.busy.borrow_mut().insert(name.clone());
+        let mut rng = stream(workload.plan.seed, &name);
+        if plan.session.is_some() {
+            // The options of a session's subscriptions depend on the version.
+            plan.version = plan.version.or(Some(draw_version(&mut rng)));
+        }
+        let client = Self {
+            workload: Rc::clone(workload),
+            rng,
+            state: ClientState::default(),
+            vanishes_at: plan
+                .vanishes_after
+                .map_or(Duration::MAX, |after| exec::now() + after),
+            name,
+            plan,
+        };
+        exec::spawn(client.run());
+    }
+
+    async fn run(mut self) {
+        while self.reconnects() {
+            if exec::now() >= self.vanishes_at && self.workload.phase.get() == Phase::Faults {
+                self.workload.marks.add("workload.mqtt-vanished");
+                self.workload
+                    .log(&self.name, "never connects again".to_owned());
+                break;
+            }
+            if let Err(error) = self.connect().await {
+                self.workload.log_error(&self.name, &error);
+            }
+            let pause_max = match self.workload.phase.get() {
+                Phase::Faults => self.plan.reconnect_max,
+                Phase::Drain | Phase::Done => Duration::from_millis(200),
+            };
+            exec::sleep(pause(&mut self.rng, pause_max)).await;
+        }
+        self.workload.busy.borrow_mut().remove(&self.name);
+    }
+
+    fn reconnects(&self) -> bool {
+        let clients = self
+            .workload
+            .plan
+            .mqtt
+            .iter()
+            .flat_map(|mqtt| &mqtt.clients);
+        let same_id = clients.filter(|other| other.client_id == self.plan.client_id);
+        match self.workload.phase.get() {
+            Phase::Faults => true,
+            // Clients that share an id would take over from each other forever.
+            Phase::Drain => same_id.count() < 2 && self.workload.busy.borrow().contains(&self.name),
+            Phase::Done => false,
+        }
+    }
+
+    /// Connects to a random hub and runs the connection until it ends.
+    async fn connect(&mut self) -> Result<(), ClientError> {
+        let (workload, rng) = (&*self.workload, &mut self.rng);
+        let target = self
+            .plan
+            .node
+            .filter(|_| workload.phase.get() == Phase::Faults);
+        let any = 1 + (rng.next_u64() % u64::from(workload.plan.brokers)) as u8;
+        let node = target.and_then(|target| workload.cluster.resolve(target));
+        let node = node.unwrap_or(any);
+        let hubs = workload.plan.mqtt.as_ref().map_or(1, |mqtt| mqtt.hubs);
+        let port = MQTT_PORT + (rng.next_u64() % u64::from(hubs)) as u16;
+        let version = draw_version(rng);
+        let version = self.plan.version.unwrap_or(version);
+        let incarnation = workload.cluster.node(node).disk().incarnation();
+        let address = format!("10.0.0.{node}:{port}");
+        let socket = MqttConnection::connect(
+            &workload.connector,
+            &address,
+            version,
+            workload.timeouts().0,
+        )
+        .await?;
+        let connection = {
+            let connections = &mut workload.history.borrow_mut().mqtt.connections;
+            connections.push(Connection {
+                client_id: self.plan.client_id.clone(),
+                version,
+                node,
+                incarnation,
+                opened: exec::now(),
+                clean_start: true,
+                expiry: Duration::ZERO,
+                disconnect_expiry: None,
+                accepted: None,
+                session: None,
+                log_ends: BTreeMap::new(),
+                may_have_missed_peer: true,
+                served: Duration::ZERO,
+                end: None,
+                will: None,
+                will_delay: Duration::ZERO,
+                sent_disconnect: false,
+            });
+            connections.len() - 1
+        };
+        let cx = Context {
+            workload,
+            name: &self.name,
+            rng,
+            socket,
+            connection,
+            vanishes_at: self.vanishes_at,
+        };
+        cx.log(format!(
+            "connects to {address} as {}, {version:?}",
+            self.plan.client_id
+        ));
+        ClientConnection::new(&self.plan, &mut self.state, cx)
+            .run()
+            .await;
+        Ok(())
+    }
+}
+
+impl Context<'_> {
+    /// Adds a line about the connection to the trace.
+    pub fn log(&self, what: String) {
+        let connection = self.connection;
+        let what = format!("connection {connection} {what}");
+        self.workload.log(self.name, what);
+    }
+
+    /// Calls `change` with the connection's history.
+    pub fn with_connection<T>(&self, change: impl FnOnce(&mut Connection) -> T) -> T {
+        change(&mut self.workload.history.borrow_mut().mqtt.connections[self.connection])
+    }
+
+    /// Calls `change` with the history of the connection's session, which exists after CONNACK.
+    pub fn with_session<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
+        let history = &mut self.workload.history.borrow_mut().mqtt;
+        let session = history.connections[self.connection].session;
+        change(&mut history.sessions[session.expect("the connection was accepted")])
+    }
+
+    /// Draws a duration of at most `max`.
+    pub fn pause(&mut self, max: Duration) -> Duration {
+        pause(self.rng, max)
+    }
+}
+
+fn draw_version(rng: &mut ChaCha8Rng) -> Version {
+    one_of(rng, &[Version::V311, Version::V5, Version::V5])
+}
+
+fn pause(rng: &mut ChaCha8Rng, max: Duration) -> Duration {
+    Duration::from_micros(rng.next_u64() % (max.as_micros() as u64 + 1))
+}

@@ -1,0 +1,81 @@
+//! Lists the stored sessions as `highwater session list` does, which also shows those whose clients
+//! never return.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use highwater_protocol_peer::{AdminCall, Reply, SessionDescription};
+use highwater_runtime::NetBackend;
+use highwater_runtime::task::{Either, select_biased};
+
+use super::FINISH_LIMIT;
+use crate::exec;
+use crate::history::Failure;
+use crate::mqtt::check::presence;
+use crate::process::PORT;
+use crate::workload::Workload;
+
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Waits until the sessions with a short expiry and no client are gone, while all others remain.
+///
+/// # Errors
+/// A session has ended early, or exists for too long.
+pub(super) async fn await_expiry(workload: &Workload) -> Result<(), Failure> {
+    let clients = workload.plan.mqtt.iter().flat_map(|mqtt| &mqtt.clients);
+    let clients: Vec<_> = clients.filter(|client| client.session.is_some()).collect();
+    if clients.is_empty() {
+        return Ok(());
+    }
+    let deadline = exec::now() + FINISH_LIMIT;
+    loop {
+        let sent = exec::now();
+        let result = match select_biased(list(workload), exec::sleep(REQUEST_TIMEOUT)).await {
+            Either::First(Some(sessions)) => clients.iter().try_for_each(|client| {
+                let (history, id) = (&workload.history.borrow().mqtt, &client.client_id);
+                let is_listed = sessions.iter().any(|one| one.client_id == *id);
+                presence::check_listed(history, id, is_listed, sent..exec::now())
+            }),
+            _ => Err(Failure::liveness(
+                "MQTT progress: the sessions can be listed after the faults end",
+                format!("after {FINISH_LIMIT:?}"),
+            )),
+        };
+        match result {
+            Err(failure) if failure.liveness && exec::now() < deadline => {
+                exec::sleep(LIST_INTERVAL).await
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn list(workload: &Workload) -> Option<Vec<SessionDescription>> {
+    let node = workload.cluster.brokers().next()?.0.number();
+    let address = format!("10.0.0.{node}:{PORT}");
+    let (mut reader, mut writer) = workload.net.connect(&address, REQUEST_TIMEOUT).await.ok()?;
+    let mut sessions = Vec::<SessionDescription>::new();
+    loop {
+        let after = sessions
+            .last()
+            .map(|one| one.client_id.clone())
+            .unwrap_or_default();
+        let mut request = AdminCall::ListSessions { after }.encode_request(0);
+        writer.write_all(&mut request).await.ok()?;
+        let mut input = BytesMut::new();
+        while input
+            .first_chunk()
+            .is_none_or(|len| input.len() < 4 + u32::from_be_bytes(*len) as usize)
+        {
+            input.reserve(4_096);
+            reader.read(&mut input).await.ok().filter(|len| *len > 0)?;
+        }
+        // The reply follows the length and the correlation id.
+        match Reply::decode_admin_response(input.freeze().slice(8..)).ok()? {
+            Reply::SessionDescriptions(page) if page.is_empty() => return Some(sessions),
+            Reply::SessionDescriptions(page) => sessions.extend(page),
+            _ => return None,
+        }
+    }
+}

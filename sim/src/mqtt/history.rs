@@ -1,0 +1,187 @@
+//! The history of the MQTT clients, and the committed content of `mqtt.messages`.
+
+mod connection;
+mod disturbances;
+mod session;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_protocol_mqtt::QoS;
+
+use crate::history::{MQTT_TOPIC, ReadRecord, TopicPartition};
+
+pub use connection::{Connection, DRIFT_MAX, End, KEEP_ALIVE};
+pub use disturbances::Disturbances;
+pub use session::{Delivery, Request, Session, Subscription};
+
+/// Everything that the MQTT clients of one run sent and observed. Messages, connections and
+/// sessions are identified by their index.
+#[derive(Debug, Default)]
+pub struct MqttHistory {
+    /// Every message that subscribers may receive. Those of one connection are in publish order,
+    /// except that its will comes first.
+    pub messages: Vec<Message>,
+    /// Every connection, in the order of the CONNECT packets.
+    pub connections: Vec<Connection>,
+    /// Every session, in the order of the first CONNACK packets.
+    pub sessions: Vec<Session>,
+    /// When faults were active.
+    pub disturbances: Disturbances,
+    /// When a partition of `__mqtt_sessions` got a new leader epoch, with or without a fault.
+    pub coordinator_changes: Disturbances,
+    /// The expiry interval of the messages that have one, in seconds.
+    pub message_expiry_s: u32,
+    /// An upper bound of the error with which the brokers' wall clocks measure an interval.
+    pub clock_error: Duration,
+    /// Whether the run has a single broker.
+    pub is_single_node: bool,
+    /// The committed messages of each partition.
+    pub logs: BTreeMap<TopicPartition, CommittedLog>,
+    by_identity: BTreeMap<Bytes, usize>,
+}
+
+/// An application message.
+#[derive(Clone, Debug)]
+pub struct Message {
+    /// The MQTT topic.
+    pub topic: &'static str,
+    /// The payload. It is unique within the run, or empty for at most one message of each topic.
+    pub payload: Bytes,
+    /// The QoS.
+    pub qos: QoS,
+    /// The retain flag.
+    pub retain: bool,
+    /// The MQTT 5 properties.
+    pub properties: MessageProperties,
+    /// The sender.
+    pub origin: Origin,
+    /// The partition that must store the message.
+    pub place: TopicPartition,
+    /// When the message was created. No broker had it earlier.
+    pub sent: Duration,
+    /// Whether a broker told the MQTT publisher that the message is committed.
+    pub is_acked: bool,
+    /// Whether a later connection of the session sent the message again, which only QoS 2 does.
+    pub is_resent: bool,
+    /// The offset, and when the simulator first saw it below a high watermark.
+    pub committed: Option<(i64, Duration)>,
+}
+
+/// The properties that travel from a publisher to the subscribers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MessageProperties {
+    /// The user properties, in order. Names may repeat.
+    pub user: Vec<(String, String)>,
+    /// The content type.
+    pub content_type: Option<String>,
+    /// The response topic.
+    pub response_topic: Option<String>,
+    /// The correlation data.
+    pub correlation_data: Option<Vec<u8>>,
+    /// The payload format indicator.
+    pub payload_format: Option<u8>,
+    /// The message expiry interval in seconds.
+    pub expiry_s: Option<u32>,
+}
+
+/// The sender of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// A PUBLISH on this connection.
+    Publish(usize),
+    /// The will of this connection.
+    Will(usize),
+    /// A Kafka producer.
+    Kafka,
+}
+
+/// Everything that was ever committed in a partition, including records that were deleted since.
+#[derive(Debug, Default)]
+pub struct CommittedLog {
+    /// The offset and message of each record that subscribers may receive, in offset order.
+    pub messages: Vec<(i64, usize)>,
+    /// The offset after the last known record.
+    pub end: i64,
+    /// Whether records were deleted on all replicas before the simulator read them.
+    pub has_gap: bool,
+    /// Each increase of the highest log start offset of any replica, and when it was seen.
+    pub starts: Vec<(i64, Duration)>,
+}
+
+impl CommittedLog {
+    /// The highest log start offset that was seen until `at`.
+    pub fn start_at(&self, at: Duration) -> i64 {
+        let seen = self.starts.iter().rfind(|(_, seen)| *seen <= at);
+        seen.map_or(0, |(start, _)| *start)
+    }
+}
+
+impl MqttHistory {
+    /// Adds a message that is about to be sent and returns its index.
+    pub fn add(&mut self, message: Message) -> usize {
+        let index = self.messages.len();
+        let identity = identity(message.topic.as_bytes(), &message.payload);
+        let identity = Bytes::copy_from_slice(identity);
+        let other = self.by_identity.insert(identity, index);
+        assert!(other.is_none(), "{message:?} is not unique");
+        self.messages.push(message);
+        index
+    }
+
+    /// The message that has this topic and payload.
+    pub fn find(&self, topic: &[u8], payload: &[u8]) -> Option<usize> {
+        let index = *self.by_identity.get(identity(topic, payload))?;
+        (self.messages[index].topic.as_bytes() == topic).then_some(index)
+    }
+
+    /// The message that a Kafka consumer read from `place` as `record`, if an MQTT client sent it.
+    pub fn published_as(&self, place: TopicPartition, record: &ReadRecord) -> Option<usize> {
+        let index = self.find(record.key.as_ref()?, record.value.as_ref()?)?;
+        let is_published = self.messages[index].origin != Origin::Kafka;
+        (place.topic == MQTT_TOPIC && is_published).then_some(index)
+    }
+
+    /// Whether `message` was below a log start offset at the time `at`.
+    pub fn is_deleted(&self, message: &Message, at: Duration) -> bool {
+        let start = self.logs.get(&message.place).map(|log| log.start_at(at));
+        (message.committed).is_some_and(|(offset, _)| Some(offset) < start)
+    }
+
+    /// Whether `message` may have expired at the time `at`, by the wall clock of some broker.
+    pub fn may_have_expired(&self, message: &Message, at: Duration) -> bool {
+        let expiry = message
+            .properties
+            .expiry_s
+            .map(|it| Duration::from_secs(it.into()));
+        expiry.is_some_and(|expiry| message.sent + expiry <= at + self.clock_error)
+    }
+
+    /// The connection that sent `message`, unless a Kafka producer did.
+    pub fn sender(&self, message: &Message) -> Option<&Connection> {
+        match message.origin {
+            Origin::Publish(index) | Origin::Will(index) => Some(&self.connections[index]),
+            Origin::Kafka => None,
+        }
+    }
+}
+
+impl std::fmt::Display for Message {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let prefix = self.payload.split(|byte| *byte == b':').next();
+        let name = String::from_utf8_lossy(prefix.unwrap_or_default());
+        let retained = if self.retain { ", retained" } else { "" };
+        let (topic, qos, place) = (self.topic, self.qos.level(), self.place);
+        write!(f, "{name:?} on {topic} (QoS {qos}{retained}, {place}")?;
+        match self.committed {
+            Some((offset, _)) => write!(f, " offset {offset})"),
+            None => write!(f, ")"),
+        }
+    }
+}
+
+/// What distinguishes a message from all others.
+fn identity<'a>(topic: &'a [u8], payload: &'a [u8]) -> &'a [u8] {
+    if payload.is_empty() { topic } else { payload }
+}

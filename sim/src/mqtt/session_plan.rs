@@ -1,0 +1,180 @@
+//! Adds stored sessions, will delays and shared subscriptions to the MQTT clients of a plan, and
+//! faults that aim at them.
+
+use std::time::Duration;
+
+use highwater_protocol_mqtt::{QoS, Version};
+use highwater_sim_runtime::{CrashPoint, chance, stream};
+use rand_chacha::ChaCha8Rng;
+
+use super::plan::CONTESTED_ID;
+use crate::plan::cluster::draw_target;
+use crate::plan::fault::{draw_fault, draw_tear};
+use crate::plan::{
+    Action, Direction, Fault, MqttClientPlan, Peers, Plan, Qos2Step, SequentialFault, Step,
+    SubscribePlan, Target, pick, pick_ms,
+};
+use crate::world::SESSIONS_TOPIC;
+
+/// The share of the seeds with MQTT clients that have stored sessions, in permille.
+const SESSIONS_PERMILLE: u32 = 600;
+
+/// A session expiry in seconds that is longer than any clock step.
+const LONG_EXPIRY_S: u64 = 1_000_000;
+
+/// How an MQTT client uses a stored session.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionPlan {
+    /// The session expiry interval of MQTT 5, in whole seconds; `None` for no expiry.
+    pub expiry: Option<Duration>,
+    /// The share of the connections that discard the session, in permille: with a clean start, or
+    /// with an expiry of 0. As many change the expiry in their DISCONNECT.
+    pub discard_permille: u32,
+}
+
+/// A client's membership in a shared subscription group.
+#[derive(Clone, Copy, Debug)]
+pub struct SharePlan {
+    /// The group: 0 or 1.
+    pub group: usize,
+    /// The QoS of the subscription.
+    pub qos: QoS,
+}
+
+impl Plan {
+    /// Changes a share of the plans that have MQTT clients.
+    pub(crate) fn add_mqtt_sessions(&mut self) {
+        let rng = &mut stream(self.seed, "plan.mqtt-sessions");
+        let Some(mqtt) = self
+            .mqtt
+            .as_mut()
+            .filter(|_| chance(rng, SESSIONS_PERMILLE))
+        else {
+            return;
+        };
+        for (number, client) in mqtt.clients.iter_mut().enumerate() {
+            client.will_delay = Duration::from_secs([0, 1, 3][pick(rng, 0, 2) as usize]);
+            // The first two clients are a publisher and a subscriber.
+            if client.client_id != CONTESTED_ID && (number < 2 || chance(rng, 500)) {
+                client.store_session(rng);
+            }
+        }
+        if chance(rng, 500) {
+            let qos = QoS::from_level([0, 1, 1, 2, 2][pick(rng, 0, 4) as usize]);
+            let qos = qos.expect("the levels are valid");
+            for number in 0..pick(rng, 2, 3) {
+                let group = usize::from(number == 2 && chance(rng, 300));
+                let member = MqttClientPlan::draw_member(number, SharePlan { group, qos }, rng);
+                mqtt.clients.push(member);
+            }
+        }
+        for _ in 0..pick(rng, 0, 2) {
+            self.add_session_fault(rng);
+        }
+        self.steps.sort_by_key(|step| step.at);
+    }
+
+    /// Lets messages expire and clients vanish, in a share of the plans that have MQTT clients.
+    pub(crate) fn add_mqtt_expiry(&mut self) {
+        let rng = &mut stream(self.seed, "plan.mqtt-expiry");
+        let Some(mqtt) = &mut self.mqtt else { return };
+        if chance(rng, 400) {
+            mqtt.message_expiry_s = pick(rng, 1, 5) as u32;
+        }
+        let vanish_permille = [0, 300, 700][pick(rng, 0, 2) as usize];
+        // The first client publishes until the end.
+        for client in &mut mqtt.clients[1..] {
+            if !chance(rng, vanish_permille) {
+                continue;
+            }
+            client.vanishes_after = Some(pick_ms(rng, 1_000, 15_000));
+            if let Some(session) = client.session.as_mut().filter(|_| chance(rng, 700)) {
+                session.expiry = Some(Duration::from_secs(pick(rng, 1, 10)));
+                client.version = Some(Version::V5);
+            }
+        }
+    }
+
+    fn add_session_fault(&mut self, rng: &mut ChaCha8Rng) {
+        let at = pick_ms(rng, 1_000, 12_000);
+        let (limit, down) = (Duration::from_secs(1), pick_ms(rng, 10, 2_000));
+        let fault = match chance(rng, 700) {
+            true => Fault::CrashInQos2 {
+                step: Qos2Step::ALL[pick(rng, 0, Qos2Step::ALL.len() as u64 - 1) as usize],
+                limit,
+                down,
+                tear: chance(rng, 500).then(|| draw_tear(rng)),
+            },
+            false => Fault::PowerAt {
+                trap: CrashPoint {
+                    op: ["sync", "sync", "rename"][pick(rng, 0, 2) as usize].to_owned(),
+                    file: SESSIONS_TOPIC.to_owned(),
+                },
+                limit,
+                down,
+                tear: draw_tear(rng),
+            },
+        };
+        if self.brokers == 1 {
+            let index = pick(rng, 0, self.sequential_faults.len().min(5) as u64) as usize;
+            let after = at / 10;
+            self.sequential_faults
+                .insert(index, SequentialFault { after, fault });
+            return;
+        }
+        let target = match chance(rng, 600) {
+            true => Target::SessionCoordinator,
+            false => draw_target(self, rng),
+        };
+        let machine = |fault| Action::Machine { target, fault };
+        let action = match pick(rng, 0, 4) {
+            0 => machine(draw_fault("pause", rng)),
+            1 => Action::Isolate {
+                target,
+                from: Peers::Others,
+                direction: Direction::Both,
+                // Sometimes for so long that the broker's connections count as lost.
+                lasts: pick_ms(rng, 1_000, 14_000),
+            },
+            _ => machine(fault),
+        };
+        self.steps.push(Step { at, action });
+    }
+}
+
+impl MqttClientPlan {
+    fn store_session(&mut self, rng: &mut ChaCha8Rng) {
+        let expiry_s = [
+            None,
+            Some(LONG_EXPIRY_S),
+            Some(LONG_EXPIRY_S),
+            Some(1),
+            Some(3),
+        ];
+        self.session = Some(SessionPlan {
+            expiry: expiry_s[pick(rng, 0, 4) as usize].map(Duration::from_secs),
+            discard_permille: [0, 0, 100, 300][pick(rng, 0, 3) as usize],
+        });
+        self.lifetime_max = chance(rng, 850).then(|| pick_ms(rng, 500, 5_000));
+        self.reconnect_max = pick_ms(rng, 100, 6_000);
+    }
+
+    fn draw_member(number: u64, share: SharePlan, rng: &mut ChaCha8Rng) -> Self {
+        let client = Self::draw(1, rng);
+        let subscribe = client.subscribe.map(|subscribe| SubscribePlan {
+            to_all: chance(rng, 600),
+            share: Some(share),
+            ..subscribe
+        });
+        let mut member = Self {
+            client_id: format!("member{number}"),
+            publish: None,
+            subscribe,
+            ..client
+        };
+        if chance(rng, 600) {
+            member.store_session(rng);
+        }
+        member
+    }
+}

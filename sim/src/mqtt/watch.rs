@@ -1,0 +1,85 @@
+//! Records the committed content of `mqtt.messages` from the brokers' disks. MQTT packets have no
+//! offsets and retention deletes records, so the MQTT checkers cannot rely on the final logs.
+
+use std::collections::BTreeMap;
+
+use highwater_partition::Partition;
+
+use crate::exec;
+use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
+use crate::mqtt::history::MqttHistory;
+use crate::node::Node;
+use crate::watch::{Cursor, read_batches};
+use crate::workload::Workload;
+
+/// The read position in each replica, with the broker incarnation that it belongs to.
+#[derive(Default)]
+pub struct Cursors(BTreeMap<(u8, TopicPartition), (u64, Cursor)>);
+
+/// Brings [`MqttHistory::logs`] up to date with all running brokers.
+pub fn observe(workload: &Workload) {
+    let history = &mut workload.history.borrow_mut().mqtt;
+    let mut cursors = workload.mqtt_cursors.borrow_mut();
+    let name = topic_name(MQTT_TOPIC);
+    // The lowest offset that a replica which is ahead of the recorded log still has.
+    let mut resumes = BTreeMap::<TopicPartition, i64>::new();
+    for (node, broker) in workload.cluster.brokers() {
+        let catalog = broker.catalog();
+        let topic = catalog.named(&name).into_iter();
+        for partition in topic.flat_map(|topic| topic.online_partitions()) {
+            let place = TopicPartition::mqtt(partition.key().1 as i32);
+            let offsets = partition.offsets();
+            let log = history.logs.entry(place).or_default();
+            if offsets.start.wire() > log.start_at(exec::now()) {
+                log.starts.push((offsets.start.wire(), exec::now()));
+            }
+            if offsets.high_watermark.wire() <= log.end {
+                continue;
+            }
+            let incarnation = node.disk().incarnation();
+            let cursor = cursors.0.entry((node.number(), place)).or_default();
+            let before = log.end;
+            if cursor.0 != incarnation {
+                // The broker may have rewritten its files after a restart.
+                *cursor = (incarnation, Cursor::default());
+            }
+            read(node, partition, &mut cursor.1, history);
+            if history.logs[&place].end == before {
+                cursor.1 = Cursor::default();
+                let resume = resumes.entry(place).or_insert(i64::MAX);
+                *resume = offsets.start.wire().min(*resume);
+            }
+        }
+    }
+    for (place, resume) in resumes {
+        let log = history.logs.get_mut(&place).expect("inserted above");
+        if resume > log.end {
+            (log.end, log.has_gap) = (resume, true);
+            workload.marks.add("workload.mqtt-log-gap");
+        }
+    }
+}
+
+/// Appends the records that `partition` has committed beyond the recorded log.
+fn read(node: &Node, partition: &Partition, cursor: &mut Cursor, history: &mut MqttHistory) {
+    let place = TopicPartition::mqtt(partition.key().1 as i32);
+    cursor.offset = history.logs[&place].end as u64;
+    let (segments, seed): (Vec<_>, _) =
+        partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
+    let (disk, dir) = (node.disk(), place.to_string());
+    let to = partition.offsets().high_watermark.0;
+    let mut found = Vec::new();
+    read_batches(&disk, &dir, &segments, seed, cursor, to, |_, stored| {
+        let frames = stored.frames().map_while(Result::ok);
+        found.extend(frames.filter_map(|frame| {
+            Some((frame.offset.wire(), history.find(frame.key?, frame.value?)?))
+        }));
+    });
+    let log = history.logs.get_mut(&place).expect("the caller added it");
+    for (offset, message) in found.into_iter().filter(|(offset, _)| *offset >= log.end) {
+        log.messages.push((offset, message));
+        let committed = &mut history.messages[message].committed;
+        committed.get_or_insert((offset, exec::now()));
+    }
+    log.end = cursor.offset as i64;
+}

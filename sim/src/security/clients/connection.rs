@@ -1,0 +1,169 @@
+//! A connection to a broker's SASL listener for Kafka clients.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_sasl::Mechanism;
+use highwater_testkit::{ClientError, KafkaConnection};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    FetchRequest, FetchResponse, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
+use kafka_protocol::protocol::Request;
+use kafka_protocol::records::Compression;
+
+use super::login::{Login, Recording};
+use super::{SASL_PORT, only, sasl_host};
+use crate::exec;
+use crate::history::{ReadRecord, SentRecord, TopicPartition};
+use crate::log::clients::consumer::{FetchPosition, fetch_topic};
+use crate::security::check::Checker;
+use crate::workload::records::{ProducerSequence, decode, encode};
+use crate::workload::wire::{api_event, newest_version, text, topic};
+
+const SASL_AUTHENTICATION_FAILED: i16 = 58;
+
+/// The newest version of Produce and of Fetch that has topic names.
+pub const VERSION_WITH_NAMES: i16 = 12;
+
+/// The result of a login.
+pub enum LoginResult {
+    /// With the messages, if the mechanism is SCRAM.
+    Accepted(Option<Recording>),
+    /// The broker closes the connection.
+    Rejected(Login),
+}
+
+/// After any error, the connection must not be used again.
+pub struct Connection {
+    checker: Rc<Checker>,
+    client: KafkaConnection,
+    pub node: u8,
+    /// When the response to the last login arrived; `None` before the first.
+    pub logged_in_at: Option<Duration>,
+}
+
+impl Connection {
+    /// Connects to the broker `node` with the client id `name`.
+    pub async fn open(checker: &Rc<Checker>, node: u8, name: &str) -> Result<Self, ClientError> {
+        let (workload, address) = (&checker.workload, format!("10.0.0.{node}:{SASL_PORT}"));
+        let client =
+            KafkaConnection::connect(&workload.connector, &address, name, workload.timeouts().0)
+                .await?;
+        Ok(Self {
+            checker: Rc::clone(checker),
+            client,
+            node,
+            logged_in_at: None,
+        })
+    }
+
+    /// Logs in, or logs in again (KIP-368). The caller checks a rejection.
+    pub async fn log_in(&mut self, mut login: Login) -> Result<LoginResult, ClientError> {
+        let mechanism = text(login.mechanism.name());
+        let request = SaslHandshakeRequest::default().with_mechanism(mechanism);
+        let code = self.call(&request).await?.error_code;
+        if code != 0 {
+            return Err(ClientError::Malformed(format!(
+                "SaslHandshake: error {code}"
+            )));
+        }
+        let request =
+            |it: &[u8]| SaslAuthenticateRequest::default().with_auth_bytes(it.to_vec().into());
+        let mut response = self.call(&request(login.first_message())).await?;
+        if response.error_code == 0 && login.mechanism != Mechanism::Plain {
+            let proof = request(login.respond(&response.auth_bytes)?);
+            response = self.call(&proof).await?;
+        }
+        match response.error_code {
+            0 => {
+                self.logged_in_at = Some(exec::now());
+                let recording = login.on_accepted(&self.checker, &response.auth_bytes)?;
+                Ok(LoginResult::Accepted(recording))
+            }
+            SASL_AUTHENTICATION_FAILED => Ok(LoginResult::Rejected(login)),
+            code => Err(ClientError::Malformed(format!(
+                "SaslAuthenticate: error {code}"
+            ))),
+        }
+    }
+
+    /// Sends `request` in its newest version, and returns the response.
+    pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
+        self.call_in(newest_version::<R>(), request).await
+    }
+
+    async fn call_in<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let workload = &self.checker.workload;
+        workload.marks.add(api_event::<R>());
+        let limit = workload.timeouts().1;
+        self.client.call(version, request, limit).await
+    }
+
+    /// Writes one record to partition 0 of `name`. Returns the error code and the throttle time.
+    pub async fn produce(&mut self, name: &str, value: Bytes) -> Result<(i16, i32), ClientError> {
+        let record = SentRecord::single(0, 0, value, exec::now());
+        let batch = encode(&[record], ProducerSequence::NONE, Compression::None);
+        let data = PartitionProduceData::default().with_records(Some(batch));
+        let data = TopicProduceData::default()
+            .with_name(topic(name))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(1_000)
+            .with_topic_data(vec![data]);
+        let response = self.call_in(VERSION_WITH_NAMES, &request).await?;
+        for leader in &response.node_endpoints {
+            self.check_address("Produce", leader.node_id.0, &leader.host, leader.port);
+        }
+        let partitions = &only("Produce", &response.responses)?.partition_responses;
+        let code = only("Produce", partitions)?.error_code;
+        Ok((code, response.throttle_time_ms))
+    }
+
+    pub async fn fetch(&mut self, request: &FetchRequest) -> Result<FetchResponse, ClientError> {
+        self.call_in(VERSION_WITH_NAMES, request).await
+    }
+
+    /// Checks the address that a response of `api` has for the broker `node`.
+    pub fn check_address(&self, api: &str, node: i32, host: &str, port: i32) {
+        super::check_address(
+            &self.checker,
+            api,
+            (host, port),
+            (&sasl_host(node), SASL_PORT),
+        );
+    }
+}
+
+/// A sessionless Fetch request for partition 0 of `name`.
+pub fn fetch_request(name: &str, offset: i64, bytes_max: i32, wait_ms: i32) -> FetchRequest {
+    let position = FetchPosition {
+        topic_partition: TopicPartition::RECREATED,
+        offset,
+        epoch: -1,
+    };
+    fetch_topic(name, position, bytes_max, wait_ms)
+}
+
+/// The only partition of `response`. An incremental response may have none.
+pub fn fetched_partition(response: &FetchResponse) -> Option<&PartitionData> {
+    response.responses.first()?.partitions.first()
+}
+
+/// The records of `partition`. Advances `offset` past them.
+pub fn take_records(
+    partition: &PartitionData,
+    offset: &mut i64,
+) -> Result<Vec<ReadRecord>, ClientError> {
+    let records = decode(partition.records.clone().unwrap_or_default());
+    let records = records.map_err(ClientError::Malformed)?;
+    *offset = records.last().map_or(*offset, |last| last.offset + 1);
+    Ok(records)
+}
