@@ -70,7 +70,7 @@ impl Node {
     }
 
     /// Proposes a number and waits until it is applied.
-    fn commit(&self) {
+    pub(super) fn commit(&self) {
         let number = self.propose();
         self.world.advance(SYNC * 3);
         assert!(self.machine.state().numbers.contains(&number));
