@@ -35,7 +35,7 @@ pub use crate::keyed::plan::{
 };
 pub use crate::mqtt::plan::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use crate::mqtt::qos2_step::Qos2Step;
-pub use crate::mqtt::session_plan::{SessionPlan, SharePlan};
+pub use crate::mqtt::session_plan::{SessionPlan, SharedSubscriptionPlan};
 pub use crate::security::plan::SecurePlan;
 pub use bad_disks::DiskChange;
 pub use clients::{ClientsPlan, ExtraClient};

@@ -308,8 +308,9 @@ impl LeaderState {
             if broker == self.me {
                 return true;
             }
-            let is_lagging = self.should_shrink(broker, lag_max, now);
-            let can_join = || self.should_expand(broker, own, high_watermark) && may_join(broker);
+            let is_lagging = self.should_shrink_isr(broker, lag_max, now);
+            let can_join =
+                || self.should_expand_isr(broker, own, high_watermark) && may_join(broker);
             !is_lagging && (self.isr_state.in_sync.contains(&broker) || can_join())
         };
         let replicas = self.isr_state.replicas.iter().copied();
@@ -330,7 +331,7 @@ impl LeaderState {
     /// ISR shrink: whether `broker` has not been caught up for `lag_max`
     /// (`replica.lag.time.max.ms`). A follower that has not fetched from this leader yet gets
     /// `lag_max` from the start of the leadership.
-    fn should_shrink(&self, broker: BrokerId, lag_max: Duration, now: Duration) -> bool {
+    fn should_shrink_isr(&self, broker: BrokerId, lag_max: Duration, now: Duration) -> bool {
         match self.followers.get(&broker) {
             Some(follower) => !follower.is_caught_up(lag_max, now),
             None => now.saturating_sub(self.leader_since) > lag_max,
@@ -338,7 +339,12 @@ impl LeaderState {
     }
 
     /// ISR expand: whether the log of `broker` qualifies it, as [`Self::propose_isr`] lists.
-    fn should_expand(&self, broker: BrokerId, own: ReplicaOffsets, high_watermark: Offset) -> bool {
+    fn should_expand_isr(
+        &self,
+        broker: BrokerId,
+        own: ReplicaOffsets,
+        high_watermark: Offset,
+    ) -> bool {
         let Some(follower) = self.followers.get(&broker) else {
             return false;
         };

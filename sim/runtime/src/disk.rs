@@ -49,7 +49,7 @@ impl SimDisk {
         path: &str,
     ) -> Result<MutexGuard<'_, State>, DiskError> {
         let state = self.lock();
-        state.gate(self.incarnation, op, path)?;
+        state.check_operation(self.incarnation, op, path)?;
         Ok(state)
     }
 
@@ -575,7 +575,7 @@ impl Drop for OpenFile {
     fn drop(&mut self) {
         let mut state = self.disk.lock();
         if state
-            .gate(self.disk.incarnation, "close", &self.path)
+            .check_operation(self.disk.incarnation, "close", &self.path)
             .is_err()
         {
             return;
@@ -604,7 +604,10 @@ impl AsRef<[u8]> for View {
 impl Drop for View {
     fn drop(&mut self) {
         let mut state = self.open.disk.lock();
-        if state.gate(self.open.disk.incarnation, "close", "").is_ok() {
+        if state
+            .check_operation(self.open.disk.incarnation, "close", "")
+            .is_ok()
+        {
             inode(&mut state, self.open.ino).views.remove(&self.id);
         }
     }

@@ -113,7 +113,12 @@ impl State {
     }
 
     /// Rejects calls from a dead incarnation.
-    pub fn gate(&self, incarnation: u64, op: &'static str, path: &str) -> Result<(), DiskError> {
+    pub fn check_operation(
+        &self,
+        incarnation: u64,
+        op: &'static str,
+        path: &str,
+    ) -> Result<(), DiskError> {
         if self.alive && !self.crash_point_reached.get() && self.incarnation == incarnation {
             return Ok(());
         }

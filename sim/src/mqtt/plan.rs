@@ -8,7 +8,9 @@ use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use crate::plan::cluster::{draw_message, draw_target};
-use crate::plan::{Action, Plan, SessionPlan, SharePlan, Step, Target, TopicPlan, pick, pick_ms};
+use crate::plan::{
+    Action, Plan, SessionPlan, SharedSubscriptionPlan, Step, Target, TopicPlan, pick, pick_ms,
+};
 
 /// The share of seeds that have MQTT clients, in permille.
 const MQTT_PERMILLE: u32 = 300;
@@ -99,7 +101,7 @@ pub struct SubscribePlan {
     /// it subscribes to and unsubscribes from random filters at random times.
     pub to_all: bool,
     /// The shared subscription group that each session joins.
-    pub share: Option<SharePlan>,
+    pub share: Option<SharedSubscriptionPlan>,
     /// The receive maximum, which only MQTT 5 has.
     pub receive_max: u16,
     /// Maximum pause after each read from the connection while faults are injected.

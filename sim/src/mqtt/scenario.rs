@@ -5,7 +5,8 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{QoS, Version};
 
 use crate::plan::{
-    MqttClientPlan, MqttPlan, Plan, PublishPlan, SessionPlan, SharePlan, SubscribePlan, TopicPlan,
+    MqttClientPlan, MqttPlan, Plan, PublishPlan, SessionPlan, SharedSubscriptionPlan,
+    SubscribePlan, TopicPlan,
 };
 use crate::scenario::fields::Fields;
 
@@ -122,7 +123,7 @@ fn subscribe(fields: Fields<'_>) -> Result<SubscribePlan, String> {
     let qos = qos(fields.number("group_qos")?.unwrap_or(1))?;
     let group = fields.number_in("group", 0..=1)?;
     let plan = SubscribePlan {
-        share: group.map(|group| SharePlan {
+        share: group.map(|group| SharedSubscriptionPlan {
             group: group as usize,
             qos,
         }),

@@ -34,7 +34,7 @@ pub struct SessionPlan {
 
 /// A client's membership in a shared subscription group.
 #[derive(Clone, Copy, Debug)]
-pub struct SharePlan {
+pub struct SharedSubscriptionPlan {
     /// The group: 0 or 1.
     pub group: usize,
     /// The QoS of the subscription.
@@ -64,7 +64,8 @@ impl Plan {
             let qos = qos.expect("the levels are valid");
             for number in 0..pick(rng, 2, 3) {
                 let group = usize::from(number == 2 && chance(rng, 300));
-                let member = MqttClientPlan::draw_member(number, SharePlan { group, qos }, rng);
+                let member =
+                    MqttClientPlan::draw_member(number, SharedSubscriptionPlan { group, qos }, rng);
                 mqtt.clients.push(member);
             }
         }
@@ -159,7 +160,7 @@ impl MqttClientPlan {
         self.reconnect_max = pick_ms(rng, 100, 6_000);
     }
 
-    fn draw_member(number: u64, share: SharePlan, rng: &mut ChaCha8Rng) -> Self {
+    fn draw_member(number: u64, share: SharedSubscriptionPlan, rng: &mut ChaCha8Rng) -> Self {
         let client = Self::draw(1, rng);
         let subscribe = client.subscribe.map(|subscribe| SubscribePlan {
             to_all: chance(rng, 600),

@@ -65,8 +65,8 @@ fn decide(security: &Security, caller: &Identity, query: &AccessQuery) -> Option
             authorizer.deliver(&who, client_id, name, None)
         }
         (ResourceType::MqttTopic, _) | (_, Operation::All) => return None,
-        (ResourceType::Cluster, _) => authorizer.decide(&who, operation, kind, CLUSTER_NAME),
-        _ => authorizer.decide(&who, operation, kind, name),
+        (ResourceType::Cluster, _) => authorizer.authorize(&who, operation, kind, CLUSTER_NAME),
+        _ => authorizer.authorize(&who, operation, kind, name),
     };
     Some(Reply::Authorization {
         is_allowed: decision.is_allowed(),

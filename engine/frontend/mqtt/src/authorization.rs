@@ -49,12 +49,12 @@ impl AclSnapshot {
         mut filter: &'a str,
     ) -> Checked<'a> {
         if topic::is_shared(filter) {
-            let (kind, group) = (ResourceType::Group, share::group_name(filter));
-            let decision = self.authorizer.decide(who, Operation::Read, kind, group);
+            let (kind, group) = (ResourceType::Group, shared_subscription::group_name(filter));
+            let decision = self.authorizer.authorize(who, Operation::Read, kind, group);
             if !decision.is_allowed() {
                 return ((kind, group), decision);
             }
-            filter = share::topic_filter(filter);
+            filter = shared_subscription::topic_filter(filter);
         }
         let decision = self.authorizer.subscribe(who, client_id, filter);
         ((ResourceType::MqttTopic, filter), decision)

@@ -22,7 +22,7 @@ use crate::client_log::ClientLog;
 use crate::metadata_watch::MetadataWatch;
 use crate::registry::ClientRegistry;
 use crate::retained::{self, RetainedStore};
-use crate::share::ShareDispatchers;
+use crate::shared_subscription::SharedSubscriptionDispatchers;
 use crate::store::SessionStore;
 use crate::sys::SysCounters;
 use crate::takeover::{self, MissedClaims};
@@ -47,7 +47,7 @@ pub struct MqttFrontend {
     pub(crate) missed_claims: MissedClaims,
     pub(crate) retained: RetainedStore,
     pub(crate) store: SessionStore,
-    pub(crate) shares: ShareDispatchers,
+    pub(crate) shares: SharedSubscriptionDispatchers,
     pub(crate) stats: MqttStats,
     pub(crate) sys: SysCounters,
     pub(crate) metadata_watch: MetadataWatch,
@@ -71,7 +71,7 @@ impl MqttFrontend {
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),
             store: SessionStore::new(&broker, &security),
-            shares: ShareDispatchers::default(),
+            shares: SharedSubscriptionDispatchers::default(),
             broker,
             security,
             quotas,
@@ -169,7 +169,7 @@ impl MqttFrontend {
         });
         runtime.spawn(
             "mqtt share groups",
-            ShareDispatchers::run(Arc::clone(&self), Rc::clone(&router)),
+            SharedSubscriptionDispatchers::run(Arc::clone(&self), Rc::clone(&router)),
         );
         if !broker.is_alone() {
             self.availability.watch_lease(runtime.mono());
@@ -264,7 +264,9 @@ impl Frontend for MqttFrontend {
                 }
                 MqttCall::Sessions(it) => Box::pin(self.handle_browse(Query::Sessions(it))).await,
                 MqttCall::Tree(it) => Box::pin(self.handle_browse(Query::Tree(it))).await,
-                MqttCall::Share(call) => ShareDispatchers::handle(&self, &call).await,
+                MqttCall::SharedSubscription(call) => {
+                    SharedSubscriptionDispatchers::handle(&self, &call).await
+                }
             }
         }))
     }

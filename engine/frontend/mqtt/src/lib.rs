@@ -51,7 +51,7 @@ mod retained;
 mod routes;
 mod rules;
 mod session;
-mod share;
+mod shared_subscription;
 mod source;
 mod stats;
 mod store;

@@ -22,7 +22,7 @@ use crate::catch_up::ReadMode;
 use crate::connection::InFlight;
 use crate::offsets::StartOffsets;
 use crate::queue::DeliveryQueue;
-use crate::share::Membership;
+use crate::shared_subscription::Membership;
 
 /// The state of one client on its core, for one connection.
 pub(crate) struct Session {

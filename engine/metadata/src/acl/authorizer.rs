@@ -107,7 +107,7 @@ impl Authorizer {
 
     /// Decides on `operation` on the Kafka resource `name`, which need not exist.
     #[must_use]
-    pub fn decide(
+    pub fn authorize(
         &self,
         who: &Identity,
         operation: Operation,
@@ -170,14 +170,16 @@ impl Authorizer {
         // A name that only prefixes and the wildcard match.
         let allows_below = |prefix: &str| {
             let name = format!("{prefix}\0");
-            self.decide(who, operation, kind, &name).is_allowed()
+            self.authorize(who, operation, kind, &name).is_allowed()
         };
         let own = self.state.acls().of(who.principal());
         let own = own.flat_map(|it| it.of_type(kind));
         let mut relevant = own.filter(|acl| acl.applies(operation, who.host));
         allows_below("")
             || relevant.any(|acl| match acl.pattern {
-                PatternType::Literal => self.decide(who, operation, kind, &acl.name).is_allowed(),
+                PatternType::Literal => {
+                    self.authorize(who, operation, kind, &acl.name).is_allowed()
+                }
                 PatternType::Prefixed => allows_below(&acl.name),
             })
     }

@@ -98,7 +98,7 @@ fn kafka_rules_decide() {
         ),
     ] {
         let authorizer = authorizer(acls, false);
-        let decision = authorizer.decide(&ann(), operation, Topic, "other");
+        let decision = authorizer.authorize(&ann(), operation, Topic, "other");
         assert_eq!(decision.is_allowed(), is_allowed, "{acls:?} {operation:?}");
     }
 }
@@ -190,7 +190,7 @@ fn a_deny_crosses_protocols_and_an_allow_does_not() {
         ),
     ] {
         let authorizer = authorizer(acls, allows_unprotected);
-        let fetch = |topic| authorizer.decide(&ann(), Read, Topic, topic);
+        let fetch = |topic| authorizer.authorize(&ann(), Read, Topic, topic);
         let delivery = authorizer.deliver(&ann(), "c", "orders/1", None);
         let decisions = [
             fetch("orders"),

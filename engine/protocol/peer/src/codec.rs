@@ -27,7 +27,8 @@ use super::{
     AlterIsrErrorCode, Assignment, BadReason, Call, ClaimOutcome, ClientIdClaim, Heartbeat,
     MemberReport, MqttCall, NewTopic, Notice, PartitionFetchResponse, PeerRejection, Registration,
     ReplicaFetch, ReplicaPosition, Reply, RetainedQuery, SealedSegment, SegmentBoundary,
-    SegmentFetch, ShareAction, ShareCall, ShareMember, ShareReply, TransactionCall, Verdict,
+    SegmentFetch, SharedSubscriptionAction, SharedSubscriptionCall, SharedSubscriptionMember,
+    SharedSubscriptionReply, TransactionCall, Verdict,
 };
 
 /// Implements `Field` for a struct: its fields in order.
@@ -153,7 +154,7 @@ tagged!(Reply {
     83 Sequence(next),
     84 Session(response),
     85 Sessions(sessions),
-    86 Share(reply),
+    86 SharedSubscription(reply),
     89 Authorization { is_allowed, reason },
     90 Mapping(status),
     91 Copied(offsets),
@@ -200,7 +201,7 @@ tagged!(MqttCall {
     3 CopiedOffsets(topics),
     4 Session { client_id, request },
     5 ListSessions { partition, after },
-    6 Share(call),
+    6 SharedSubscription(call),
     7 CheckUser { client_id, user },
     8 Sessions(query),
     9 Tree(query),
@@ -281,10 +282,10 @@ fields!(SessionInfo {
     progress: Bytes,
 });
 
-fields!(ShareCall {
+fields!(SharedSubscriptionCall {
     filter: String,
     report: MemberReport,
-    action: ShareAction,
+    action: SharedSubscriptionAction,
 });
 
 fields!(MemberReport {
@@ -296,7 +297,7 @@ fields!(MemberReport {
     denied: Vec<u64>,
 });
 
-tagged!(ShareAction {
+tagged!(SharedSubscriptionAction {
     1 Join { member, starts },
     2 Poll(wait_ms),
     3 Disconnect(expiry_s),
@@ -304,7 +305,7 @@ tagged!(ShareAction {
     5 Return,
 });
 
-fields!(ShareMember {
+fields!(SharedSubscriptionMember {
     client_id: String,
     user: String,
     host: std::net::IpAddr,
@@ -313,7 +314,7 @@ fields!(ShareMember {
     expiry_s: Option<u32>,
 });
 
-tagged!(ShareReply {
+tagged!(SharedSubscriptionReply {
     1 Assigned(assignments),
     2 Fenced,
     3 QuotaExceeded,
@@ -326,7 +327,7 @@ fields!(Assignment {
     qos: u8,
 });
 
-boxed!(SessionRequest, SessionInfo, ShareCall);
+boxed!(SessionRequest, SessionInfo, SharedSubscriptionCall);
 boxed!(SeekQuery, SessionQuery, SessionPage, TreeQuery, TreeLevel);
 
 tagged!(SeekTarget {

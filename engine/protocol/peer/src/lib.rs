@@ -9,7 +9,7 @@ mod frame;
 mod hello;
 mod message;
 mod mqtt;
-mod share;
+mod shared_subscription;
 #[cfg(test)]
 #[path = "../../testing.rs"]
 mod testing;
@@ -33,5 +33,8 @@ pub use message::{
     SegmentFetch,
 };
 pub use mqtt::{ClaimOutcome, ClientIdClaim, MqttCall, RetainedQuery};
-pub use share::{Assignment, MemberReport, ShareAction, ShareCall, ShareMember, ShareReply};
+pub use shared_subscription::{
+    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionCall,
+    SharedSubscriptionMember, SharedSubscriptionReply,
+};
 pub use transaction::{TransactionCall, Verdict};

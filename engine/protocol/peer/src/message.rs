@@ -7,7 +7,7 @@ use highwater_types::{
 };
 pub use highwater_types::{ReplicaPosition, SealedSegment, SegmentBoundary};
 
-use crate::{ClaimOutcome, MqttCall, ShareReply, TransactionCall, Verdict};
+use crate::{ClaimOutcome, MqttCall, SharedSubscriptionReply, TransactionCall, Verdict};
 
 /// A request. Each gets one [`Reply`]; replies may arrive in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -240,8 +240,8 @@ pub enum Reply {
     Session(SessionResponse),
     /// Response to [`MqttCall::ListSessions`]; empty after the last page.
     Sessions(Vec<SessionInfo>),
-    /// Response to [`MqttCall::Share`].
-    Share(ShareReply),
+    /// Response to [`MqttCall::SharedSubscription`].
+    SharedSubscription(SharedSubscriptionReply),
     /// Response to [`TransactionCall::Verify`].
     Verified(Verdict),
     /// Response to [`MqttCall::CopiedOffsets`].

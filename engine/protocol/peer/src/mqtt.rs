@@ -2,7 +2,7 @@
 
 use highwater_types::{BrokerId, Offset, SessionRequest, SessionUser, TopicId};
 
-use crate::ShareCall;
+use crate::SharedSubscriptionCall;
 
 /// A request that the receiver's MQTT front end handles.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub enum MqttCall {
         after: String,
     },
     /// A request from a member of a shared subscription to its dispatcher.
-    Share(Box<ShareCall>),
+    SharedSubscription(Box<SharedSubscriptionCall>),
     /// Requests one page of the receiver's connections and sessions.
     Sessions(Box<crate::SessionQuery>),
     /// Requests the receiver's part of one level of the topic tree.

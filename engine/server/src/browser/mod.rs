@@ -142,7 +142,7 @@ impl Browser {
     ) -> Result<(), BrowseError> {
         let security = &self.server.security;
         let authorizer = security.authorizer();
-        let decision = authorizer.decide(who, operation, kind, name);
+        let decision = authorizer.authorize(who, operation, kind, name);
         match security.enforce(who, operation, (kind, name), decision) {
             true => Ok(()),
             false => Err(denied(who, operation, (kind, name))),

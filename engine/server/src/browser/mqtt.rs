@@ -150,7 +150,9 @@ impl Browser {
         (kind, name): (ResourceType, &str),
     ) -> bool {
         let authorizer = self.server.security.authorizer();
-        authorizer.decide(who, operation, kind, name).is_allowed()
+        authorizer
+            .authorize(who, operation, kind, name)
+            .is_allowed()
     }
 
     /// The Kafka topic of `retained` if `who` may read it, and the record if it still exists.

@@ -164,7 +164,7 @@ impl ClusterView {
         name: &str,
     ) -> Result<(), ViewError> {
         let (who, operation) = (rights.who, Operation::Describe);
-        let decision = rights.authorizer.decide(who, operation, kind, name);
+        let decision = rights.authorizer.authorize(who, operation, kind, name);
         match self.local.enforce(who, operation, (kind, name), decision) {
             true => Ok(()),
             false => Err(ViewError::Denied),

@@ -45,7 +45,7 @@ impl Rights<'_> {
     }
 
     fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
-        let decision = self.authorizer.decide(self.who, operation, kind, name);
+        let decision = self.authorizer.authorize(self.who, operation, kind, name);
         decision.is_allowed()
     }
 }

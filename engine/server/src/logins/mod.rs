@@ -121,7 +121,7 @@ impl Logins {
     pub fn may_describe_cluster(&self, who: &Identity) -> bool {
         let (operation, kind) = (Operation::Describe, ResourceType::Cluster);
         let authorizer = self.security.authorizer();
-        let decision = authorizer.decide(who, operation, kind, CLUSTER_NAME);
+        let decision = authorizer.authorize(who, operation, kind, CLUSTER_NAME);
         let cluster = (kind, CLUSTER_NAME);
         self.security.enforce(who, operation, cluster, decision)
     }

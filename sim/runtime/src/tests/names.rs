@@ -137,17 +137,18 @@ fn publish_leaves_the_old_or_the_new_content_whole_at_every_step() {
         let disk = SimDisk::new(seed);
         now(disk.publish("a", "old content".into())).expect("publish");
         // The second step of publish waits for the file sync, the third for the directory sync.
-        let gate = crate::TestRuntime::with_sync_time(seed, std::time::Duration::from_millis(5));
-        let slow = gate.clone();
-        let disk = gate.sim_disk().clone();
-        gate.block_on(disk.publish("a", "old content".into()))
+        let world = crate::TestRuntime::with_sync_time(seed, std::time::Duration::from_millis(5));
+        let slow = world.clone();
+        let disk = world.sim_disk().clone();
+        world
+            .block_on(disk.publish("a", "old content".into()))
             .expect("publish");
         let publish = disk.publish("a", "new content!".into());
         highwater_runtime::Runtime::spawn(&slow, "publish", async move {
             let _ = publish.await;
         });
-        gate.advance(std::time::Duration::from_millis(seed % 12));
-        let next = gate.power_loss(Tear {
+        world.advance(std::time::Duration::from_millis(seed % 12));
+        let next = world.power_loss(Tear {
             unit: 1,
             keep_percent: 50,
         });

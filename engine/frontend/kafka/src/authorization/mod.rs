@@ -53,7 +53,7 @@ impl Access<'_> {
     pub(crate) fn allows(self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.is_exempt() || {
             let authorizer = self.security.authorizer();
-            let decision = authorizer.decide(self.identity, operation, kind, name);
+            let decision = authorizer.authorize(self.identity, operation, kind, name);
             decision.is_allowed()
         }
     }
@@ -146,7 +146,7 @@ impl Access<'_> {
             return Ok(());
         }
         let authorizer = self.security.authorizer();
-        let decision = authorizer.decide(who, operation, kind, name);
+        let decision = authorizer.authorize(who, operation, kind, name);
         if self
             .security
             .enforce(who, operation, (kind, name), decision)

@@ -50,7 +50,8 @@ impl Metadata for Snapshot {
 
     fn may_describe(&self, name: &str) -> bool {
         self.client.as_ref().is_none_or(|(who, authorizer)| {
-            let decision = authorizer.decide(who, Operation::Describe, ResourceType::Topic, name);
+            let decision =
+                authorizer.authorize(who, Operation::Describe, ResourceType::Topic, name);
             decision.is_allowed()
         })
     }

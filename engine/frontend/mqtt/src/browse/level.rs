@@ -109,7 +109,10 @@ impl<'q> LevelBuilder<'q> {
     /// Counts a subscription. A shared one is placed at the filter after its group.
     pub(super) fn add_subscription(&mut self, client_id: &str, filter: &str, qos: u8) {
         let (share, filter) = match topic::is_shared(filter) {
-            true => (Some(share::group_name(filter)), share::topic_filter(filter)),
+            true => (
+                Some(shared_subscription::group_name(filter)),
+                shared_subscription::topic_filter(filter),
+            ),
             false => (None, filter),
         };
         match self.place(filter) {

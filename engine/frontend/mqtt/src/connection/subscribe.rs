@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{
     Packet, Properties, Property, ReasonCode, RetainHandling, Sender, SubAck, SubscriptionOptions,
     Version, topic,
 };
-use highwater_protocol_peer::ShareMember;
+use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_runtime::task::timeout;
 
 use super::responses::Response;
@@ -17,7 +17,7 @@ use crate::Hub;
 use crate::offsets::StartOffsets;
 use crate::queue::RetainedScan;
 use crate::session::Subscription;
-use crate::share::{JoinError, Membership};
+use crate::shared_subscription::{JoinError, Membership};
 use crate::trie::filter_cost;
 
 /// What a session may cost once the subscriptions of its core cost `mqtt.max.filter.levels`.
@@ -102,7 +102,7 @@ impl Connection {
         options: (SubscriptionOptions, Option<u32>),
     ) -> Rc<Membership> {
         let handle = self.handle.as_ref().filter(|_| self.stored.is_some());
-        let properties = ShareMember {
+        let properties = SharedSubscriptionMember {
             client_id: self.session.client_id.to_string(),
             user: self.session.identity.user().to_owned(),
             host: self.session.identity.host,

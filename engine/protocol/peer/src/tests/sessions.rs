@@ -8,8 +8,8 @@ use highwater_types::{
 };
 
 use crate::{
-    Assignment, Call, Frame, MemberReport, MqttCall, Reply, ShareAction, ShareCall, ShareMember,
-    ShareReply,
+    Assignment, Call, Frame, MemberReport, MqttCall, Reply, SharedSubscriptionAction,
+    SharedSubscriptionCall, SharedSubscriptionMember, SharedSubscriptionReply,
 };
 
 const PARTITION: (TopicId, u32) = (TopicId([7; 16]), 3);
@@ -108,7 +108,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
 }
 
 fn share_samples() -> [(&'static str, Frame); 2] {
-    let join = ShareCall {
+    let join = SharedSubscriptionCall {
         filter: "$share/g/a".into(),
         report: MemberReport {
             member: 1,
@@ -118,8 +118,8 @@ fn share_samples() -> [(&'static str, Frame); 2] {
             unacknowledged: vec![3],
             denied: vec![4],
         },
-        action: ShareAction::Join {
-            member: ShareMember {
+        action: SharedSubscriptionAction::Join {
+            member: SharedSubscriptionMember {
                 client_id: "c".into(),
                 user: "u".into(),
                 host: [10, 0, 0, 7].into(),
@@ -139,11 +139,13 @@ fn share_samples() -> [(&'static str, Frame); 2] {
     [
         (
             "share_join",
-            call(Call::Mqtt(MqttCall::Share(Box::new(join)))),
+            call(Call::Mqtt(MqttCall::SharedSubscription(Box::new(join)))),
         ),
         (
             "assigned",
-            reply(Reply::Share(ShareReply::Assigned(vec![assignment]))),
+            reply(Reply::SharedSubscription(
+                SharedSubscriptionReply::Assigned(vec![assignment]),
+            )),
         ),
     ]
 }

@@ -12,13 +12,15 @@ use std::time::Duration;
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
-use highwater_protocol_peer::{MemberReport, ShareAction, ShareCall, ShareReply};
+use highwater_protocol_peer::{
+    MemberReport, SharedSubscriptionAction, SharedSubscriptionCall, SharedSubscriptionReply,
+};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, error};
 use highwater_types::{ConnectionEnd, Offset, SessionUser, plant};
 
 use super::access::MemberAccess;
-use super::group::{ShareGroup, StoredMember};
+use super::group::{SharedSubscription, StoredMember};
 use super::{is_coordinator, key_of, topic_filter};
 use crate::MqttFrontend;
 use crate::source::{self, RecordMapper};
@@ -48,9 +50,9 @@ pub(super) struct Dispatcher {
 #[derive(Default)]
 struct State {
     /// `None` before it is loaded and after the dispatcher has stopped.
-    group: Option<ShareGroup>,
+    group: Option<SharedSubscription>,
     is_stopped: bool,
-    /// The [`ShareGroup::version`] that is durable.
+    /// The [`SharedSubscription::version`] that is durable.
     saved_version: u64,
     /// The tasks that wait for any change. Dropping a sender wakes its task.
     waiters: Vec<oneshot::Sender<()>>,
@@ -67,7 +69,7 @@ impl Dispatcher {
     }
 
     /// Applies `change` to the group, and wakes the tasks. Returns `None` if there is no group.
-    fn update<T>(&self, change: impl FnOnce(&mut ShareGroup) -> T) -> Option<T> {
+    fn update<T>(&self, change: impl FnOnce(&mut SharedSubscription) -> T) -> Option<T> {
         let state = &mut *self.state.lock();
         let result = change(state.group.as_mut()?);
         state.waiters.clear();
@@ -78,7 +80,7 @@ impl Dispatcher {
     /// if the dispatcher stops first.
     async fn until<T>(
         &self,
-        mut check: impl FnMut(&mut ShareGroup, u64) -> Option<T>,
+        mut check: impl FnMut(&mut SharedSubscription, u64) -> Option<T>,
     ) -> Option<T> {
         loop {
             let changed = {
@@ -109,18 +111,18 @@ impl Dispatcher {
     pub(super) async fn handle(
         &self,
         frontend: &MqttFrontend,
-        call: &ShareCall,
-    ) -> Option<ShareReply> {
+        call: &SharedSubscriptionCall,
+    ) -> Option<SharedSubscriptionReply> {
         let (runtime, report) = (frontend.broker.runtime(), &call.report);
         let is_loaded = self.until(|group, _| Some(group.has_member(report.member)));
         let is_member = timeout(runtime, CALL_TIMEOUT, is_loaded).await??;
         let result = match &call.action {
-            ShareAction::Poll(wait_ms) => {
+            SharedSubscriptionAction::Poll(wait_ms) => {
                 return self
                     .poll(runtime, report, Duration::from_millis((*wait_ms).into()))
                     .await;
             }
-            ShareAction::Join { member, starts } => {
+            SharedSubscriptionAction::Join { member, starts } => {
                 plant!(EndedGroupContinues => let is_member = true);
                 if !is_member {
                     self.remove_ended_members(frontend).await?;
@@ -128,11 +130,13 @@ impl Dispatcher {
                 let ends = starts.iter().copied().collect();
                 self.update(|group| group.join(runtime.mono(), report, member, &ends))?
             }
-            ShareAction::Disconnect(expiry_s) => self
+            SharedSubscriptionAction::Disconnect(expiry_s) => self
                 .update(|group| group.disconnect(runtime.mono(), report, *expiry_s))
                 .map(Ok)?,
-            ShareAction::Return => self.update(|group| group.report(runtime.mono(), report))?,
-            ShareAction::Leave => self
+            SharedSubscriptionAction::Return => {
+                self.update(|group| group.report(runtime.mono(), report))?
+            }
+            SharedSubscriptionAction::Leave => self
                 .update(|group| group.leave(runtime.mono(), report))
                 .map(Ok)?,
         };
@@ -140,7 +144,11 @@ impl Dispatcher {
         let saved = self
             .until(|group, saved| (saved >= *version.get_or_insert(group.version)).then_some(()));
         timeout(runtime, CALL_TIMEOUT, saved).await??;
-        Some(result.err().unwrap_or(ShareReply::Assigned(Vec::new())))
+        Some(
+            result
+                .err()
+                .unwrap_or(SharedSubscriptionReply::Assigned(Vec::new())),
+        )
     }
 
     async fn poll(
@@ -148,7 +156,7 @@ impl Dispatcher {
         runtime: &Runtime,
         report: &MemberReport,
         wait: Duration,
-    ) -> Option<ShareReply> {
+    ) -> Option<SharedSubscriptionReply> {
         if let Err(rejection) = self.update(|group| group.report(runtime.mono(), report))? {
             return Some(rejection);
         }
@@ -162,12 +170,12 @@ impl Dispatcher {
             let state = &mut *self.state.lock();
             let assignments = hand_out(state)?;
             if !assignments.is_empty() {
-                return Some(ShareReply::Assigned(assignments));
+                return Some(SharedSubscriptionReply::Assigned(assignments));
             }
             state.polls.insert(report.member, sender);
         }
         timeout(runtime, wait, assigned).await;
-        hand_out(&mut self.state.lock()).map(ShareReply::Assigned)
+        hand_out(&mut self.state.lock()).map(SharedSubscriptionReply::Assigned)
     }
 
     /// Removes offline members until one still has its session. A new member must not get the
@@ -222,14 +230,14 @@ impl Dispatcher {
                 })
                 .await
         {
-            let group = ShareGroup::decode(&resumed.unwrap_or_default().1, runtime.mono());
+            let group = SharedSubscription::decode(&resumed.unwrap_or_default().1, runtime.mono());
             let group = group.unwrap_or_else(|why| {
                 error!(
                     runtime,
                     "the shared subscription {} starts again at the end of the log: {why}",
                     self.filter
                 );
-                ShareGroup::default()
+                SharedSubscription::default()
             });
             self.state.lock().group = Some(group);
             self.update(|_| ());
@@ -339,7 +347,7 @@ impl Dispatcher {
         partition: PartitionKey,
     ) {
         let (broker, runtime) = (&frontend.broker, frontend.broker.runtime());
-        let cursor = |group: &mut ShareGroup, _| {
+        let cursor = |group: &mut SharedSubscription, _| {
             group.assign_returned().then(|| group.cursors.of(partition))
         };
         while let Some(from) = self.until(cursor).await
@@ -410,7 +418,7 @@ impl Dispatcher {
     }
 }
 
-fn snapshot(group: &mut ShareGroup, handle: &SessionHandle) -> Snapshot {
+fn snapshot(group: &mut SharedSubscription, handle: &SessionHandle) -> Snapshot {
     group.is_dirty = false;
     handle.expiry_s.set(group.expiry_s());
     Snapshot {

@@ -19,11 +19,11 @@ fn report(member: u64, epoch: u32, sent_below: u64, unacknowledged: &[u64]) -> M
 }
 
 fn join(
-    group: &mut ShareGroup,
+    group: &mut SharedSubscription,
     report: &MemberReport,
     expiry_s: Option<u32>,
-) -> Result<(), ShareReply> {
-    let properties = ShareMember {
+) -> Result<(), SharedSubscriptionReply> {
+    let properties = SharedSubscriptionMember {
         client_id: "c".into(),
         user: "u".into(),
         host: [10, 0, 0, 7].into(),
@@ -35,27 +35,27 @@ fn join(
 }
 
 /// The offsets that `member` is handed after the returned records are assigned.
-fn handed(group: &mut ShareGroup, member: u64) -> Vec<u64> {
+fn handed(group: &mut SharedSubscription, member: u64) -> Vec<u64> {
     group.assign_returned();
     let assignments = group.hand_out(&report(member, 1, 0, &[]), u64::MAX);
     assignments.iter().map(|it| it.offset.0).collect()
 }
 
 /// A group in which member 1 was handed the offsets 0 to 3, with QoS 1, 2, 1, 2, and member 2 none.
-fn loaded_group(expiry_s: Option<u32>) -> ShareGroup {
-    let mut group = ShareGroup::default();
+fn loaded_group(expiry_s: Option<u32>) -> SharedSubscription {
+    let mut group = SharedSubscription::default();
     join(&mut group, &report(1, 1, 0, &[]), expiry_s).expect("it is new");
     (0..4).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1 + at as u8 % 2, |_| true)));
     assert!(!group.offer((PARTITION, Offset(4)), 1, |_| true));
     assert_eq!(group.hand_out(&report(1, 1, 0, &[]), 1), []);
-    let mut group = ShareGroup::decode(&group.encode(), START).expect("it was encoded");
+    let mut group = SharedSubscription::decode(&group.encode(), START).expect("it was encoded");
     join(&mut group, &report(2, 1, 0, &[]), Some(9)).expect("it is new");
     group
 }
 
 #[test]
 fn members_get_records_in_turn() {
-    let mut group = ShareGroup::default();
+    let mut group = SharedSubscription::default();
     for member in [1, 2] {
         join(&mut group, &report(member, 1, 0, &[]), None).expect("it is new");
     }
@@ -74,7 +74,7 @@ fn a_disconnect_returns_the_unsent_records_and_the_end_of_the_session_those_of_q
     assert_eq!(handed(&mut group, 2), [2, 3]);
     assert_eq!(
         group.report(START, &report(1, 1, 4, &[])),
-        Err(ShareReply::Fenced)
+        Err(SharedSubscriptionReply::Fenced)
     );
     group.checked(1, None);
     assert_eq!(handed(&mut group, 2), [2, 3, 0]);
@@ -130,13 +130,13 @@ fn a_resumed_session_fences_the_reports_of_its_earlier_connection() {
     );
     assert_eq!(
         join(&mut group, &report(1, 1, 0, &[]), Some(9)),
-        Err(ShareReply::Fenced)
+        Err(SharedSubscriptionReply::Fenced)
     );
 }
 
 #[test]
 fn a_member_that_resumes_after_a_crash_returns_no_qos_0_record_that_it_was_handed() {
-    let mut group = ShareGroup::default();
+    let mut group = SharedSubscription::default();
     join(&mut group, &report(1, 1, 0, &[]), Some(9)).expect("it is new");
     (0..2).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), at as u8, |_| true)));
     assert_eq!(handed(&mut group, 1), [0, 1]);

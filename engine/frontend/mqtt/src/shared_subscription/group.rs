@@ -16,7 +16,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_partition::PartitionKey;
-use highwater_protocol_peer::{Assignment, MemberReport, ShareMember, ShareReply};
+use highwater_protocol_peer::{
+    Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionReply,
+};
 use highwater_types::Offset;
 
 use crate::offsets::StartOffsets;
@@ -43,7 +45,7 @@ const EXPIRY_MARGIN_S: u32 = 86_400;
 
 /// The state of one shared subscription.
 #[derive(Debug, Default)]
-pub(super) struct ShareGroup {
+pub(super) struct SharedSubscription {
     /// The next offset to offer in each partition.
     pub(super) cursors: StartOffsets,
     /// Earlier records are not delivered at QoS 0, because no member was connected.
@@ -67,7 +69,7 @@ pub(super) struct StoredMember {
     pub(super) sent_below: u64,
 }
 
-impl ShareGroup {
+impl SharedSubscription {
     pub(super) fn has_member(&self, id: u64) -> bool {
         self.members.contains_key(&id)
     }
@@ -92,9 +94,9 @@ impl ShareGroup {
         &mut self,
         now: Duration,
         report: &MemberReport,
-        properties: &ShareMember,
+        properties: &SharedSubscriptionMember,
         ends: &StartOffsets,
-    ) -> Result<(), ShareReply> {
+    ) -> Result<(), SharedSubscriptionReply> {
         let known = self
             .members
             .get(&report.member)
@@ -103,13 +105,15 @@ impl ShareGroup {
             Some((epoch, is_connected))
                 if report.epoch < epoch || report.epoch == epoch && !is_connected =>
             {
-                return Err(ShareReply::Fenced);
+                return Err(SharedSubscriptionReply::Fenced);
             }
             // The report is the durable state that the earlier connection has left.
             Some((epoch, _)) if report.epoch > epoch => {
                 self.take_back_unsaved(report.member, report.sent_below)
             }
-            None if self.members.len() >= MEMBERS_MAX => return Err(ShareReply::QuotaExceeded),
+            None if self.members.len() >= MEMBERS_MAX => {
+                return Err(SharedSubscriptionReply::QuotaExceeded);
+            }
             _ => {}
         }
         if self.members.is_empty() {
@@ -135,13 +139,13 @@ impl ShareGroup {
         &mut self,
         now: Duration,
         report: &MemberReport,
-    ) -> Result<(), ShareReply> {
+    ) -> Result<(), SharedSubscriptionReply> {
         let member = self
             .members
             .get_mut(&report.member)
-            .ok_or(ShareReply::Fenced)?;
+            .ok_or(SharedSubscriptionReply::Fenced)?;
         if report.epoch != member.epoch || !member.is_connected {
-            return Err(ShareReply::Fenced);
+            return Err(SharedSubscriptionReply::Fenced);
         }
         (member.seen_at, member.is_responsive) = (now, true);
         // A repeated report finds none of these, and so leaves later assignments alone.
@@ -200,7 +204,7 @@ impl ShareGroup {
             .extend(unsent.into_values().map(|it| (it.record, it.offer)));
     }
 
-    /// Like [`ShareGroup::take_back`], for a `serial` from the last snapshot of a connection that
+    /// Like [`SharedSubscription::take_back`], for a `serial` from the last snapshot of a connection that
     /// sent no last report. It may have sent later QoS 0 records, which must not be repeated.
     fn take_back_unsaved(&mut self, id: u64, serial: u64) {
         if let Some(member) = self.members.get_mut(&id) {
@@ -225,7 +229,10 @@ impl ShareGroup {
     }
 
     /// Removes the offline members that are `revoked`. A connected one leaves by itself.
-    pub(super) fn remove_offline(&mut self, mut revoked: impl FnMut((u64, &ShareMember)) -> bool) {
+    pub(super) fn remove_offline(
+        &mut self,
+        mut revoked: impl FnMut((u64, &SharedSubscriptionMember)) -> bool,
+    ) {
         let offline = self.members.iter().filter(|(_, it)| !it.is_connected);
         let ids = offline.filter_map(|(id, it)| revoked((*id, &it.properties)).then_some(*id));
         for id in ids.collect::<Vec<_>>() {

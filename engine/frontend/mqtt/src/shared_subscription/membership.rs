@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
 use highwater_protocol_peer::{
-    Assignment, Call, MemberReport, MqttCall, Reply, ShareAction, ShareCall, ShareMember,
-    ShareReply,
+    Assignment, Call, MemberReport, MqttCall, Reply, SharedSubscriptionAction,
+    SharedSubscriptionCall, SharedSubscriptionMember, SharedSubscriptionReply,
 };
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::plant;
@@ -44,7 +44,7 @@ pub(crate) struct Membership {
     /// Set when the ACLs no longer allow the subscription. The connection then ends it.
     pub(crate) is_revoked: Cell<bool>,
     epoch: u32,
-    properties: ShareMember,
+    properties: SharedSubscriptionMember,
     received_below: Cell<u64>,
     /// How many assignments wait in the session's queue.
     queued_count: Cell<usize>,
@@ -74,7 +74,7 @@ impl Membership {
         (id, epoch, sent_below): (u64, u32, u64),
         filter: &str,
         options: (SubscriptionOptions, Option<u32>),
-        properties: ShareMember,
+        properties: SharedSubscriptionMember,
         hub: &Hub,
     ) -> Rc<Self> {
         Rc::new(Self {
@@ -146,23 +146,23 @@ impl Membership {
     /// Joins the group, which starts at `ends` if it is new. Retries until it has a result.
     pub(crate) async fn join(&self, hub: &Hub, ends: &StartOffsets) -> Result<(), JoinError> {
         let qos = self.options.get().0.qos.level();
-        let member = ShareMember {
+        let member = SharedSubscriptionMember {
             qos,
             ..self.properties.clone()
         };
         match self
             .call_until_reply(
                 hub,
-                ShareAction::Join {
+                SharedSubscriptionAction::Join {
                     member,
                     starts: ends.iter().collect(),
                 },
             )
             .await
         {
-            ShareReply::Assigned(_) => Ok(()),
-            ShareReply::QuotaExceeded => Err(JoinError::QuotaExceeded),
-            ShareReply::Fenced => Err(JoinError::Fenced),
+            SharedSubscriptionReply::Assigned(_) => Ok(()),
+            SharedSubscriptionReply::QuotaExceeded => Err(JoinError::QuotaExceeded),
+            SharedSubscriptionReply::Fenced => Err(JoinError::Fenced),
         }
     }
 
@@ -174,8 +174,8 @@ impl Membership {
             self.sent_below.set(*oldest);
         });
         let action = match expiry_s {
-            0 => ShareAction::Leave,
-            _ => ShareAction::Disconnect(expiry_s),
+            0 => SharedSubscriptionAction::Leave,
+            _ => SharedSubscriptionAction::Disconnect(expiry_s),
         };
         self.call_until_reply(hub, action).await;
     }
@@ -225,12 +225,15 @@ impl Membership {
         while is_allowed() {
             let denied = self.denied.borrow().clone();
             if !denied.is_empty() {
-                match self.call_until_reply(hub, ShareAction::Return).await {
-                    ShareReply::Assigned(_) => {
+                match self
+                    .call_until_reply(hub, SharedSubscriptionAction::Return)
+                    .await
+                {
+                    SharedSubscriptionReply::Assigned(_) => {
                         self.denied.borrow_mut().retain(|it| !denied.contains(it))
                     }
-                    ShareReply::QuotaExceeded => runtime.sleep(REJOIN_BACKOFF).await,
-                    ShareReply::Fenced => return,
+                    SharedSubscriptionReply::QuotaExceeded => runtime.sleep(REJOIN_BACKOFF).await,
+                    SharedSubscriptionReply::Fenced => return,
                 }
                 continue;
             }
@@ -241,16 +244,16 @@ impl Membership {
                 is_urgent && self.outstanding_count() < reported || !self.denied.borrow().is_empty()
             });
             match select_biased(
-                self.call(hub, ShareAction::Poll(POLL_WAIT_MS)),
+                self.call(hub, SharedSubscriptionAction::Poll(POLL_WAIT_MS)),
                 has_progress,
             )
             .await
             {
-                Either::First(Some(ShareReply::Assigned(assignments))) => {
+                Either::First(Some(SharedSubscriptionReply::Assigned(assignments))) => {
                     self.queue(session, &assignments)
                 }
-                Either::First(Some(ShareReply::Fenced)) => return,
-                Either::First(Some(ShareReply::QuotaExceeded)) => {
+                Either::First(Some(SharedSubscriptionReply::Fenced)) => return,
+                Either::First(Some(SharedSubscriptionReply::QuotaExceeded)) => {
                     runtime.sleep(REJOIN_BACKOFF).await
                 }
                 Either::First(None) => runtime.sleep(RETRY_BACKOFF).await,
@@ -309,17 +312,25 @@ impl Membership {
         }
     }
 
-    async fn call_until_reply(&self, hub: &Hub, action: ShareAction) -> ShareReply {
+    async fn call_until_reply(
+        &self,
+        hub: &Hub,
+        action: SharedSubscriptionAction,
+    ) -> SharedSubscriptionReply {
         while !hub.frontend.broker.is_stopping() {
             if let Some(reply) = self.call(hub, action.clone()).await {
                 return reply;
             }
             hub.runtime().sleep(RETRY_BACKOFF).await;
         }
-        ShareReply::Fenced
+        SharedSubscriptionReply::Fenced
     }
 
-    async fn call(&self, hub: &Hub, action: ShareAction) -> Option<ShareReply> {
+    async fn call(
+        &self,
+        hub: &Hub,
+        action: SharedSubscriptionAction,
+    ) -> Option<SharedSubscriptionReply> {
         let key = key_of(&self.filter);
         let partition = hub
             .frontend
@@ -336,18 +347,18 @@ impl Membership {
             unacknowledged: self.unacknowledged.borrow().iter().copied().collect(),
             denied: self.denied.borrow().iter().copied().collect(),
         };
-        let call = ShareCall {
+        let call = SharedSubscriptionCall {
             filter: self.filter.to_string(),
             report,
             action,
         };
-        let call = Call::Mqtt(MqttCall::Share(Box::new(call)));
+        let call = Call::Mqtt(MqttCall::SharedSubscription(Box::new(call)));
         match hub
             .router
             .call_leader(partition, call, RESPONSE_TIMEOUT)
             .await
         {
-            Reply::Share(reply) => Some(reply),
+            Reply::SharedSubscription(reply) => Some(reply),
             _ => None,
         }
     }

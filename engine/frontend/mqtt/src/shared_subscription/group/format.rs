@@ -6,15 +6,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
 use highwater_partition::PartitionKey;
-use highwater_protocol_peer::ShareMember;
+use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::Offset;
 
-use super::{Assigned, Member, Offer, ShareGroup};
+use super::{Assigned, Member, Offer, SharedSubscription};
 use crate::store::format::{
     host, list, offsets, partition, put_host, put_list, put_offsets, put_partition, text,
 };
 
-impl ShareGroup {
+impl SharedSubscription {
     pub(in crate::share) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         put_offsets(&mut out, self.cursors.iter());
@@ -23,7 +23,7 @@ impl ShareGroup {
             put_record(out, *record, offer.qos)
         });
         put_list(&mut out, &self.members, |out, (id, member)| {
-            let ShareMember {
+            let SharedSubscriptionMember {
                 client_id,
                 user,
                 host,
@@ -71,7 +71,7 @@ impl ShareGroup {
 
 fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError> {
     let id = input.u64()?;
-    let properties = ShareMember {
+    let properties = SharedSubscriptionMember {
         client_id: text(input)?,
         user: text(input)?,
         host: host(input)?,

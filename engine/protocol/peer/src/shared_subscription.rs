@@ -6,13 +6,13 @@ use highwater_types::{Offset, TopicId};
 
 /// A member's request. Every request may be repeated or arrive late.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShareCall {
+pub struct SharedSubscriptionCall {
     /// The whole filter, `$share/GROUP/FILTER`, which identifies the group.
     pub filter: String,
     /// The member's progress.
     pub report: MemberReport,
     /// What the member asks for.
-    pub action: ShareAction,
+    pub action: SharedSubscriptionAction,
 }
 
 /// What a member has done with its assignments, which are numbered by serials.
@@ -33,13 +33,13 @@ pub struct MemberReport {
     pub denied: Vec<u64>,
 }
 
-/// The kind of a [`ShareCall`].
+/// The kind of a [`SharedSubscriptionCall`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShareAction {
+pub enum SharedSubscriptionAction {
     /// Adds or updates the member. The response is sent when that is durable.
     Join {
         /// The member's properties.
-        member: ShareMember,
+        member: SharedSubscriptionMember,
         /// The current end offset of each partition. A new group starts there.
         starts: Vec<((TopicId, u32), Offset)>,
     },
@@ -55,7 +55,7 @@ pub enum ShareAction {
 
 /// The properties of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShareMember {
+pub struct SharedSubscriptionMember {
     /// The client id.
     pub client_id: String,
     /// The user name, as in ACLs.
@@ -70,9 +70,9 @@ pub struct ShareMember {
     pub expiry_s: Option<u32>,
 }
 
-/// The response to a [`ShareCall`].
+/// The response to a [`SharedSubscriptionCall`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShareReply {
+pub enum SharedSubscriptionReply {
     /// Success. Only a poll returns assignments, in the order of their serials.
     Assigned(Vec<Assignment>),
     /// The member's session has a later connection, or the dispatcher has removed the member and may

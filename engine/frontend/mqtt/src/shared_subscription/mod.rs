@@ -20,7 +20,7 @@ use std::time::Duration;
 use highwater_broker::access::{Router, unavailable};
 use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
 use highwater_partition::ReadySet;
-use highwater_protocol_peer::{Reply, ShareCall, ShareReply};
+use highwater_protocol_peer::{Reply, SharedSubscriptionCall, SharedSubscriptionReply};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
@@ -36,7 +36,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const SWEEP_GROUPS_MAX: usize = 256;
 
 /// The dispatchers that run on this broker.
-pub(crate) struct ShareDispatchers {
+pub(crate) struct SharedSubscriptionDispatchers {
     /// By filter.
     running: Lock<BTreeMap<String, Arc<Dispatcher>>>,
     /// The dispatchers whose tasks the background core must start.
@@ -44,7 +44,7 @@ pub(crate) struct ShareDispatchers {
     changed: Arc<ReadySet>,
 }
 
-impl Default for ShareDispatchers {
+impl Default for SharedSubscriptionDispatchers {
     fn default() -> Self {
         Self {
             running: Lock::default(),
@@ -54,7 +54,7 @@ impl Default for ShareDispatchers {
     }
 }
 
-impl ShareDispatchers {
+impl SharedSubscriptionDispatchers {
     /// Starts the tasks of new dispatchers on the calling core, until the broker stops.
     pub(crate) async fn run(frontend: Arc<MqttFrontend>, router: Rc<Router>) {
         let (shares, runtime) = (&frontend.shares, frontend.broker.runtime());
@@ -93,13 +93,13 @@ impl ShareDispatchers {
         }
     }
 
-    /// Ends [`ShareDispatchers::run`], because the broker is stopping.
+    /// Ends [`SharedSubscriptionDispatchers::run`], because the broker is stopping.
     pub(crate) fn close(&self) {
         self.changed.notify((TopicId::NONE, 0));
     }
 
-    /// Handles `MqttCall::Share`.
-    pub(crate) async fn handle(frontend: &MqttFrontend, call: &ShareCall) -> Reply {
+    /// Handles `MqttCall::SharedSubscription`.
+    pub(crate) async fn handle(frontend: &MqttFrontend, call: &SharedSubscriptionCall) -> Reply {
         if !is_coordinator(frontend, &call.filter) {
             return unavailable("this broker does not coordinate the shared subscription");
         }
@@ -107,12 +107,12 @@ impl ShareDispatchers {
             .shares
             .get_or_start(&call.filter, frontend.settings.shared_groups_max)
         else {
-            return Reply::Share(ShareReply::QuotaExceeded);
+            return Reply::SharedSubscription(SharedSubscriptionReply::QuotaExceeded);
         };
         let reply = dispatcher.handle(frontend, call).await;
         reply.map_or_else(
             || unavailable("the dispatcher has stopped or cannot save"),
-            Reply::Share,
+            Reply::SharedSubscription,
         )
     }
 

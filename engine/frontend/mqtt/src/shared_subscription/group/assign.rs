@@ -3,10 +3,10 @@
 use std::ops::Bound;
 
 use highwater_partition::PartitionKey;
-use highwater_protocol_peer::ShareMember;
+use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::Offset;
 
-use super::{Assigned, Member, Offer, ShareGroup};
+use super::{Assigned, Member, Offer, SharedSubscription};
 
 /// Records that only full or offline members may read are set aside, so that the other members
 /// continue. At this many the whole group waits, because every round of assignments writes them.
@@ -14,7 +14,7 @@ pub(super) const WAITING_MAX: usize = 1_024;
 
 type Record = (PartitionKey, Offset);
 
-impl ShareGroup {
+impl SharedSubscription {
     /// Assigns the returned records as far as possible, and drops those that no member may read.
     /// Returns whether a member has room left.
     pub(in crate::share) fn assign_returned(&mut self) -> bool {
@@ -47,7 +47,7 @@ impl ShareGroup {
         &mut self,
         record: Record,
         qos: u8,
-        mut may_read: impl FnMut((u64, &ShareMember)) -> bool,
+        mut may_read: impl FnMut((u64, &SharedSubscriptionMember)) -> bool,
     ) -> bool {
         if let Some(id) = self.next_member(&mut may_read) {
             self.assign(id, record, Offer::new(qos));
@@ -70,7 +70,10 @@ impl ShareGroup {
         true
     }
 
-    fn next_member(&self, mut may_read: impl FnMut((u64, &ShareMember)) -> bool) -> Option<u64> {
+    fn next_member(
+        &self,
+        mut may_read: impl FnMut((u64, &SharedSubscriptionMember)) -> bool,
+    ) -> Option<u64> {
         let later = (self.members).range((Bound::Excluded(self.last_served), Bound::Unbounded));
         let mut in_turn = later.chain(self.members.range(..=self.last_served));
         let found = in_turn.find(|(id, it)| it.has_room() && may_read((**id, &it.properties)));

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::acl::Identity;
-use highwater_protocol_peer::ShareMember;
+use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::TopicId;
 
 use crate::MqttFrontend;
@@ -37,7 +37,7 @@ impl<'a> MemberAccess<'a> {
     /// from this Kafka topic, if one is given.
     pub(super) fn allows(
         &mut self,
-        (id, member): (u64, &ShareMember),
+        (id, member): (u64, &SharedSubscriptionMember),
         message: Option<(&str, TopicId)>,
     ) -> bool {
         let Some(acls) = &self.acls else {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_partition::PartitionKey;
-use highwater_protocol_peer::ShareMember;
+use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::Offset;
 
 #[derive(Debug)]
 pub(super) struct Member {
-    pub(super) properties: ShareMember,
+    pub(super) properties: SharedSubscriptionMember,
     pub(super) epoch: u32,
     pub(super) is_connected: bool,
     pub(super) next_serial: u64,
@@ -50,7 +50,11 @@ pub(super) struct Assigned {
 
 impl Member {
     /// A member that may know of every serial below `next_serial`.
-    pub(super) fn new(properties: ShareMember, next_serial: u64, now: Duration) -> Self {
+    pub(super) fn new(
+        properties: SharedSubscriptionMember,
+        next_serial: u64,
+        now: Duration,
+    ) -> Self {
         Self {
             properties,
             epoch: 0,
