@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, Topic};
 use highwater_server::health::{Facts, Status, assess};
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::BrokerId;
+use highwater_types::TopicIdPartition;
 
 use crate::exec;
 use crate::exemption::Exemption;
@@ -119,7 +120,8 @@ fn partitions_missing(workload: &Workload, truth: &MetadataState) -> Option<Stri
                 .filter(stays)
                 .any(|id| !state.in_sync.contains(id));
             if state.leader.is_none() || missing {
-                let replicas = describe_replicas(workload, (topic.id, partition));
+                let replicas =
+                    describe_replicas(workload, TopicIdPartition::new(topic.id, partition));
                 let name = &topic.name;
                 return Some(format!("{name}-{partition}: {state:?}; {replicas}"));
             }
@@ -129,7 +131,7 @@ fn partitions_missing(workload: &Workload, truth: &MetadataState) -> Option<Stri
 }
 
 /// Describes the state of each replica, for the failure message.
-fn describe_replicas(workload: &Workload, key: (TopicId, u32)) -> String {
+fn describe_replicas(workload: &Workload, key: TopicIdPartition) -> String {
     let mut all = Vec::new();
     for (node, broker) in workload.cluster.brokers() {
         let catalog = broker.catalog();
@@ -165,7 +167,8 @@ fn difference(workload: &Workload) -> Option<String> {
                 if workload.cluster.is_permanently_down(node) {
                     continue;
                 }
-                let Some(log) = log_of(workload, node, (topic.id, partition)) else {
+                let Some(log) = log_of(workload, node, TopicIdPartition::new(topic.id, partition))
+                else {
                     return Some(format!("{name} is not served on broker {node}"));
                 };
                 if log.start > 0 && !may_be_shortened(workload, topic, partition) {
@@ -259,7 +262,7 @@ impl Log {
     }
 }
 
-fn log_of(workload: &Workload, node: u8, key: (TopicId, u32)) -> Option<Log> {
+fn log_of(workload: &Workload, node: u8, key: TopicIdPartition) -> Option<Log> {
     let machine = workload.cluster.node(node);
     let catalog = machine.broker()?.catalog();
     let partition = catalog.with_key(key)?;

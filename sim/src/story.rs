@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use highwater_runtime::task::select_biased;
 use highwater_sim_runtime::Tear;
-use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use self::replica::Replica;
 use crate::history::{Failure, TopicPartition};
@@ -192,9 +192,12 @@ fn differ(workload: &Workload, nodes: &[u8]) -> Option<String> {
     (!agree).then(|| format!("the other replicas have (high watermark, log end) {ends:?}"))
 }
 
-fn key(workload: &Workload, place: TopicPartition) -> Option<(TopicId, u32)> {
+fn key(workload: &Workload, place: TopicPartition) -> Option<TopicIdPartition> {
     let truth = workload.cluster.latest_metadata()?;
-    Some((truth.topic(&place.topic_name())?.id, place.partition as u32))
+    Some(TopicIdPartition::new(
+        truth.topic(&place.topic_name())?.id,
+        place.partition as u32,
+    ))
 }
 
 /// Dumps each replica, in the order of [`REPLICAS`].

@@ -25,7 +25,8 @@ use std::time::Duration;
 
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_partition::{Partition, Status};
-use highwater_types::{BrokerId, LeaderEpoch, TopicId};
+use highwater_types::TopicIdPartition;
+use highwater_types::{BrokerId, LeaderEpoch};
 
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
@@ -57,7 +58,7 @@ pub struct Replica<'a> {
     /// The partition in the broker's memory.
     pub partition: &'a Partition,
     /// The topic id and partition index.
-    pub key: (TopicId, u32),
+    pub key: TopicIdPartition,
     /// The partition in the plan, or `None` for other topics.
     pub topic_partition: Option<TopicPartition>,
     /// The newest leader epoch that the replica knows.
@@ -94,7 +95,8 @@ impl<'a> Replica<'a> {
         let name = place.topic_name();
         for (node, broker) in world.brokers() {
             let catalog = broker.catalog();
-            let key = (catalog.named(&name)).map(|topic| (topic.id, place.partition as u32));
+            let key = (catalog.named(&name))
+                .map(|topic| TopicIdPartition::new(topic.id, place.partition as u32));
             if let Some(partition) = key.and_then(|key| catalog.with_key(key)) {
                 visit(&Replica::of(node, partition));
             }
@@ -242,7 +244,7 @@ impl Checkers {
             if self.loss_counts.insert(place, count).unwrap_or(0) != count
                 && let Some(topic) = truth.topic(&place.topic_name())
             {
-                let key = (topic.id, place.partition as u32);
+                let key = TopicIdPartition::new(topic.id, place.partition as u32);
                 self.commits.forget(key);
                 self.epochs.forget(key);
                 self.leaders.forget_high_watermarks(key);

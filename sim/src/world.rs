@@ -14,6 +14,7 @@ use std::time::Duration;
 use highwater_metadata::state::{MetadataState, PartitionState};
 use highwater_partition::Partition;
 use highwater_sim_runtime::SimNet;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 pub use self::budget::Damage;
@@ -259,7 +260,7 @@ impl SimCluster {
         let catalog = self.node(node).broker()?.catalog();
         let topic = catalog.named(&place.topic_name())?;
         catalog
-            .with_key((topic.id, place.partition as u32))
+            .with_key(TopicIdPartition::new(topic.id, place.partition as u32))
             .cloned()
     }
 

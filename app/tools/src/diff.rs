@@ -8,6 +8,7 @@ use highwater_log::{
 };
 use highwater_metadata::read_state;
 use highwater_runtime::Disk;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use crate::ToolError;
@@ -132,7 +133,10 @@ fn read_head(log: &OfflineLog, starts: &LogStarts) -> Result<Option<LogHead>, To
     let Some(header) = log.segments().iter().find_map(OfflineSegment::header) else {
         return Ok(None);
     };
-    let log_start = starts.of(log.dir(), (header.topic_id, header.partition));
+    let log_start = starts.of(
+        log.dir(),
+        TopicIdPartition::new(header.topic_id, header.partition),
+    );
     let log_start = log_start.map_err(|error| ToolError::failed(error.to_string()))?;
     Ok(Some(LogHead {
         topic: header.topic_id,

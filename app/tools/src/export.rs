@@ -16,6 +16,7 @@ use highwater_kafka_log::write::{
 };
 use highwater_metadata::Topic;
 use highwater_protocol_kafka::batch::{self, Codec, Compressor};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, ProducerId, TopicPartition};
 
 use crate::staging::{Layout, Staging};
@@ -84,7 +85,7 @@ pub fn export(args: &ExportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Ex
                 keeps_epochs: args.keeps_epochs,
                 now_ms: now_ms(),
             };
-            let committing = decisions.committing((topic.id, partition));
+            let committing = decisions.committing(TopicIdPartition::new(topic.id, partition));
             let dir = staging.path().join(format!("{}-{partition}", topic.name));
             let log = copier.copy(log, &dir, options, committing)?;
             let topic = Arc::clone(&topic.name);

@@ -16,6 +16,7 @@ use highwater_metadata::{MetadataState, read_state};
 use highwater_real_runtime::disk::{OpenError, RealDisk};
 use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId};
 
 /// The read buffer size.
@@ -35,7 +36,7 @@ pub struct Sealed {
 /// rather than deleted.
 pub struct LogStarts {
     disk: Disk,
-    checkpoints: BTreeMap<(TopicId, u32), LogCheckpoint>,
+    checkpoints: BTreeMap<TopicIdPartition, LogCheckpoint>,
 }
 
 /// One sealed segment and the result of its check.
@@ -130,7 +131,7 @@ impl Sealed {
         for topic in self.state.topics() {
             for number in 0..u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX) {
                 let dir = format!("{}-{number}", topic.name);
-                match self.compare_log(&dir, (topic.id, number)) {
+                match self.compare_log(&dir, TopicIdPartition::new(topic.id, number)) {
                     Err(error) if error.kind == DiskErrorKind::NotFound => {}
                     compared => all.extend(compared?),
                 }
@@ -139,7 +140,7 @@ impl Sealed {
         Ok(all)
     }
 
-    fn compare_log(&self, dir: &str, of: (TopicId, u32)) -> Result<Vec<Compared>, DiskError> {
+    fn compare_log(&self, dir: &str, of: TopicIdPartition) -> Result<Vec<Compared>, DiskError> {
         let starts = match self.starts(dir, of) {
             // The broker hosted the partition in its last run, so the directory was lost.
             Err(error)
@@ -154,8 +155,8 @@ impl Sealed {
         // before deleting files.
         let log_start = self.log_starts.of(dir, of)?;
         let synced = self.log_starts.synced(of);
-        let own = self.state.sealed(of.0, of.1);
-        let seed = CrcSeed::new(of.0, of.1);
+        let own = self.state.sealed(of.topic, of.partition);
+        let seed = CrcSeed::new(of.topic, of.partition);
         let mut all = Vec::new();
         // The metadata may still have records from before the log was compacted.
         let meta = self.disk.read(&format!("{dir}/partition.meta"));
@@ -177,8 +178,8 @@ impl Sealed {
                 return self.compare_log(dir, of);
             }
             all.push(Compared {
-                topic: of.0,
-                partition: of.1,
+                topic: of.topic,
+                partition: of.partition,
                 directory: dir.to_owned(),
                 no,
                 start,
@@ -192,7 +193,7 @@ impl Sealed {
 
     /// The metadata records of a partition's sealed segments, sorted by offset. Gaps are filled
     /// from the other broker's metadata.
-    fn known(&self, (topic, partition): (TopicId, u32)) -> Vec<SealedSegment> {
+    fn known(&self, TopicIdPartition { topic, partition }: TopicIdPartition) -> Vec<SealedSegment> {
         let own = self.state.sealed(topic, partition);
         let other = self.other.as_ref();
         let other = other.map_or(&[][..], |other| other.sealed(topic, partition));
@@ -207,15 +208,16 @@ impl Sealed {
     fn starts(
         &self,
         dir: &str,
-        of: (TopicId, u32),
+        of: TopicIdPartition,
     ) -> Result<BTreeMap<SegmentNo, Option<Offset>>, DiskError> {
-        let log = OfflineLog::open_with_seed(&self.disk, dir, CrcSeed::new(of.0, of.1))?;
+        let log =
+            OfflineLog::open_with_seed(&self.disk, dir, CrcSeed::new(of.topic, of.partition))?;
         let mut starts = BTreeMap::new();
         for segment in log.segments() {
             let header = match segment.header_result() {
                 // Deleted by a running broker.
                 Err(HeaderError::Disk(error)) if error.kind == DiskErrorKind::NotFound => continue,
-                header => header.ok().flatten().filter(|it| it.topic_id == of.0),
+                header => header.ok().flatten().filter(|it| it.topic_id == of.topic),
             };
             starts.insert(segment.no(), header.map(|header| header.start_offset));
         }
@@ -288,7 +290,7 @@ impl LogStarts {
     ///
     /// # Errors
     /// If a disk read fails.
-    pub fn of(&self, dir: &str, of: (TopicId, u32)) -> Result<Option<Offset>, DiskError> {
+    pub fn of(&self, dir: &str, of: TopicIdPartition) -> Result<Option<Offset>, DiskError> {
         let checkpoint = self.checkpoints.get(&of).map(|point| point.log_start);
         let slash = if dir.is_empty() { "" } else { "/" };
         match self.disk.read(&format!("{dir}{slash}partition.meta")) {
@@ -296,12 +298,12 @@ impl LogStarts {
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 Ok(checkpoint.or(Some(Offset::ZERO)))
             }
-            content => Ok(stored_start(&content?, of.0).or(checkpoint)),
+            content => Ok(stored_start(&content?, of.topic).or(checkpoint)),
         }
     }
 
     /// The offset up to which a partition's log is known to be durable.
-    fn synced(&self, of: (TopicId, u32)) -> Option<Offset> {
+    fn synced(&self, of: TopicIdPartition) -> Option<Offset> {
         let point = self.checkpoints.get(&of);
         let point = point.filter(|point| point.position > 0);
         point.map(|point| point.synced)
@@ -405,7 +407,7 @@ pub async fn copy(
     let mut new = Replacement::new(
         to,
         &of.directory,
-        (of.topic, of.partition),
+        TopicIdPartition::new(of.topic, of.partition),
         record,
         CrcSeed::new(of.topic, of.partition),
     )?;

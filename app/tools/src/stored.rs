@@ -8,6 +8,7 @@ use highwater_log::{OfflineLog, OfflineSegment, Part, stored_epochs};
 use highwater_protocol_kafka::batch;
 use highwater_record::{BatchFacts, BatchKind, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, DiskErrorKind};
+use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 use crate::ToolError;
@@ -90,7 +91,7 @@ impl<'a> StoredLog<'a> {
     /// Reports records missing between the log start offset and `first`, the log's first segment.
     fn missing_head(&self, first: &OfflineSegment) -> Option<String> {
         let header = first.header()?;
-        let of = (header.topic_id, header.partition);
+        let of = TopicIdPartition::new(header.topic_id, header.partition);
         let (start, found) = match self.log_starts.of(self.log.dir(), of) {
             Ok(start) => (start?, header.start_offset),
             Err(error) => return Some(error.to_string()),
@@ -120,7 +121,9 @@ impl<'a> StoredLog<'a> {
             return Ok(Offset::ZERO);
         };
         let dir = self.log.dir();
-        let stored = self.log_starts.of(dir, (first.topic_id, first.partition));
+        let stored = self
+            .log_starts
+            .of(dir, TopicIdPartition::new(first.topic_id, first.partition));
         let stored = stored.map_err(|error| ToolError::failed(error.to_string()))?;
         Ok(stored.unwrap_or_default().max(first.start_offset))
     }

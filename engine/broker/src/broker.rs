@@ -7,10 +7,11 @@ use std::time::Duration;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_metadata::state::CreateTopicError;
 use highwater_metadata::{Metadata, NewTopic, PartitionState, Topic, settings};
-use highwater_partition::{Partition, PartitionKey, ReadySet};
+use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Call, Reply};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Listener, Lock, Reader, Runtime, Writer, error};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, LeaderEpoch, TopicId, plant};
 
 use crate::accepted::Accepted;
@@ -279,7 +280,7 @@ impl Broker {
     }
 
     /// Confirms with the controller that this broker still leads the partition.
-    pub async fn confirm_leadership(&self, key: PartitionKey) -> bool {
+    pub async fn confirm_leadership(&self, key: TopicIdPartition) -> bool {
         self.isr_updater.confirm_leadership(key).await
     }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_metadata::settings::TopicSettings;
-use highwater_partition::{Partition, PartitionKey};
+use highwater_partition::Partition;
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 /// One topic with its local replicas. Immutable: any change replaces the whole entry.
 #[derive(Clone, Debug)]
@@ -118,7 +119,10 @@ impl Catalog {
     }
 
     /// The local replica of a partition, by topic id and partition index.
-    pub fn with_key(&self, (topic, partition): PartitionKey) -> Option<&Arc<Partition>> {
+    pub fn with_key(
+        &self,
+        TopicIdPartition { topic, partition }: TopicIdPartition,
+    ) -> Option<&Arc<Partition>> {
         let partitions = &self.by_id.get(&topic)?.partitions;
         partitions.get(partition as usize)?.online()
     }

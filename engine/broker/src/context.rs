@@ -8,7 +8,8 @@ use highwater_log::DataDir;
 use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_runtime::{Kv, Lock, Runtime};
-use highwater_types::{Endpoint, TopicId};
+use highwater_types::Endpoint;
+use highwater_types::TopicIdPartition;
 
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
@@ -150,7 +151,7 @@ impl BrokerContext {
 
     /// Whether another replica is in the ISR or ELR. If this replica is the only one, the partition
     /// stays offline until its disk works again.
-    pub(crate) fn has_other_eligible_replica(&self, place: &(TopicId, u32)) -> bool {
+    pub(crate) fn has_other_eligible_replica(&self, place: &TopicIdPartition) -> bool {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let known = state.partition_by_id(*place);
         known.is_some_and(|known| known.isr_and_elr().any(|one| one != me))

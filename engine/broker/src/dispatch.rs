@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
 use highwater_types::BrokerId;
+use highwater_types::TopicIdPartition;
 
 use crate::context::BrokerContext;
 use crate::peer::{Caller, Service};
@@ -110,7 +111,7 @@ async fn dispatch(broker: &Arc<Broker>, from: &Caller, call: Call) -> Reply {
             topic,
             partition,
             from,
-        } => handle_records_fetch(ctx, (topic, partition), from),
+        } => handle_records_fetch(ctx, TopicIdPartition::new(topic, partition), from),
         Call::CompactedRecords {
             partition,
             from,

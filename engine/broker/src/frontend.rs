@@ -4,8 +4,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 /// A front end's response to a call from another broker.
@@ -33,7 +33,7 @@ pub trait Frontend: Send + Sync + 'static {
 
     /// The offset from which this front end still needs the records of a partition. Retention
     /// and DeleteRecords wait until it has advanced.
-    fn retention_limit(&self, _partition: PartitionKey) -> Offset {
+    fn retention_limit(&self, _partition: TopicIdPartition) -> Offset {
         Offset::MAX
     }
 }
@@ -58,7 +58,7 @@ impl Frontends {
     }
 
     /// The lowest [`Frontend::retention_limit`] of all front ends.
-    pub(crate) fn retention_limit(&self, partition: PartitionKey) -> Offset {
+    pub(crate) fn retention_limit(&self, partition: TopicIdPartition) -> Offset {
         let limits = self.iter().map(|it| it.retention_limit(partition));
         limits.min().unwrap_or(Offset::MAX)
     }

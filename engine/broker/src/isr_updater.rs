@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{AlterIsrOutcome, Partition, PartitionKey, ReadySet, Status};
+use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsrErrorCode, Call, Reply};
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, IsrChange, plant};
 
 use crate::catalog::{HostedPartition, TopicEntry};
@@ -200,20 +201,21 @@ impl IsrUpdater {
 
     /// Confirms with the controller that this broker still leads the partition. Sends a no-op ISR
     /// change, which the controller accepts only from the current leader.
-    pub(crate) async fn confirm_leadership(&self, key: PartitionKey) -> bool {
+    pub(crate) async fn confirm_leadership(&self, key: TopicIdPartition) -> bool {
         // No other broker can lead it. The controller would reject the change for good if a disk
         // error has kept this incarnation out of the metadata.
         if self.ctx.is_single_node() {
             return true;
         }
         let state = self.ctx.metadata.state();
-        let topic = state.topic_by_id(key.0);
-        let Some(known) = topic.and_then(|topic| topic.partitions.get(key.1 as usize)) else {
+        let topic = state.topic_by_id(key.topic);
+        let Some(known) = topic.and_then(|topic| topic.partitions.get(key.partition as usize))
+        else {
             return false;
         };
         let same = IsrChange {
-            topic: key.0,
-            partition: key.1,
+            topic: key.topic,
+            partition: key.partition,
             leader_epoch: known.leader_epoch,
             partition_epoch: known.partition_epoch,
             in_sync: known.in_sync.iter().map(|id| (*id, 0)).collect(),

@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Lock, Runtime};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, TopicId, TopicPartition, plant};
 
 use crate::LogCheckpoint;
@@ -133,7 +134,7 @@ pub struct DataDir {
     created: bool,
     incarnations: Arc<[u64]>,
     checkpoint_corrupt: bool,
-    checkpoints: Arc<Lock<BTreeMap<(TopicId, u32), LogCheckpoint>>>,
+    checkpoints: Arc<Lock<BTreeMap<TopicIdPartition, LogCheckpoint>>>,
     possible_losses: Arc<Lock<PossibleLosses>>,
     published: Arc<Lock<Bytes>>,
 }
@@ -242,7 +243,9 @@ impl DataDir {
     #[must_use]
     pub fn checkpoint_of(&self, topic_id: TopicId, partition: u32) -> Option<LogCheckpoint> {
         let checkpoints = self.checkpoints.lock();
-        checkpoints.get(&(topic_id, partition)).copied()
+        checkpoints
+            .get(&TopicIdPartition::new(topic_id, partition))
+            .copied()
     }
 
     /// Lists the partitions that have a directory. A directory may be empty or hold another topic
@@ -308,7 +311,9 @@ impl DataDir {
         name: &TopicPartition,
         topic_id: TopicId,
     ) -> Result<(), DiskError> {
-        self.checkpoints.lock().remove(&(topic_id, name.partition));
+        self.checkpoints
+            .lock()
+            .remove(&TopicIdPartition::new(topic_id, name.partition));
         let to = format!("{DELETED}{topic_id}-{}", name.partition);
         // A power loss may restore a directory that an earlier deletion renamed.
         remove_dir_if_exists(&self.disk, &to)?;
@@ -328,7 +333,9 @@ impl DataDir {
         name: &TopicPartition,
         topic_id: TopicId,
     ) -> Result<String, DiskError> {
-        self.checkpoints.lock().remove(&(topic_id, name.partition));
+        self.checkpoints
+            .lock()
+            .remove(&TopicIdPartition::new(topic_id, name.partition));
         let to = format!("{STRAY}{topic_id}-{}", name.partition);
         self.disk.rename(&name.to_string(), &to)?;
         self.disk.sync_dir("").await?;
@@ -345,7 +352,9 @@ impl DataDir {
         for (name, topic_id) in partitions {
             // If the replica is assigned to this broker again, it starts empty. With the old
             // checkpoint it would appear to have lost records.
-            self.checkpoints.lock().remove(&(*topic_id, name.partition));
+            self.checkpoints
+                .lock()
+                .remove(&TopicIdPartition::new(*topic_id, name.partition));
             let to = format!("{DELETED}{topic_id}-{}", name.partition);
             let moved = remove_dir_if_exists(&self.disk, &to)
                 .and_then(|()| self.disk.rename(&name.to_string(), &to));
@@ -406,7 +415,7 @@ fn remove_dir_if_exists(disk: &Disk, path: &str) -> Result<(), DiskError> {
 #[allow(clippy::type_complexity, reason = "a map and a flag")]
 pub fn read_checkpoints(
     disk: &Disk,
-) -> Result<(BTreeMap<(TopicId, u32), LogCheckpoint>, bool), DataDirError> {
+) -> Result<(BTreeMap<TopicIdPartition, LogCheckpoint>, bool), DataDirError> {
     let newest = read_checkpoint(disk, CHECKPOINT)?;
     if let Checkpoints::Good(newest) = newest {
         return Ok((newest, false));
@@ -420,7 +429,7 @@ pub fn read_checkpoints(
 }
 
 enum Checkpoints {
-    Good(BTreeMap<(TopicId, u32), LogCheckpoint>),
+    Good(BTreeMap<TopicIdPartition, LogCheckpoint>),
     Corrupt,
     Missing,
 }

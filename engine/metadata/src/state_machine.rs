@@ -17,6 +17,7 @@ use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, read_log};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{Disk, DiskError, Lock};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, plant};
 
 use crate::changes::{ChangeQueue, Commit};
@@ -379,7 +380,9 @@ fn deposed_by(record: &MetadataRecord, before: &MetadataState) -> Option<BrokerI
     else {
         return None;
     };
-    let leader = before.partition_by_id((*id, *partition))?.leader;
+    let leader = before
+        .partition_by_id(TopicIdPartition::new(*id, *partition))?
+        .leader;
     leader.filter(|_| leader != state.leader)
 }
 

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use highwater_log::{LogError, ReplicaError};
 use highwater_replication::truncation_offset;
 use highwater_runtime::{error, warn};
+use highwater_types::TopicIdPartition;
 use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, plant};
 
 use crate::partition::State;
-use crate::ready_set::{PartitionKey, ReadySet};
+use crate::ready_set::ReadySet;
 use crate::role::Role;
 use crate::{Offsets, Partition};
 
@@ -24,8 +25,8 @@ const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 
 impl Partition {
     /// The topic id and partition index.
-    pub fn key(&self) -> PartitionKey {
-        (self.topic_id(), self.name().partition)
+    pub fn key(&self) -> TopicIdPartition {
+        TopicIdPartition::new(self.topic_id(), self.name().partition)
     }
 
     /// Subscribes `ready_set` to changes of this partition until the caller drops it. Returns

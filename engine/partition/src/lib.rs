@@ -53,7 +53,7 @@ pub use metrics::{AppendCounts, LeaderSample, PartitionCounters, ReplicaSample};
 pub use offsets::Offsets;
 pub use partition::{Partition, PartitionConfig};
 pub use read::{EpochFence, Fetching, Isolation, Lookup, Parked, ReadBudget, Readable};
-pub use ready_set::{Notified, PartitionKey, ReadySet};
+pub use ready_set::{Notified, ReadySet};
 pub use role::AlterIsrOutcome;
 pub use scrub::UnreportedSegments;
 pub use tail::{TailBatch, TailBudget};

@@ -8,10 +8,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use highwater_runtime::Lock;
-use highwater_types::TopicId;
-
-/// A topic id and partition index.
-pub type PartitionKey = (TopicId, u32);
+use highwater_types::TopicIdPartition;
 
 /// A set of partitions that have changed, with a waker for the task that consumes them.
 #[derive(Debug, Default)]
@@ -21,7 +18,7 @@ pub struct ReadySet {
 
 #[derive(Debug, Default)]
 struct Inner {
-    ready: BTreeSet<PartitionKey>,
+    ready: BTreeSet<TopicIdPartition>,
     waker: Option<Waker>,
 }
 
@@ -33,7 +30,7 @@ impl ReadySet {
     }
 
     /// Marks `partition` as ready and wakes the waiting task.
-    pub fn notify(&self, partition: PartitionKey) {
+    pub fn notify(&self, partition: TopicIdPartition) {
         let mut inner = self.inner.lock();
         inner.ready.insert(partition);
         let waker = inner.waker.take();
@@ -45,7 +42,7 @@ impl ReadySet {
 
     /// Removes and returns all ready partitions.
     #[must_use]
-    pub fn take(&self) -> BTreeSet<PartitionKey> {
+    pub fn take(&self) -> BTreeSet<TopicIdPartition> {
         std::mem::take(&mut self.inner.lock().ready)
     }
 
@@ -92,7 +89,7 @@ impl Subscribers {
         is_new
     }
 
-    pub(crate) fn notify(&mut self, partition: PartitionKey) {
+    pub(crate) fn notify(&mut self, partition: TopicIdPartition) {
         self.0.retain(|ready_set| match ready_set.upgrade() {
             Some(ready_set) => {
                 ready_set.notify(partition);

@@ -13,6 +13,7 @@ mod offset;
 mod plant;
 mod replica;
 mod sealed;
+mod topic_id_partition;
 mod transaction;
 
 #[cfg(feature = "planted-bugs")]
@@ -32,4 +33,5 @@ pub use mqtt_session::{
 pub use offset::{Offset, Position};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
+pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};

@@ -27,7 +27,7 @@ pub fn observe(workload: &Workload) {
         let catalog = broker.catalog();
         let topic = catalog.named(&name).into_iter();
         for partition in topic.flat_map(|topic| topic.online_partitions()) {
-            let place = TopicPartition::mqtt(partition.key().1 as i32);
+            let place = TopicPartition::mqtt(partition.key().partition as i32);
             let offsets = partition.offsets();
             let log = history.logs.entry(place).or_default();
             if offsets.start.wire() > log.start_at(exec::now()) {
@@ -62,7 +62,7 @@ pub fn observe(workload: &Workload) {
 
 /// Appends the records that `partition` has committed beyond the recorded log.
 fn read(node: &Node, partition: &Partition, cursor: &mut Cursor, history: &mut MqttHistory) {
-    let place = TopicPartition::mqtt(partition.key().1 as i32);
+    let place = TopicPartition::mqtt(partition.key().partition as i32);
     cursor.offset = history.logs[&place].end as u64;
     let (segments, seed): (Vec<_>, _) =
         partition.with_log(|log| (log.segments().collect(), log.crc_seed()));

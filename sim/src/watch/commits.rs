@@ -4,27 +4,25 @@
 
 use std::collections::BTreeMap;
 
-use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use super::{Batch, Cursor, RecordSummary, Replica, read_batches};
 use crate::history::Failure;
-
-type Key = (TopicId, u32);
 
 /// Every committed batch, as it was first observed.
 #[derive(Default)]
 pub struct Commits {
     /// Batches by end offset (exclusive), each with the broker on which it was first seen.
-    known: BTreeMap<Key, BTreeMap<u64, (Batch, u8)>>,
+    known: BTreeMap<TopicIdPartition, BTreeMap<u64, (Batch, u8)>>,
     /// The records and markers of compacted logs by offset, each with that broker too.
-    records: BTreeMap<Key, BTreeMap<u64, (RecordSummary, u8)>>,
+    records: BTreeMap<TopicIdPartition, BTreeMap<u64, (RecordSummary, u8)>>,
     /// The highest committed end offset of each partition.
-    ends: BTreeMap<Key, u64>,
+    ends: BTreeMap<TopicIdPartition, u64>,
     /// The offset below which each replica may have compacted. The replica itself forgets it when it
     /// loses its `partition.meta`.
-    rewritten_ends: BTreeMap<(u8, Key), u64>,
+    rewritten_ends: BTreeMap<(u8, TopicIdPartition), u64>,
     /// The read position in each replica, with the broker incarnation that it belongs to.
-    cursors: BTreeMap<(u8, Key), (u64, Cursor)>,
+    cursors: BTreeMap<(u8, TopicIdPartition), (u64, Cursor)>,
 }
 
 impl Commits {
@@ -97,12 +95,12 @@ impl Commits {
     }
 
     /// The highest committed end offset observed for the partition.
-    pub fn end(&self, key: Key) -> u64 {
+    pub fn end(&self, key: TopicIdPartition) -> u64 {
         self.ends.get(&key).copied().unwrap_or(0)
     }
 
     /// Discards the partition's committed batches, because a fault may legitimately have lost them.
-    pub fn forget(&mut self, key: Key) {
+    pub fn forget(&mut self, key: TopicIdPartition) {
         self.known.remove(&key);
         self.records.remove(&key);
         self.ends.remove(&key);

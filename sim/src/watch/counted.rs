@@ -3,6 +3,7 @@
 
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_types::BrokerId;
+use highwater_types::TopicIdPartition;
 
 use super::Replica;
 use crate::history::Failure;
@@ -13,7 +14,7 @@ use crate::world::id_of;
 /// # Errors
 /// The leader does not wait for a member of the ISR.
 pub fn check(truth: &MetadataState, replica: &Replica<'_>) -> Result<(), Failure> {
-    let (topic, partition) = replica.key;
+    let TopicIdPartition { topic, partition } = replica.key;
     let Some(led) = &replica.leader else {
         return Ok(());
     };

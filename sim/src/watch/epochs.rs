@@ -7,22 +7,21 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
-use highwater_types::{LeaderEpoch, Offset, TopicId};
+use highwater_types::TopicIdPartition;
+use highwater_types::{LeaderEpoch, Offset};
 
 use super::{Batch, Replica};
 use crate::history::Failure;
-
-type Key = (TopicId, u32);
 
 /// The newest observed epochs.
 #[derive(Default)]
 pub struct Epochs {
     /// By replica: the broker's incarnation and the leader epoch that it knew.
-    known: BTreeMap<(u8, Key), (u64, LeaderEpoch)>,
+    known: BTreeMap<(u8, TopicIdPartition), (u64, LeaderEpoch)>,
     /// By partition: its leader epoch and its partition epoch in metadata.
-    in_metadata: BTreeMap<Key, (LeaderEpoch, u32)>,
+    in_metadata: BTreeMap<TopicIdPartition, (LeaderEpoch, u32)>,
     /// By replica: the last committed batch.
-    written: BTreeMap<(u8, Key), Batch>,
+    written: BTreeMap<(u8, TopicIdPartition), Batch>,
 }
 
 impl Epochs {
@@ -75,7 +74,9 @@ impl Epochs {
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 let now = (state.leader_epoch, state.partition_epoch);
-                let before = self.in_metadata.insert((topic.id, partition), now);
+                let before = self
+                    .in_metadata
+                    .insert(TopicIdPartition::new(topic.id, partition), now);
                 if before.is_some_and(|before| now.0 < before.0 || now.1 < before.1) {
                     return Err(Failure::safety(
                         "epoch monotonicity: the epochs in the metadata never decrease",
@@ -89,7 +90,7 @@ impl Epochs {
 
     /// Discards the partition's last batches, because a fault may legitimately have lost them and
     /// others may replace them.
-    pub fn forget(&mut self, key: Key) {
+    pub fn forget(&mut self, key: TopicIdPartition) {
         self.written.retain(|(_, other), _| *other != key);
     }
 }

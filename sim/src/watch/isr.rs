@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, TopicId};
 
 use super::Replica;
@@ -37,7 +38,7 @@ pub struct InSync {
 impl InSync {
     /// Records the progress of `replica`.
     pub fn observe(&mut self, replica: &Replica<'_>) {
-        let (topic, partition) = replica.key;
+        let TopicIdPartition { topic, partition } = replica.key;
         let incarnation = replica.node.disk().incarnation();
         let place = (replica.node.number(), topic, partition);
         let before = self.progress.get(&place);
@@ -75,7 +76,7 @@ impl InSync {
                 }
                 let from_memory =
                     place.is_some_and(|place| workload.durability(place) == Durability::Replicated);
-                let committed = commits.end((topic.id, partition));
+                let committed = commits.end(TopicIdPartition::new(topic.id, partition));
                 for member in state.in_sync.iter().chain(&state.eligible) {
                     // It cannot be elected, and is checked as soon as it can.
                     if !state.is_verified(*member) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use super::Replica;
 use crate::history::Failure;
@@ -24,7 +25,10 @@ pub struct Leaders(BTreeMap<(TopicId, u32, u32), EpochLeader>);
 impl Leaders {
     /// Discards the high watermarks of a partition that may have lost records. A sole replica keeps
     /// its epoch when a failed fsync loses some.
-    pub fn forget_high_watermarks(&mut self, (topic, partition): (TopicId, u32)) {
+    pub fn forget_high_watermarks(
+        &mut self,
+        TopicIdPartition { topic, partition }: TopicIdPartition,
+    ) {
         let epochs = (topic, partition, 0)..=(topic, partition, u32::MAX);
         (self.0.range_mut(epochs)).for_each(|(_, known)| known.high_watermark = 0);
     }
@@ -45,7 +49,7 @@ impl Leaders {
             history.record_epoch_start(place, replica.epoch.0, led.epoch_start as i64);
             history.record_committed(place, replica.epoch.0, high_watermark as i64);
         }
-        let (topic, partition) = replica.key;
+        let TopicIdPartition { topic, partition } = replica.key;
         let (name, epoch) = (replica.partition.name(), replica.epoch);
         let known = self
             .0

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_metadata::state::MetadataState;
-use highwater_partition::PartitionKey;
+use highwater_types::TopicIdPartition;
 
 use super::{SimCluster, id_of};
 
@@ -15,7 +15,7 @@ use super::{SimCluster, id_of};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Data {
     Quorum,
-    Partition(PartitionKey),
+    Partition(TopicIdPartition),
 }
 
 /// What a storage fault damages on one disk.
@@ -166,7 +166,10 @@ impl SimCluster {
                 if is_affected && state.replicas.contains(&id_of(node)) {
                     let planned = usize::from(self.min_in_sync(&topic.name));
                     let min_in_sync = planned.min(state.original_replica_count());
-                    all.push((Data::Partition((topic.id, index)), min_in_sync));
+                    all.push((
+                        Data::Partition(TopicIdPartition::new(topic.id, index)),
+                        min_in_sync,
+                    ));
                 }
             }
         }
@@ -180,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    const PARTITION: Data = Data::Partition((TopicId([1; 16]), 0));
+    const PARTITION: Data = Data::Partition(TopicIdPartition::new(TopicId([1; 16]), 0));
 
     fn bad_on_node_1(data: Data, has_lost_data: bool) -> DiskBudget {
         let copy = BadCopy {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_metadata::state::{MetadataState, PartitionState};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, TopicId};
 
 use super::{SimCluster, id_of};
@@ -65,8 +66,12 @@ impl SimCluster {
         leader.is_some_and(|leader| {
             let leader = leader.0 as u8;
             let broker = self.node(leader).broker();
-            let partition =
-                broker.and_then(|broker| broker.catalog().with_key((topic, index as u32)).cloned());
+            let partition = broker.and_then(|broker| {
+                broker
+                    .catalog()
+                    .with_key(TopicIdPartition::new(topic, index as u32))
+                    .cloned()
+            });
             group.contains(&leader) || partition.is_some_and(|partition| partition.is_leader())
         })
     }

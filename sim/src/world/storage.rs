@@ -5,6 +5,7 @@ use highwater_log::{LogCheckpoint, read_checkpoints};
 use highwater_runtime::{Disk, DiskBackend};
 use highwater_sim_runtime::SimDisk;
 use highwater_types::SegmentNo;
+use highwater_types::TopicIdPartition;
 
 use super::{Damage, SimCluster};
 use crate::corruption::{self, CorruptRange, Corruption, FileCorruption};
@@ -120,7 +121,7 @@ impl SimCluster {
     fn checkpoint(&self, disk: &SimDisk, place: TopicPartition) -> Option<LogCheckpoint> {
         let topic = self.latest_metadata()?.topic(&place.topic_name())?.id;
         let (mut checkpoints, _) = read_checkpoints(&Disk::new(disk.clone())).ok()?;
-        checkpoints.remove(&(topic, place.partition as u32))
+        checkpoints.remove(&TopicIdPartition::new(topic, place.partition as u32))
     }
 
     fn track(&self, node: u8, range: CorruptRange) {

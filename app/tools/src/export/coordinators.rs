@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_coordinator::groups::{Committed, Key};
 use highwater_coordinator::machine::{Record, RecordError};
-use highwater_coordinator::transactions::{self, PartitionKey, TransactionState};
+use highwater_coordinator::transactions::{self, TransactionState};
 use highwater_metadata::Topic;
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_record::{BatchKind, StoredBatch, TransactionOutcome};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, ProducerId};
 
 use super::log_files::LogFiles;
@@ -19,7 +20,7 @@ use crate::{ToolError, ToolErrorKind};
 /// The transactions whose commit is decided, but whose markers may be missing. Their producers were
 /// told that they are committed.
 pub(super) struct Decisions {
-    committing: BTreeMap<PartitionKey, Vec<ProducerId>>,
+    committing: BTreeMap<TopicIdPartition, Vec<ProducerId>>,
 }
 
 impl Decisions {
@@ -50,7 +51,7 @@ impl Decisions {
     }
 
     /// The producers whose open transaction in `partition` must be committed.
-    pub(super) fn committing(&self, partition: PartitionKey) -> &[ProducerId] {
+    pub(super) fn committing(&self, partition: TopicIdPartition) -> &[ProducerId] {
         self.committing.get(&partition).map_or(&[], Vec::as_slice)
     }
 }
@@ -100,7 +101,7 @@ impl GroupOffsets {
                     Ok(())
                 })
             })?;
-            for producer in decisions.committing((topic.id, number)) {
+            for producer in decisions.committing(TopicIdPartition::new(topic.id, number)) {
                 offsets.end_transaction(*producer, true);
             }
             offsets.staged.clear();

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use highwater_log::{HeaderError, LogCheckpoint, OfflineLog, OfflineSegment, Part};
 use highwater_record::{Corrupt, CrcSeed, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind};
-use highwater_types::{LeaderEpoch, Offset, TopicId};
+use highwater_types::TopicIdPartition;
+use highwater_types::{LeaderEpoch, Offset};
 
 use crate::{Observer, ToolError, ToolErrorKind};
 
@@ -62,7 +63,7 @@ impl LogFiles {
     pub(super) fn open(
         (data_dir, disk): (&Path, &Disk),
         name: &str,
-        of: (TopicId, u32),
+        of: TopicIdPartition,
 
         start: Option<Offset>,
         checkpoint: Option<LogCheckpoint>,
@@ -73,7 +74,8 @@ impl LogFiles {
             let why = "the file is corrupt, so the log start offset is unknown";
             return Err(corrupt(&dir.join("partition.meta"), &why));
         };
-        let log = match OfflineLog::open_with_seed(disk, name, CrcSeed::new(of.0, of.1)) {
+        let log = match OfflineLog::open_with_seed(disk, name, CrcSeed::new(of.topic, of.partition))
+        {
             Err(error) if error.kind == DiskErrorKind::NotFound => None,
             opened => Some(opened.map_err(|error| unreadable(&dir, &error))?),
         };
@@ -82,7 +84,9 @@ impl LogFiles {
         for file in files.rev().take_while(|file| file.end() > start) {
             let path = data_dir.join(file.path());
             let start = match file.header_result() {
-                Ok(Some(header)) if (header.topic_id, header.partition) == of => {
+                Ok(Some(header))
+                    if TopicIdPartition::new(header.topic_id, header.partition) == of =>
+                {
                     header.start_offset
                 }
                 Ok(Some(_)) => return Err(corrupt(&path, &"it belongs to another partition")),

@@ -12,7 +12,8 @@ use highwater_metadata::{MetadataState, PartitionState, StaticSettings, Topic, r
 use highwater_real_runtime::RealDisk;
 use highwater_real_runtime::disk::META_FILE;
 use highwater_runtime::Disk;
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::BrokerId;
+use highwater_types::TopicIdPartition;
 
 use super::log_files::{LogFiles, Tip};
 use crate::sealed::LogStarts;
@@ -34,7 +35,7 @@ struct BrokerDir {
     /// The index of the last entry of the metadata log.
     state_index: u64,
     log_starts: LogStarts,
-    checkpoints: BTreeMap<(TopicId, u32), LogCheckpoint>,
+    checkpoints: BTreeMap<TopicIdPartition, LogCheckpoint>,
     /// The broker was shut down cleanly, and knows of no lost records.
     is_clean: bool,
     /// Shared locks, which keep a broker from starting on the directory.
@@ -116,7 +117,9 @@ impl Source {
         for (number, partition) in (0..).zip(&topic.partitions) {
             let mut newest = partition;
             for broker in &self.brokers {
-                let known = broker.state.partition_by_id((topic.id, number));
+                let known = broker
+                    .state
+                    .partition_by_id(TopicIdPartition::new(topic.id, number));
                 newest = known
                     .filter(|known| known.partition_epoch > newest.partition_epoch)
                     .unwrap_or(newest);
@@ -168,12 +171,20 @@ impl Source {
             ));
         }
         if let [only] = candidates[..] {
-            return only.log(&name, (topic.id, number), &self.observer);
+            return only.log(
+                &name,
+                TopicIdPartition::new(topic.id, number),
+                &self.observer,
+            );
         }
         let mut best: Option<(Tip, LogFiles)> = None;
         let mut shared = Tip::MAX;
         for broker in candidates {
-            let log = broker.log(&name, (topic.id, number), &self.observer)?;
+            let log = broker.log(
+                &name,
+                TopicIdPartition::new(topic.id, number),
+                &self.observer,
+            )?;
             let tip = log.tip()?;
             shared.end = shared.end.min(tip.end);
             if tip.epoch.is_some() {
@@ -246,7 +257,7 @@ impl BrokerDir {
     fn log(
         &self,
         name: &str,
-        of: (TopicId, u32),
+        of: TopicIdPartition,
         observer: &Rc<dyn Observer>,
     ) -> Result<LogFiles, ToolError> {
         let start = self.log_starts.of(name, of).map_err(|error| {

@@ -11,6 +11,7 @@ use highwater_kafka_log::prepared::PreparedCommits;
 use highwater_kafka_log::{Batch, Malformed, Partition};
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_record::TransactionOutcome;
+use highwater_types::TopicIdPartition;
 use highwater_types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicPartition,
 };
@@ -114,7 +115,10 @@ fn end_transactions(importer: &Importer<'_>, prepared: &PreparedCommits, out: &m
     for (producer, name) in &importer.open {
         let commit = prepared.contains(*producer, name);
         let partitions = decisions.entry((*producer, commit)).or_default();
-        partitions.insert((importer.topics[&*name.topic].id, name.partition));
+        partitions.insert(TopicIdPartition::new(
+            importer.topics[&*name.topic].id,
+            name.partition,
+        ));
         let text = match commit {
             true => "a committed transaction has no marker; the broker writes it when it starts",
             false => "a transaction is open; the broker aborts it when it starts",

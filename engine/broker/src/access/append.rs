@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_log::AppendError;
 use highwater_metadata::settings::{TimestampType, TopicSettings};
-use highwater_partition::{Ack, Acks, Appended, Partition, PartitionKey, ProduceError};
+use highwater_partition::{Ack, Acks, Appended, Partition, ProduceError};
 use highwater_protocol_peer::{PEER_FRAME_BYTES_MAX, PeerRejection, Reply};
 use highwater_record::{CrcSeed, StagedBatch};
+use highwater_types::TopicIdPartition;
 
 use super::unavailable;
 use crate::Broker;
@@ -73,8 +74,12 @@ pub fn append_to_leader(
 
 /// Handles `Call::Append`. The batch is appended before the first await, so the batches of one peer
 /// connection keep their order.
-pub(crate) async fn handle_append(broker: &Arc<Broker>, key: PartitionKey, bytes: Bytes) -> Reply {
-    let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.0, key.1)) {
+pub(crate) async fn handle_append(
+    broker: &Arc<Broker>,
+    key: TopicIdPartition,
+    bytes: Bytes,
+) -> Reply {
+    let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.topic, key.partition)) {
         Ok(mut batch) => append_and_commit(broker, key, &mut batch),
         Err(corrupt) => return Reply::Rejected(PeerRejection::Impossible(corrupt.to_string())),
     };
@@ -86,11 +91,11 @@ pub(crate) async fn handle_append(broker: &Arc<Broker>, key: PartitionKey, bytes
 /// `Call::Append`.
 pub(super) fn append_and_commit(
     broker: &Arc<Broker>,
-    key: PartitionKey,
+    key: TopicIdPartition,
     batch: &mut StagedBatch,
 ) -> impl Future<Output = Reply> + use<> {
     let catalog = broker.catalog();
-    let replica = catalog.with_key(key).zip(catalog.with_id(key.0));
+    let replica = catalog.with_key(key).zip(catalog.with_id(key.topic));
     let appended = replica.map(|(partition, topic)| {
         let appended =
             append_to_leader(broker, (partition, &topic.settings), batch, None, Acks::All);

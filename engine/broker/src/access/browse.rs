@@ -11,12 +11,13 @@ use highwater_log::AppendError;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_partition::{
-    Ack, Acks, DelayedFetch, Isolation, Partition, PartitionKey, ProduceError, ReadBudget, Readable,
+    Ack, Acks, DelayedFetch, Isolation, Partition, ProduceError, ReadBudget, Readable,
 };
 use highwater_protocol_peer::{Call, PeerRejection, Reply, SeekQuery, SeekResult, SeekTarget};
 use highwater_record::{BatchHead, CrcSeed, FrameView, StagedBatch};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{timeout, yield_now};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset, Position};
 
 use super::read::NO_REPLICA;
@@ -135,7 +136,7 @@ impl Router {
     /// [`BrowseError::Unavailable`] or [`BrowseError::OutcomeUnknown`].
     pub async fn write_once(
         &self,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         call: Call,
     ) -> Result<Reply, BrowseError> {
         let no_leader = || BrowseError::not_stored("the partition has no leader");
@@ -170,17 +171,18 @@ impl Router {
 /// Handles `Call::AppendOnce`.
 pub(crate) async fn handle_append_once(
     broker: &Arc<Broker>,
-    key: PartitionKey,
+    key: TopicIdPartition,
     bytes: Bytes,
 ) -> Reply {
     let impossible = |why: String| Reply::Rejected(PeerRejection::Impossible(why));
     let appended = {
-        let mut batch = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.0, key.1)) {
-            Ok(batch) => batch,
-            Err(corrupt) => return impossible(corrupt.to_string()),
-        };
+        let mut batch =
+            match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.topic, key.partition)) {
+                Ok(batch) => batch,
+                Err(corrupt) => return impossible(corrupt.to_string()),
+            };
         let catalog = broker.catalog();
-        let Some((partition, topic)) = catalog.with_key(key).zip(catalog.with_id(key.0)) else {
+        let Some((partition, topic)) = catalog.with_key(key).zip(catalog.with_id(key.topic)) else {
             return unavailable(NO_REPLICA);
         };
         let leader = (partition, &topic.settings);
@@ -217,7 +219,10 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: Box<SeekQuery>) -> 
     let deadline = runtime.mono() + TIMESTAMPS_TIMEOUT;
     let (mut results, mut parked) = (Vec::new(), Vec::new());
     for (index, target) in &query.partitions {
-        let replica = broker.catalog().with_key((query.topic, *index)).cloned();
+        let replica = broker
+            .catalog()
+            .with_key(TopicIdPartition::new(query.topic, *index))
+            .cloned();
         if let (Some(replica), SeekTarget::Time(time)) = (&replica, target) {
             replica.prefetch_time(Some(*time)).await;
         }

@@ -9,11 +9,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_log::AbortedTransaction;
 use highwater_partition::{
-    DelayedFetch, EpochFence, Isolation, OffsetError, Partition, PartitionKey, ReadBudget, Readable,
+    DelayedFetch, EpochFence, Isolation, OffsetError, Partition, ReadBudget, Readable,
 };
 use highwater_protocol_peer::{Call, Reply};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position};
 
 use super::router::LEADER_CHECK_INTERVAL;
@@ -124,7 +125,7 @@ impl Router {
     /// [`ReadFailure`].
     pub async fn read(
         &self,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         from: Offset,
         bytes_max: u32,
         wait: Duration,
@@ -147,12 +148,12 @@ impl Router {
     /// [`ReadFailure`].
     pub async fn read_from_leader(
         &self,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         from: Offset,
         bytes_max: u32,
         wait: Duration,
     ) -> Result<Records, ReadFailure> {
-        let seed = CrcSeed::new(partition.0, partition.1);
+        let seed = CrcSeed::new(partition.topic, partition.partition);
         let call = Call::Read {
             partition,
             from,
@@ -171,7 +172,7 @@ impl Router {
     /// Returns the leader's log end offset, once it is committed: every record that was appended
     /// before this call is below it. While a transaction is open, returns the last stable offset
     /// instead, because [`Router::read`] stops there. After `None`, retry with a backoff.
-    pub async fn committed_end(&self, partition: PartitionKey) -> Option<Offset> {
+    pub async fn committed_end(&self, partition: TopicIdPartition) -> Option<Offset> {
         let call = Call::CommittedEnd(partition);
         match self.call_leader(partition, call, RESPONSE_TIMEOUT).await {
             Reply::Offsets(offsets) => offsets.first().copied(),
@@ -191,7 +192,7 @@ pub async fn read_local(
     let bytes = read_replica(broker, replica, from, bytes_max, wait)
         .await
         .ok()?;
-    let (topic, partition) = replica.key();
+    let TopicIdPartition { topic, partition } = replica.key();
     let verified = Records::verify(&bytes, CrcSeed::new(topic, partition), from);
     let report = |corrupt: &Corrupt| {
         broker.log_corrupt(&replica.name().to_string(), corrupt);
@@ -278,7 +279,7 @@ fn without_aborted(bytes: Bytes, seed: CrcSeed, aborted: &[AbortedTransaction]) 
 /// Handles `Call::Read`.
 pub(crate) async fn handle_read(
     broker: &Arc<Broker>,
-    key: PartitionKey,
+    key: TopicIdPartition,
     from: Offset,
     bytes_max: u32,
     wait: Duration,
@@ -299,7 +300,7 @@ pub(crate) async fn handle_read(
 }
 
 /// Handles `Call::CommittedEnd`.
-pub(crate) async fn handle_committed_end(broker: &Arc<Broker>, key: PartitionKey) -> Reply {
+pub(crate) async fn handle_committed_end(broker: &Arc<Broker>, key: TopicIdPartition) -> Reply {
     let Some(replica) = broker.catalog().with_key(key).cloned() else {
         return unavailable(NO_REPLICA);
     };

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, Reply};
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, LeaderEpoch};
 
 use super::{handle_call, unavailable};
@@ -78,7 +78,12 @@ impl Router {
     /// Sends `call` once to the leader of `partition`, which may be this broker. Returns
     /// `PeerRejection::Unavailable` if there is no leader, if the leader changes, or if no response
     /// arrives within `limit`; the call may have been executed then.
-    pub async fn call_leader(&self, partition: PartitionKey, call: Call, limit: Duration) -> Reply {
+    pub async fn call_leader(
+        &self,
+        partition: TopicIdPartition,
+        call: Call,
+        limit: Duration,
+    ) -> Reply {
         let broker = &self.broker;
         let Some(leader) = self.leader(partition) else {
             return unavailable("the partition has no leader");
@@ -102,7 +107,7 @@ impl Router {
     }
 
     /// The leader of `partition` and its epoch, according to the local metadata.
-    pub(super) fn leader(&self, partition: PartitionKey) -> Option<(BrokerId, LeaderEpoch)> {
+    pub(super) fn leader(&self, partition: TopicIdPartition) -> Option<(BrokerId, LeaderEpoch)> {
         let metadata = self.broker.metadata().state();
         let state = metadata.partition_by_id(partition)?;
         Some((state.leader?, state.leader_epoch))

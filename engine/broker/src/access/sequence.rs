@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, Reply};
 use highwater_record::{CrcSeed, StagedBatch};
+use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch};
 
 use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_committed_end};
@@ -15,8 +15,8 @@ use crate::Broker;
 
 /// The bytes of `batch` for [`Router::append`] to `partition`.
 #[must_use]
-pub fn encode_batch(partition: PartitionKey, batch: &mut StagedBatch) -> Bytes {
-    let seed = CrcSeed::new(partition.0, partition.1);
+pub fn encode_batch(partition: TopicIdPartition, batch: &mut StagedBatch) -> Bytes {
+    let seed = CrcSeed::new(partition.topic, partition.partition);
     batch.assign(seed, Offset::ZERO, LeaderEpoch(0));
     Bytes::copy_from_slice(batch.bytes())
 }
@@ -24,7 +24,7 @@ pub fn encode_batch(partition: PartitionKey, batch: &mut StagedBatch) -> Bytes {
 impl Router {
     /// Makes one attempt to append `batch`, from [`encode_batch`], with acks=all. Returns the
     /// response to [`Call::Append`].
-    pub async fn append(&self, partition: PartitionKey, batch: Bytes) -> Reply {
+    pub async fn append(&self, partition: TopicIdPartition, batch: Bytes) -> Reply {
         let call = Call::Append { partition, batch };
         self.call_leader(partition, call, RESPONSE_TIMEOUT).await
     }
@@ -34,7 +34,7 @@ impl Router {
     /// backoff.
     pub async fn next_sequence(
         &self,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         producer: ProducerIdAndEpoch,
     ) -> Option<i32> {
         let call = Call::NextSequence {
@@ -51,7 +51,7 @@ impl Router {
 /// Handles `Call::NextSequence`.
 pub(crate) async fn handle_next_sequence(
     broker: &Arc<Broker>,
-    key: PartitionKey,
+    key: TopicIdPartition,
     producer: ProducerIdAndEpoch,
 ) -> Reply {
     let Some(replica) = broker.catalog().with_key(key).cloned() else {

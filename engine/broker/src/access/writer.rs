@@ -15,11 +15,11 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::warn;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, plant};
 
 use super::append::append_and_commit;
@@ -74,7 +74,7 @@ struct Queue {
 
 impl PartitionWriter {
     /// Starts a writer on the calling core. Its batches have the batch-level `flags`.
-    pub fn new(router: &Rc<Router>, partition: PartitionKey, flags: Flags) -> Self {
+    pub fn new(router: &Rc<Router>, partition: TopicIdPartition, flags: Flags) -> Self {
         let queue = Rc::default();
         let task = WriterTask {
             router: Rc::clone(router),
@@ -143,7 +143,7 @@ struct Attempt {
 
 struct WriterTask {
     router: Rc<Router>,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     queue: Rc<RefCell<Queue>>,
     /// The producer fields of the first of `batches`; `None` until an id is allocated.
     producer: Option<Producer>,
@@ -335,8 +335,10 @@ impl WriterTask {
         failed_deliveries.set(failed_deliveries.get() + 1);
         broker.runtime().mark("writer.failed");
         let catalog = broker.catalog();
-        let topic = catalog.with_id(self.partition.0).map_or("?", |it| &it.name);
-        let partition = self.partition.1;
+        let topic = catalog
+            .with_id(self.partition.topic)
+            .map_or("?", |it| &it.name);
+        let partition = self.partition.partition;
         warn!(
             broker.runtime(),
             topic = topic,
@@ -359,7 +361,7 @@ impl WriterTask {
 fn send_to(
     router: &Router,
     leader: BrokerId,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     batch: &mut StagedBatch,
 ) -> Pin<Box<dyn Future<Output = Reply>>> {
     if leader == router.broker.metadata().broker() {

@@ -7,7 +7,8 @@ use highwater_metadata::state::{AlterIsrError, CreateTopicError, Loss};
 use highwater_metadata::{CommitError, NewTopic, Topic};
 use highwater_protocol_peer::{AlterIsrErrorCode, Call, PeerRejection, Reply};
 use highwater_runtime::warn;
-use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport, TopicId};
+use highwater_types::TopicIdPartition;
+use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport};
 
 use crate::controller::Controller;
 use crate::controller::voters::add_member;
@@ -76,14 +77,14 @@ impl Controller {
     async fn handle_data_loss(
         &self,
         from: &Caller,
-        lost: Vec<(TopicId, u32)>,
+        lost: Vec<TopicIdPartition>,
         loss: Loss,
     ) -> Reply {
         let ctx = &self.ctx;
         if !ctx.is_registered(from) {
             return Reply::Rejected(PeerRejection::StaleIncarnation);
         }
-        let lost: BTreeSet<(TopicId, u32)> = lost.into_iter().collect();
+        let lost: BTreeSet<TopicIdPartition> = lost.into_iter().collect();
         match ctx
             .metadata
             .record_lost_records(from.node, &lost, loss)

@@ -4,8 +4,8 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use highwater_metadata::state::NewTopic;
-use highwater_partition::PartitionKey;
 use highwater_runtime::Lock;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, TopicId, plant};
 
 use super::{CoordinatorError, EventOf, Service, Shard};
@@ -119,17 +119,20 @@ impl<S: Service> Coordinators<S> {
     }
 
     /// The partition of `key`; `None` if the topic does not exist.
-    pub fn partition(&self, key: &str) -> Option<PartitionKey> {
+    pub fn partition(&self, key: &str) -> Option<TopicIdPartition> {
         let state = self.broker.metadata().state();
         let topic = state.topic(S::TOPIC)?;
-        Some((topic.id, partition_of(key, topic.partitions.len()) as u32))
+        Some(TopicIdPartition::new(
+            topic.id,
+            partition_of(key, topic.partitions.len()) as u32,
+        ))
     }
 
     /// Like [`Coordinators::partition`], but creates the topic if it is missing.
     ///
     /// # Errors
     /// The topic cannot be created now.
-    pub async fn create_partition(&self, key: &str) -> Result<PartitionKey, S::Error> {
+    pub async fn create_partition(&self, key: &str) -> Result<TopicIdPartition, S::Error> {
         for _ in 0..CREATE_ATTEMPTS {
             if let Some(partition) = self.partition(key) {
                 return Ok(partition);
@@ -161,7 +164,8 @@ impl<S: Service> Coordinators<S> {
                     .filter(|it| *it != broker.metadata().broker());
                 return leader.or_else(|| broker.likely_successor(partition));
             }
-            let has_resigned = broker.has_resigned(key.0, key.1, partition.leader_epoch);
+            let has_resigned =
+                broker.has_resigned(key.topic, key.partition, partition.leader_epoch);
             partition.leader.filter(|_| !has_resigned)
         });
         leader.ok_or(S::error(CoordinatorError::Unavailable))

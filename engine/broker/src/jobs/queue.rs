@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
-
 use super::Outcome;
+use highwater_types::TopicIdPartition;
 
 /// The partitions of one job. A partition is queued again only after its run, behind all that
 /// wait, so a backlog in one does not starve the others.
@@ -15,10 +14,10 @@ use super::Outcome;
 ///  idle -- add --> waiting -- take --> running -- finish --> idle, or backing off
 /// ```
 pub(super) struct JobQueue {
-    waiting: VecDeque<PartitionKey>,
+    waiting: VecDeque<TopicIdPartition>,
     /// The partitions that are waiting or running.
-    active: BTreeSet<PartitionKey>,
-    failed: BTreeMap<PartitionKey, Retry>,
+    active: BTreeSet<TopicIdPartition>,
+    failed: BTreeMap<TopicIdPartition, Retry>,
     backoff_min: Duration,
     backoff_max: Duration,
 }
@@ -45,7 +44,7 @@ impl JobQueue {
 
     /// Queues the partitions in `due`, highest priority first, unless they are waiting, running or
     /// backing off.
-    pub(super) fn add(&mut self, mut due: Vec<(u32, PartitionKey)>, now: Duration) {
+    pub(super) fn add(&mut self, mut due: Vec<(u32, TopicIdPartition)>, now: Duration) {
         due.sort_unstable_by_key(|(priority, key)| (Reverse(*priority), *key));
         for (_, key) in due {
             let may_run = self.failed.get(&key).is_none_or(|retry| retry.at <= now);
@@ -57,13 +56,13 @@ impl JobQueue {
     }
 
     /// Returns the next partition to run, and whether that is a retry.
-    pub(super) fn take(&mut self) -> Option<(PartitionKey, bool)> {
+    pub(super) fn take(&mut self) -> Option<(TopicIdPartition, bool)> {
         let key = self.waiting.pop_front()?;
         Some((key, self.failed.contains_key(&key)))
     }
 
     /// Ends the run of a partition that [`JobQueue::take`] returned.
-    pub(super) fn finish(&mut self, key: PartitionKey, outcome: Outcome, now: Duration) {
+    pub(super) fn finish(&mut self, key: TopicIdPartition, outcome: Outcome, now: Duration) {
         let was_active = self.active.remove(&key);
         assert!(was_active, "{key:?} finished without running");
         match outcome {
@@ -80,7 +79,7 @@ impl JobQueue {
     }
 
     /// Forgets the failures of partitions that no longer exist.
-    pub(super) fn retain_failed(&mut self, exists: impl Fn(PartitionKey) -> bool) {
+    pub(super) fn retain_failed(&mut self, exists: impl Fn(TopicIdPartition) -> bool) {
         self.failed.retain(|key, _| exists(*key));
     }
 
@@ -99,8 +98,8 @@ mod tests {
 
     use super::*;
 
-    const A: PartitionKey = (TopicId([7; 16]), 0);
-    const B: PartitionKey = (TopicId([7; 16]), 1);
+    const A: TopicIdPartition = TopicIdPartition::new(TopicId([7; 16]), 0);
+    const B: TopicIdPartition = TopicIdPartition::new(TopicId([7; 16]), 1);
     const NOW: Duration = Duration::ZERO;
 
     fn queue() -> JobQueue {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
 use highwater_runtime::Lock;
+use highwater_types::TopicIdPartition;
 use highwater_types::{IsrChange, LeaderEpoch, TopicId};
 
 use crate::context::BrokerContext;
@@ -23,7 +23,7 @@ pub(crate) struct Leadership {
     ctx: Arc<BrokerContext>,
     lease: Lock<Lease>,
     /// The leader epochs from which this broker resigned.
-    resigned: Lock<BTreeMap<PartitionKey, LeaderEpoch>>,
+    resigned: Lock<BTreeMap<TopicIdPartition, LeaderEpoch>>,
 }
 
 impl Leadership {
@@ -94,7 +94,7 @@ impl Leadership {
     /// metadata shows that only once the disk accepts writes again.
     pub(crate) fn has_resigned(&self, topic: TopicId, partition: u32, epoch: LeaderEpoch) -> bool {
         let resigned = self.resigned.lock();
-        resigned.get(&(topic, partition)) == Some(&epoch)
+        resigned.get(&TopicIdPartition::new(topic, partition)) == Some(&epoch)
     }
 
     /// Records resignations that the controller accepted. From now on this broker serves no reads
@@ -107,16 +107,18 @@ impl Leadership {
         }
         let (state, catalog) = (ctx.metadata.state(), ctx.catalog());
         for change in &changes {
-            if let Some(partition) = catalog.with_key((change.topic, change.partition)) {
+            if let Some(partition) =
+                catalog.with_key(TopicIdPartition::new(change.topic, change.partition))
+            {
                 partition.resign_from(change.leader_epoch);
             }
         }
         let mut resigned = self.resigned.lock();
         resigned.extend(changes.iter().map(|change| {
-            let place = (change.topic, change.partition);
+            let place = TopicIdPartition::new(change.topic, change.partition);
             (place, change.leader_epoch)
         }));
-        resigned.retain(|(topic, partition), epoch| {
+        resigned.retain(|TopicIdPartition { topic, partition }, epoch| {
             let topic = state.topic_by_id(*topic);
             let known = topic.and_then(|topic| topic.partitions.get(*partition as usize));
             known.is_some_and(|known| known.leader_epoch == *epoch)

@@ -8,6 +8,7 @@ use highwater_log::{Log, LogError, OpenOptions, RecoveryReport};
 use highwater_metadata::Topic;
 use highwater_partition::{Partition, Status};
 use highwater_runtime::{DiskErrorKind, Lock};
+use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, ProducerId, TopicPartition, plant};
 
 use crate::catalog::{Catalog, HostedPartition, TopicEntry};
@@ -129,7 +130,9 @@ impl LogManager {
                 let passes =
                     |kind| matches!(kind, &DiskErrorKind::Full | &DiskErrorKind::FileLimit);
                 if !matches!(&error, LogError::Disk(error) if passes(&error.kind)) {
-                    report.unreadable.push((topic.id, number));
+                    report
+                        .unreadable
+                        .push(TopicIdPartition::new(topic.id, number));
                 }
                 report.offline.push((name, error.to_string()));
                 None

@@ -1,7 +1,8 @@
 //! The findings of startup and log recovery.
 
 use highwater_log::RecoveryReport;
-use highwater_types::{TopicId, TopicPartition};
+use highwater_types::TopicIdPartition;
+use highwater_types::TopicPartition;
 
 /// The findings of startup and recovery, for the operator.
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ pub struct StartReport {
     pub truncated_bytes: u64,
     /// Partitions that could not be opened for a reason other than a full disk or the open-file
     /// limit.
-    pub unreadable: Vec<(TopicId, u32)>,
+    pub unreadable: Vec<TopicIdPartition>,
     /// Partitions whose recovery the operator should know about.
     pub notable: Vec<(TopicPartition, RecoveryReport)>,
     /// Partitions that could not be opened, and why.

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{Call, PeerRejection, Reply};
 use highwater_runtime::error;
-use highwater_types::{TopicId, plant};
+use highwater_types::TopicIdPartition;
+use highwater_types::plant;
 
 use crate::context::BrokerContext;
 use crate::controller_client::{
@@ -74,11 +75,11 @@ impl LossReporter {
         let fronts = catalog.partitions().filter(|one| {
             one.has_lost_head() || (one.lacks_producers() && self.may_leave_isr(&one.key()))
         });
-        let lost: BTreeSet<(TopicId, u32)> = fronts
+        let lost: BTreeSet<TopicIdPartition> = fronts
             .map(|partition| partition.key())
             .chain(ctx.data_dir.possible_losses())
             .collect();
-        let lost: Vec<(TopicId, u32)> = lost.into_iter().collect();
+        let lost: Vec<TopicIdPartition> = lost.into_iter().collect();
         let count = lost.len();
         if count > 0 && self.report_until_committed(&Call::Lost(lost)).await {
             self.client
@@ -92,9 +93,9 @@ impl LossReporter {
             );
         }
         let catalog = ctx.catalog();
-        let is_missing = |place: &&(TopicId, u32)| catalog.with_key(**place).is_none();
+        let is_missing = |place: &&TopicIdPartition| catalog.with_key(**place).is_none();
         let unread = report.unreadable.iter().filter(is_missing);
-        let (unread, last): (Vec<(TopicId, u32)>, Vec<_>) = unread
+        let (unread, last): (Vec<TopicIdPartition>, Vec<_>) = unread
             .copied()
             .partition(|place| ctx.has_other_eligible_replica(place));
         for place in last {
@@ -111,9 +112,9 @@ impl LossReporter {
     }
 
     /// Tells the operator how to continue with a replica outside the ISR and ELR, if there is one.
-    fn log_unreadable_last_member(&self, (topic, partition): (TopicId, u32)) {
+    fn log_unreadable_last_member(&self, TopicIdPartition { topic, partition }: TopicIdPartition) {
         let state = self.ctx.metadata.state();
-        let known = state.partition_by_id((topic, partition));
+        let known = state.partition_by_id(TopicIdPartition::new(topic, partition));
         let has_others = known.is_some_and(|known| known.replicas.len() > 1);
         let Some(topic) = state.topic_by_id(topic).filter(|_| has_others) else {
             return;
@@ -150,7 +151,7 @@ impl LossReporter {
     /// Partitions that this broker leads, whose followers wait for records that are corrupt here,
     /// and that have another live ISR or ELR member. This disk is the faulty one, so that member has
     /// all committed records. A resignation is not enough: the longest log would be elected again.
-    fn blocked_by_corruption(&self) -> BTreeSet<(TopicId, u32)> {
+    fn blocked_by_corruption(&self) -> BTreeSet<TopicIdPartition> {
         let (state, me, catalog) = (
             self.ctx.metadata.state(),
             self.ctx.metadata.broker(),
@@ -169,7 +170,7 @@ impl LossReporter {
     }
 
     /// Whether both this and another replica are in the ISR or ELR.
-    fn may_leave_isr(&self, place: &(TopicId, u32)) -> bool {
+    fn may_leave_isr(&self, place: &TopicIdPartition) -> bool {
         let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
         let known = state.partition_by_id(*place);
         known.is_some_and(|known| known.is_in_isr_or_elr(me) && known.isr_and_elr().count() > 1)

@@ -15,6 +15,7 @@ use highwater_protocol_peer::Call;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, info, warn};
 use highwater_types::LogEndReport;
+use highwater_types::TopicIdPartition;
 
 use crate::context::BrokerContext;
 use crate::controller_client::{CALL_LIMIT, ControllerClient, RETRY_BACKOFF};
@@ -88,7 +89,8 @@ impl UncleanRecovery {
         for topic in state.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 if state.awaits_log_end_of(self.ctx.metadata.broker())
-                    && let Some(replica) = catalog.with_key((topic.id, partition))
+                    && let Some(replica) =
+                        catalog.with_key(TopicIdPartition::new(topic.id, partition))
                     && let Some(end) = replica.intact_end(state.leader_epoch)
                 {
                     reports.push(LogEndReport {

@@ -27,10 +27,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_log::{CleanError, Corruption, CorruptionKind, ReplaceError, SyncedReplacement};
-use highwater_partition::{Partition, PartitionKey, ReadySet};
+use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Call, PeerRejection, Reply, SegmentFetch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Lock, error, warn};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo};
 
 use crate::context::BrokerContext;
@@ -138,12 +139,12 @@ impl Repairer {
     }
 
     /// Whether segment `no` is corrupt and waiting for a repair retry.
-    fn is_awaiting_repair(&self, key: PartitionKey, no: SegmentNo) -> bool {
+    fn is_awaiting_repair(&self, key: TopicIdPartition, no: SegmentNo) -> bool {
         self.unrepaired.lock().contains((key, no))
     }
 
     /// The partitions with corrupt segments that are waiting for a repair retry.
-    pub(crate) fn unrepaired_partitions(&self) -> BTreeSet<PartitionKey> {
+    pub(crate) fn unrepaired_partitions(&self) -> BTreeSet<TopicIdPartition> {
         let segments = self.unrepaired.lock().segments();
         segments.into_iter().map(|(key, _)| key).collect()
     }
@@ -283,7 +284,7 @@ impl Repairer {
 
     /// The replicas to repair from: the other ISR members. A replica outside the ISR may have
     /// different records, and the checksum in the metadata may be theirs.
-    fn other_replicas(&self, key: PartitionKey) -> Vec<BrokerId> {
+    fn other_replicas(&self, key: TopicIdPartition) -> Vec<BrokerId> {
         let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
         let known = state.partition_by_id(key);
         let in_sync = known.map_or(&[][..], |known| &known.in_sync);
@@ -402,7 +403,10 @@ async fn fetch_chunk(
     (no, start, end): (SegmentNo, Offset, Offset),
     at: u64,
 ) -> Result<Bytes, CopyError> {
-    let (topic, number) = partition.key();
+    let TopicIdPartition {
+        topic,
+        partition: number,
+    } = partition.key();
     let fetch = SegmentFetch {
         topic,
         partition: number,
@@ -440,7 +444,10 @@ pub(crate) async fn request_chunk(link: &Link, call: Call) -> Result<Bytes, Copy
 }
 
 fn report(partition: &Partition, sealed: SealedSegment) -> SealedReport {
-    let (topic, number) = partition.key();
+    let TopicIdPartition {
+        topic,
+        partition: number,
+    } = partition.key();
     SealedReport {
         topic,
         partition: number,

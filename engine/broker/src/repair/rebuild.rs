@@ -19,6 +19,7 @@ use highwater_log::{SegmentDigest, SegmentVerifier, SyncedReplacement};
 use highwater_partition::Partition;
 use highwater_protocol_peer::Call;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, CrcSeed, StagedBatch};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
 
 use crate::peer::Link;
@@ -136,7 +137,7 @@ impl Source<'_> {
 
     /// Fetches the other replica's batches starting at `from`.
     async fn read_remote(&self, from: Offset) -> Result<Bytes, CopyError> {
-        let (topic, partition) = self.partition.key();
+        let TopicIdPartition { topic, partition } = self.partition.key();
         let call = Call::Records {
             topic,
             partition,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_partition::{Partition, UnreportedSegments};
 use highwater_protocol_peer::{Call, SealedSegment};
+use highwater_types::TopicIdPartition;
 use highwater_types::{SealedReport, SegmentNo};
 
 use crate::context::BrokerContext;
@@ -68,7 +69,10 @@ impl SealedReporter {
     fn unrecorded(&self) -> Vec<(Arc<Partition>, UnreportedSegments)> {
         let (state, catalog) = (self.ctx.metadata.state(), self.ctx.catalog());
         let update = |partition: &Arc<Partition>| {
-            let (topic, number) = partition.key();
+            let TopicIdPartition {
+                topic,
+                partition: number,
+            } = partition.key();
             let update = partition.unreported_segments(state.sealed(topic, number))?;
             Some((Arc::clone(partition), update))
         };
@@ -89,7 +93,10 @@ impl SealedReporter {
         if segments.is_empty() && !update.segments.is_empty() {
             return None;
         }
-        let (topic, number) = partition.key();
+        let TopicIdPartition {
+            topic,
+            partition: number,
+        } = partition.key();
         Some(SealedReport {
             topic,
             partition: number,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_log::{Corruption, CorruptionKind, SegmentDigest};
 use highwater_partition::Partition;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Position, SealedSegment, SegmentNo};
 
 use crate::context::BrokerContext;
@@ -144,7 +145,10 @@ pub(super) fn recorded_segment(
     if partition.with_log(|log| log.is_compacted()) {
         return None;
     }
-    let (topic, number) = partition.key();
+    let TopicIdPartition {
+        topic,
+        partition: number,
+    } = partition.key();
     let state = ctx.metadata.state();
     let mut known = state.sealed(topic, number).iter();
     known.find(|known| known.is(no, start, end)).copied()

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use highwater_log::Log;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{PeerRejection, Reply, SegmentFetch};
 use highwater_runtime::DiskError;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use crate::context::BrokerContext;
 
@@ -14,7 +14,11 @@ const RECORDS_BYTES: usize = 1 << 20;
 
 /// Handles [`Call::Records`]: returns whole batches starting at `from`, regardless of segment
 /// boundaries.
-pub(crate) fn handle_records_fetch(ctx: &BrokerContext, key: PartitionKey, from: Offset) -> Reply {
+pub(crate) fn handle_records_fetch(
+    ctx: &BrokerContext,
+    key: TopicIdPartition,
+    from: Offset,
+) -> Reply {
     let partition = ctx.catalog().with_key(key).cloned();
     let found = partition.map(|one| {
         one.with_log(|log| match compacted_reply(log) {
@@ -39,7 +43,7 @@ pub(crate) async fn handle_segment_fetch(ctx: &BrokerContext, fetch: SegmentFetc
         let why = error.to_string();
         Reply::Rejected(PeerRejection::Unavailable(why))
     };
-    let key = (fetch.topic, fetch.partition);
+    let key = TopicIdPartition::new(fetch.topic, fetch.partition);
     let place = (fetch.no, fetch.start, fetch.end);
     let partition = ctx.catalog().with_key(key).cloned();
     if let Some(reply) = partition
@@ -66,7 +70,7 @@ pub(crate) async fn handle_segment_fetch(ctx: &BrokerContext, fetch: SegmentFetc
 /// Handles [`Call::CompactedRecords`].
 pub(crate) fn handle_compacted_fetch(
     ctx: &BrokerContext,
-    key: PartitionKey,
+    key: TopicIdPartition,
     from: Offset,
     resolve_below: Offset,
 ) -> Reply {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, SegmentNo};
 
 /// Initial and maximum backoff before a failed repair is retried.
@@ -11,7 +11,7 @@ const BACKOFF: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// A sealed segment of a local replica.
-type Segment = (PartitionKey, SegmentNo);
+type Segment = (TopicIdPartition, SegmentNo);
 
 /// The segments whose last repair failed.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Unrepaired {
     /// The segments whose backoff is over, or for which `sources_of` names a new source.
     pub(super) fn due(
         &self,
-        sources_of: impl Fn(PartitionKey) -> Vec<BrokerId>,
+        sources_of: impl Fn(TopicIdPartition) -> Vec<BrokerId>,
         now: Duration,
     ) -> Vec<Segment> {
         let due = self.retries.iter().filter(|((key, _), retry)| {
@@ -79,7 +79,7 @@ mod tests {
 
     use super::*;
 
-    const SEGMENT: Segment = ((TopicId([7; 16]), 0), SegmentNo(1));
+    const SEGMENT: Segment = (TopicIdPartition::new(TopicId([7; 16]), 0), SegmentNo(1));
 
     #[test]
     fn each_failure_doubles_the_backoff() {

@@ -11,10 +11,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{PartitionKey, ReadySet};
+use highwater_partition::ReadySet;
 use highwater_protocol_peer::{Call, Notice, PartitionFetchResponse, ReplicaFetch, Reply};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, select_biased};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, FetchResult, ReplicaPosition};
 
 use super::compression::decompress;
@@ -122,15 +123,15 @@ impl ReplicaFetchers {
         bytes_max: &mut u32,
     ) {
         let ctx = &self.ctx;
-        let mut followed: BTreeSet<PartitionKey> = BTreeSet::new();
+        let mut followed: BTreeSet<TopicIdPartition> = BTreeSet::new();
         // The leader has no positions for this connection yet, so all of them are reported.
         for partition in ctx.catalog().partitions() {
             ready_set.notify(partition.key());
         }
         // Positions sent as notices while a fetch is in flight. Notices may be lost, and the leader
         // sends nothing for a position that it does not know, so the next fetch repeats them.
-        let mut noticed: BTreeSet<PartitionKey> = BTreeSet::new();
-        let mut left: Vec<PartitionKey> = Vec::new();
+        let mut noticed: BTreeSet<TopicIdPartition> = BTreeSet::new();
+        let mut left: Vec<TopicIdPartition> = Vec::new();
         while !ctx.is_stopping() {
             std::mem::take(&mut noticed)
                 .into_iter()
@@ -199,8 +200,8 @@ impl ReplicaFetchers {
         &self,
         ready_set: &Arc<ReadySet>,
         leader: BrokerId,
-        followed: &mut BTreeSet<PartitionKey>,
-    ) -> (Vec<ReplicaPosition>, Vec<PartitionKey>) {
+        followed: &mut BTreeSet<TopicIdPartition>,
+    ) -> (Vec<ReplicaPosition>, Vec<TopicIdPartition>) {
         let catalog = self.ctx.catalog();
         let (mut positions, mut forgotten) = (Vec::new(), Vec::new());
         for key in ready_set.take() {
@@ -227,7 +228,7 @@ impl ReplicaFetchers {
     fn apply_fetch_response(&self, update: Vec<PartitionFetchResponse>, ready_set: &Arc<ReadySet>) {
         let catalog = self.ctx.catalog();
         for one in update {
-            let key = (one.topic, one.partition);
+            let key = TopicIdPartition::new(one.topic, one.partition);
             let Some(partition) = catalog.with_key(key) else {
                 continue;
             };
@@ -249,6 +250,6 @@ impl ReplicaFetchers {
     }
 }
 
-fn key_of(position: &ReplicaPosition) -> PartitionKey {
-    (position.topic, position.partition)
+fn key_of(position: &ReplicaPosition) -> TopicIdPartition {
+    TopicIdPartition::new(position.topic, position.partition)
 }

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{PartitionKey, ReadySet};
+use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch, Reply};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 use highwater_types::{FetchResult, ReplicaPosition, TopicId};
 
 use super::compression::compress;
@@ -45,22 +46,22 @@ impl FollowerSession {
 /// The follower positions reported over one connection.
 #[derive(Default)]
 struct Positions {
-    known: BTreeMap<PartitionKey, ReplicaPosition>,
+    known: BTreeMap<TopicIdPartition, ReplicaPosition>,
     /// For each partition that was included in a response: its last position, and the time of the
     /// response. The position is restored if no newer one arrives within [`RESEND_TIMEOUT`].
-    sent: BTreeMap<PartitionKey, (ReplicaPosition, Duration)>,
+    sent: BTreeMap<TopicIdPartition, (ReplicaPosition, Duration)>,
     /// The unthrottled partition that was most recently included in a response.
-    last: Option<PartitionKey>,
+    last: Option<TopicIdPartition>,
     /// The same among the throttled partitions, which take turns separately.
-    last_throttled: Option<PartitionKey>,
+    last_throttled: Option<TopicIdPartition>,
     deferred: Deferred,
 }
 
 impl Positions {
     /// Restores to `known` the positions that got a response before `time` and have not been
     /// updated since. Returns their partitions.
-    fn restore_expired(&mut self, time: Duration) -> Vec<PartitionKey> {
-        let is_old = |_: &PartitionKey, (_, at): &mut (ReplicaPosition, Duration)| *at < time;
+    fn restore_expired(&mut self, time: Duration) -> Vec<TopicIdPartition> {
+        let is_old = |_: &TopicIdPartition, (_, at): &mut (ReplicaPosition, Duration)| *at < time;
         let old: Vec<_> = self.sent.extract_if(.., is_old).collect();
         let keys = old.iter().map(|(key, _)| *key).collect();
         self.known
@@ -73,7 +74,10 @@ impl Positions {
 ///
 /// This keeps a partition with a large backlog from starving the others, whose followers would drop
 /// out of the ISR while their producers wait.
-fn round_robin(rung: &BTreeSet<PartitionKey>, last: Option<PartitionKey>) -> Vec<PartitionKey> {
+fn round_robin(
+    rung: &BTreeSet<TopicIdPartition>,
+    last: Option<TopicIdPartition>,
+) -> Vec<TopicIdPartition> {
     let (first, second): (Vec<_>, Vec<_>) = rung.iter().partition(|key| Some(**key) > last);
     [first, second].concat()
 }
@@ -126,7 +130,7 @@ impl FollowerSessions {
         &self,
         from: &Caller,
         positions: &[ReplicaPosition],
-        forgotten: &[(TopicId, u32)],
+        forgotten: &[TopicIdPartition],
     ) {
         let session = self.session_of(from);
         let mut of = session.positions.lock();
@@ -135,7 +139,7 @@ impl FollowerSessions {
             of.sent.remove(key);
         }
         for position in positions {
-            let key = (position.topic, position.partition);
+            let key = TopicIdPartition::new(position.topic, position.partition);
             of.known.insert(key, *position);
             of.sent.remove(&key);
         }
@@ -191,7 +195,7 @@ impl FollowerSessions {
         }
         let catalog = self.ctx.catalog();
         for position in positions {
-            let key = (position.topic, position.partition);
+            let key = TopicIdPartition::new(position.topic, position.partition);
             if let Some(partition) = catalog.with_key(key) {
                 partition.subscribe(&session.ready);
                 if partition.update_follower(node, incarnation, position) {
@@ -291,8 +295,8 @@ impl FollowerSessions {
             };
             room = room.saturating_sub(len);
             all.push(PartitionFetchResponse {
-                topic: key.0,
-                partition: key.1,
+                topic: key.topic,
+                partition: key.partition,
                 leader_epoch: position.leader_epoch,
                 result: lacks,
                 is_compressed: false,
@@ -321,7 +325,8 @@ mod tests {
 
     #[test]
     fn a_partition_with_a_backlog_waits_for_all_others_before_its_next_turn() {
-        let [a, b, c] = [1, 2, 3].map(|partition| (TopicId([7; 16]), partition));
+        let [a, b, c] =
+            [1, 2, 3].map(|partition| TopicIdPartition::new(TopicId([7; 16]), partition));
         assert_eq!(round_robin(&[a, b, c].into(), None), [a, b, c]);
         assert_eq!(round_robin(&[a, b, c].into(), Some(a)), [b, c, a]);
         assert_eq!(round_robin(&[a, c].into(), Some(b)), [c, a]);
@@ -330,10 +335,10 @@ mod tests {
 
     #[test]
     fn an_unacknowledged_response_restores_the_previous_position() {
-        let key = (TopicId([7; 16]), 0);
+        let key = TopicIdPartition::new(TopicId([7; 16]), 0);
         let position = ReplicaPosition {
-            topic: key.0,
-            partition: key.1,
+            topic: key.topic,
+            partition: key.partition,
             leader_epoch: LeaderEpoch(1),
             end: Offset(5),
             synced: Offset(5),

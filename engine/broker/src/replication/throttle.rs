@@ -9,9 +9,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_partition::{PartitionKey, ReadySet};
+use highwater_partition::ReadySet;
 use highwater_runtime::Lock;
 use highwater_types::BrokerId;
+use highwater_types::TopicIdPartition;
 
 use crate::catalog::Catalog;
 use crate::context::BrokerContext;
@@ -78,12 +79,14 @@ impl Throttled {
     /// for `follower`.
     pub(super) fn on_leader(
         catalog: &Catalog,
-        key: PartitionKey,
+        key: TopicIdPartition,
         [leader, follower]: [BrokerId; 2],
     ) -> Option<Self> {
-        let settings = &catalog.with_id(key.0)?.settings;
-        let by_leader = settings.throttled_leaders.contains(key.1, leader);
-        let by_follower = settings.throttled_followers.contains(key.1, follower);
+        let settings = &catalog.with_id(key.topic)?.settings;
+        let by_leader = settings.throttled_leaders.contains(key.partition, leader);
+        let by_follower = settings
+            .throttled_followers
+            .contains(key.partition, follower);
         let partition = catalog.with_key(key).filter(|_| by_leader || by_follower)?;
         let is_in_sync =
             partition.with_leader_state(|it| it.maximal_isr().any(|id| id == follower))?;
@@ -98,12 +101,16 @@ impl Throttled {
 pub(super) fn is_throttled_follower(
     ctx: &BrokerContext,
     catalog: &Catalog,
-    key: PartitionKey,
+    key: TopicIdPartition,
 ) -> bool {
-    let (me, topic) = (ctx.metadata.broker(), catalog.with_id(key.0));
-    topic.is_some_and(|topic| topic.settings.throttled_followers.contains(key.1, me))
-        && (ctx.metadata.state().partition_by_id(key))
-            .is_some_and(|partition| !partition.in_sync.contains(&me))
+    let (me, topic) = (ctx.metadata.broker(), catalog.with_id(key.topic));
+    topic.is_some_and(|topic| {
+        topic
+            .settings
+            .throttled_followers
+            .contains(key.partition, me)
+    }) && (ctx.metadata.state().partition_by_id(key))
+        .is_some_and(|partition| !partition.in_sync.contains(&me))
 }
 
 /// The bytes that throttled partitions may still add to one response.
@@ -143,13 +150,13 @@ impl Budget {
 /// set, so that they cost the fetches of other partitions nothing.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
-    for_leader: BTreeSet<PartitionKey>,
-    for_follower: BTreeSet<PartitionKey>,
+    for_leader: BTreeSet<TopicIdPartition>,
+    for_follower: BTreeSet<TopicIdPartition>,
 }
 
 impl Deferred {
     /// Adds a partition for which `budget` has no room.
-    pub(super) fn insert(&mut self, key: PartitionKey, throttled: Throttled, budget: Budget) {
+    pub(super) fn insert(&mut self, key: TopicIdPartition, throttled: Throttled, budget: Budget) {
         match throttled.by_leader && budget.leader == 0 {
             true => self.for_leader.insert(key),
             false => self.for_follower.insert(key),

@@ -20,7 +20,8 @@ mod wills;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{BrokerId, SessionRequest, TopicId};
+use highwater_types::TopicIdPartition;
+use highwater_types::{BrokerId, SessionRequest};
 
 pub use coordinator::SessionCoordinator;
 pub use record::SessionLoader;
@@ -51,7 +52,7 @@ pub enum Event {
     /// The result of [`Call::PrepareWills`].
     WillsPrepared(Vec<PreparedWills>),
     /// The result of [`Call::PublishWills`]: the wills are committed.
-    WillsPublished(Target),
+    WillsPublished(TopicIdPartition),
     /// A signal from the runtime.
     Signal(Signal),
 }
@@ -62,9 +63,6 @@ impl From<Signal> for Event {
     }
 }
 
-/// The topic and the partition that a will is appended to.
-pub type Target = (TopicId, u32);
-
 /// A step of publishing wills.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
@@ -73,10 +71,10 @@ pub enum Call {
         /// The wills, each with its client id.
         wills: Vec<(Arc<str>, Bytes)>,
         /// The targets that must get no batch, because their previous one is not committed.
-        busy: Vec<Target>,
+        busy: Vec<TopicIdPartition>,
     },
     /// Append a prepared batch. A later coordinator may repeat this call.
-    PublishWills(Target, Bytes),
+    PublishWills(TopicIdPartition, Bytes),
 }
 
 /// The wills of one [`Call::PrepareWills`] that have the same target.
@@ -85,7 +83,7 @@ pub struct PreparedWills {
     /// Their client ids.
     pub client_ids: Vec<Arc<str>>,
     /// `None` if their topic cannot be written now.
-    pub target: Option<Target>,
+    pub target: Option<TopicIdPartition>,
     /// The encoded batch; `None` without a target, or if it is busy.
     pub batch: Option<Bytes>,
 }

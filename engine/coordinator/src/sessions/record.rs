@@ -18,13 +18,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use highwater_types::TopicIdPartition;
 use highwater_types::{
     BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId, plant,
 };
 
+use super::SessionCoordinator;
 use super::table::Session;
 use super::wills::{Round, Wills};
-use super::{SessionCoordinator, Target};
 use crate::clock::CoordinatorClock;
 use crate::coding::{Input, put_bytes, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
@@ -37,7 +38,7 @@ pub(super) enum Key {
     Session(Arc<str>),
     Subscriptions(Arc<str>),
     Will(Arc<str>),
-    Round(Target),
+    Round(TopicIdPartition),
     Clock,
 }
 
@@ -53,7 +54,7 @@ impl Key {
         let mut out = BytesMut::with_capacity(4 + client_id.map_or(0, |id| id.len()));
         out.put_u16(kind);
         client_id.into_iter().for_each(|id| put_str(&mut out, id));
-        if let Self::Round((topic, partition)) = self {
+        if let Self::Round(TopicIdPartition { topic, partition }) = self {
             out.put_slice(&topic.0);
             out.put_u32(*partition);
         }
@@ -66,7 +67,7 @@ impl Key {
             0 => Self::Session(input.str()?),
             1 => Self::Subscriptions(input.str()?),
             2 => Self::Will(input.str()?),
-            3 => Self::Round((TopicId(input.id()?), input.u32()?)),
+            3 => Self::Round(TopicIdPartition::new(TopicId(input.id()?), input.u32()?)),
             4 => Self::Clock,
             kind => return Err(RecordError::Unsupported(kind)),
         };

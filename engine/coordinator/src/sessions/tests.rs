@@ -9,7 +9,7 @@ use highwater_types::{
 use super::*;
 use crate::machine::{Append, AppendFailure, Effect, Loader, Machine, Now, Record};
 
-const FIRST: Target = (TopicId([1; 16]), 0);
+const FIRST: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 const OLD_STATE: &[u8] = b"state";
 
 /// Runs a coordinator as the runtime does.
@@ -83,10 +83,14 @@ impl Harness {
     }
 
     /// The will of the client "other" has a partition of its own, and that of "unmapped" has none.
-    fn prepare(&mut self, (client_id, will): (Arc<str>, Bytes), busy: &[Target]) -> PreparedWills {
+    fn prepare(
+        &mut self,
+        (client_id, will): (Arc<str>, Bytes),
+        busy: &[TopicIdPartition],
+    ) -> PreparedWills {
         let target = match &*client_id {
             "unmapped" => None,
-            "other" => Some((FIRST.0, 1)),
+            "other" => Some(TopicIdPartition::new(FIRST.topic, 1)),
             _ => Some(FIRST),
         };
         let batch = target.filter(|it| !busy.contains(it)).map(|_| {

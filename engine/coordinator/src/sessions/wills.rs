@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{SessionResponse, SessionWill};
 
 use super::journal::{Effects, Journal};
 use super::record::Key;
-use super::{Call, PreparedWills, Target};
+use super::{Call, PreparedWills};
 use crate::machine::{Effect, Token};
 
 /// No more wills are prepared at once when they have this many bytes.
@@ -38,10 +39,10 @@ pub(super) struct Wills {
     due: BTreeSet<Arc<str>>,
     is_preparing: bool,
     /// The wills that wait for the round of their target to end, or for a target.
-    deferred: BTreeMap<Option<Target>, Vec<Arc<str>>>,
+    deferred: BTreeMap<Option<TopicIdPartition>, Vec<Arc<str>>>,
     /// When the wills without a target are due again, in monotonic ms.
     route_at_ms: Option<u64>,
-    pub(super) rounds: BTreeMap<Target, Round>,
+    pub(super) rounds: BTreeMap<TopicIdPartition, Round>,
     /// The requests that wait for a round to end, each with its client id.
     waiters: Vec<(Token, Arc<str>, Waiter)>,
     /// When the waiters are told to retry, in monotonic ms.
@@ -164,7 +165,7 @@ impl Wills {
 
     fn start_round(
         &mut self,
-        target: Target,
+        target: TopicIdPartition,
         client_ids: Vec<Arc<str>>,
         batch: Bytes,
         journal: &mut Journal,
@@ -180,7 +181,7 @@ impl Wills {
         assert!(replaced.is_none(), "a busy target gets no batch");
     }
 
-    pub(super) fn published(&mut self, target: Target, journal: &mut Journal) {
+    pub(super) fn published(&mut self, target: TopicIdPartition, journal: &mut Journal) {
         let round = self
             .rounds
             .remove(&target)

@@ -7,13 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerId, ProducerIdAndEpoch};
 
 use super::decision::{Decision, decide};
-use super::{
-    Granted, PartitionKey, Request, TransactionError, TransactionMetadata, TransactionState,
-    metadata,
-};
+use super::{Granted, Request, TransactionError, TransactionMetadata, TransactionState, metadata};
 use crate::clock::CoordinatorClock;
 use crate::machine::{Append, AppendId, Loader, Machine, Now, Record, RecordError, Signal, Token};
 
@@ -56,7 +54,7 @@ pub struct WriteMarker {
     /// The transactional id.
     pub id: Arc<str>,
     /// The partition.
-    pub partition: PartitionKey,
+    pub partition: TopicIdPartition,
     /// The producer id and epoch of the marker.
     pub producer: ProducerIdAndEpoch,
     /// Whether the transaction is committed.

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
 
 use super::TransactionState as State;
-use super::{Granted, PartitionKey, Request, TransactionError, TransactionMetadata};
+use super::{Granted, Request, TransactionError, TransactionMetadata};
 
 /// What to do with a request that is not rejected.
 #[derive(Debug)]
@@ -125,7 +126,7 @@ impl TransactionMetadata {
     fn add(
         &self,
         producer: ProducerIdAndEpoch,
-        partitions: &[PartitionKey],
+        partitions: &[TopicIdPartition],
         now_ms: i64,
     ) -> Outcome {
         self.check(producer)?;
@@ -145,10 +146,10 @@ impl TransactionMetadata {
         Ok(Decision::Write(next))
     }
 
-    fn verify(&self, producer: ProducerIdAndEpoch, partitions: &[PartitionKey]) -> Outcome {
+    fn verify(&self, producer: ProducerIdAndEpoch, partitions: &[TopicIdPartition]) -> Outcome {
         self.check(producer)?;
         let is_added =
-            |it: &PartitionKey| self.state == State::Ongoing && self.partitions.contains(it);
+            |it: &TopicIdPartition| self.state == State::Ongoing && self.partitions.contains(it);
         Ok(Decision::Grant(Granted {
             missing: partitions
                 .iter()

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 
 use crate::coding::{Input, put_str};
@@ -25,9 +26,6 @@ const NO_PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch {
     id: ProducerId(-1),
     epoch: ProducerEpoch(-1),
 };
-
-/// A topic id and a partition index.
-pub type PartitionKey = (TopicId, u32);
 
 /// The state of a transactional id. The values are the stored codes.
 ///
@@ -114,7 +112,7 @@ pub struct TransactionMetadata {
     /// When the state last changed, in milliseconds of coordinator time.
     pub updated_ms: i64,
     /// The partitions of the transaction that have no marker yet.
-    pub partitions: BTreeSet<PartitionKey>,
+    pub partitions: BTreeSet<TopicIdPartition>,
 }
 
 /// Returns the record that sets the state of `id` to `metadata`, or deletes it.
@@ -161,7 +159,7 @@ impl TransactionMetadata {
         out.put_i64(self.started_ms);
         out.put_i64(self.updated_ms);
         out.put_u32(u32::try_from(self.partitions.len()).expect("the partitions exist"));
-        for (topic, partition) in &self.partitions {
+        for TopicIdPartition { topic, partition } in &self.partitions {
             out.put_slice(&topic.0);
             out.put_u32(*partition);
         }
@@ -193,7 +191,7 @@ impl TransactionMetadata {
         for _ in 0..input.u32()? {
             metadata
                 .partitions
-                .insert((TopicId(input.id()?), input.u32()?));
+                .insert(TopicIdPartition::new(TopicId(input.id()?), input.u32()?));
         }
         input.end()?;
         Ok(metadata)

@@ -16,5 +16,5 @@ mod tests;
 pub use coordinator::{
     Config, Effect, Event, Outcomes, Replay, TransactionCoordinator, WriteMarker,
 };
-pub use metadata::{PartitionKey, TransactionMetadata, TransactionState, decode as decode_record};
+pub use metadata::{TransactionMetadata, TransactionState, decode as decode_record};
 pub use request::{Granted, Request, TransactionError};

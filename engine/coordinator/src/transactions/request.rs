@@ -1,8 +1,7 @@
 //! The requests that the transaction coordinator serves, and their results.
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerId, ProducerIdAndEpoch};
-
-use super::PartitionKey;
 
 /// A request for one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,9 +16,9 @@ pub enum Request {
         new_id: Option<ProducerId>,
     },
     /// AddPartitionsToTxn, AddOffsetsToTxn, or the first write to a partition in TV2.
-    Add(ProducerIdAndEpoch, Vec<PartitionKey>),
+    Add(ProducerIdAndEpoch, Vec<TopicIdPartition>),
     /// Asks which of the partitions are in the open transaction, before the first write in TV1.
-    Verify(ProducerIdAndEpoch, Vec<PartitionKey>),
+    Verify(ProducerIdAndEpoch, Vec<TopicIdPartition>),
     /// EndTxn.
     End {
         /// The producer.
@@ -41,7 +40,7 @@ pub struct Granted {
     /// The number of the producer's latest transaction.
     pub number: u64,
     /// For [`Request::Verify`], the partitions that are not in an open transaction.
-    pub missing: Vec<PartitionKey>,
+    pub missing: Vec<TopicIdPartition>,
 }
 
 /// Why a request was rejected. The front end maps each variant to a Kafka error code.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 
 use super::TransactionError::{Concurrent, Fenced, InvalidState, NeedsProducerId, NotWritten};
@@ -15,8 +16,8 @@ const CONFIG: Config = Config {
     timeout_ms_max: 60_000,
     id_expiration_ms: 100_000,
 };
-const A: PartitionKey = (TopicId([1; 16]), 0);
-const B: PartitionKey = (TopicId([1; 16]), 1);
+const A: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
+const B: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 1);
 
 /// A coordinator whose appends are durable immediately, and whose markers wait for the test.
 struct World {
@@ -212,7 +213,12 @@ fn a_new_instance_aborts_the_open_transaction_and_fences_the_old_one() {
 fn a_timeout_counts_from_the_first_partition_even_across_a_restart() {
     let mut world = World::ongoing();
     world.pass(6_000);
-    world.call(Request::Add(epoch(0), vec![(A.0, 2)])).unwrap();
+    world
+        .call(Request::Add(
+            epoch(0),
+            vec![TopicIdPartition::new(A.topic, 2)],
+        ))
+        .unwrap();
     world.restart();
     world.pass(3_999);
     assert_eq!(world.state(), Some(Ongoing));
@@ -238,12 +244,15 @@ fn a_failed_append_changes_nothing_and_a_timeout_is_retried() {
 fn only_an_open_transaction_verifies_its_partitions() {
     let mut world = World::ongoing();
     let missing = |world: &mut World| {
-        let token = world.send(Request::Verify(epoch(0), vec![A, (A.0, 2)]));
+        let token = world.send(Request::Verify(
+            epoch(0),
+            vec![A, TopicIdPartition::new(A.topic, 2)],
+        ));
         world.responses[&token].clone().unwrap().missing
     };
-    assert_eq!(missing(&mut world), [(A.0, 2)]);
+    assert_eq!(missing(&mut world), [TopicIdPartition::new(A.topic, 2)]);
     world.call(end(epoch(0), true, false)).unwrap();
-    assert_eq!(missing(&mut world), [A, (A.0, 2)]);
+    assert_eq!(missing(&mut world), [A, TopicIdPartition::new(A.topic, 2)]);
 }
 
 #[test]

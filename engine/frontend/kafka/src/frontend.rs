@@ -13,6 +13,7 @@ use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Call;
 use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use crate::authorization::Access;
 use crate::buffers::Buffers;
@@ -100,7 +101,7 @@ impl KafkaFrontend {
 
     /// The partition of `__consumer_offsets` that stores the group `id`; `None` until that topic
     /// exists.
-    pub fn group_partition(&self, id: &str) -> Option<(TopicId, u32)> {
+    pub fn group_partition(&self, id: &str) -> Option<TopicIdPartition> {
         self.groups.partition(id)
     }
 

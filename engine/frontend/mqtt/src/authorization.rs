@@ -14,7 +14,7 @@ use highwater_protocol_mqtt::topic;
 use highwater_types::{SessionUser, TopicId, plant};
 
 use crate::session::Session;
-use crate::{Hub, MqttFrontend, share};
+use crate::{Hub, MqttFrontend, shared_subscription};
 
 /// The ACLs and topics of one version of the metadata.
 pub(crate) struct AclSnapshot {

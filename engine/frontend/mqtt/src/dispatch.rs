@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use crate::mapping::Message;
 use crate::memory::DeliveryMemory;
@@ -41,7 +41,10 @@ pub(crate) struct Dispatched {
 /// A session gets one copy of a message however many of its filters match, at the highest granted
 /// QoS and with all subscription identifiers. Source: MQTT 5, 3.3.4.
 pub(crate) fn dispatch<'a>(
-    (partition, messages): (PartitionKey, impl Iterator<Item = (Offset, Message<'a>)>),
+    (partition, messages): (
+        TopicIdPartition,
+        impl Iterator<Item = (Offset, Message<'a>)>,
+    ),
     trie: &SubscriptionTrie<Rc<Subscription>>,
     reader: Reader,
     memory: &DeliveryMemory,
@@ -109,7 +112,7 @@ pub(crate) fn dispatch<'a>(
 /// lags. It has queued messages then, so its connection will notice without a wake-up.
 fn admit(
     queue: &mut DeliveryQueue,
-    (partition, offset): (PartitionKey, Offset),
+    (partition, offset): (TopicIdPartition, Offset),
     reader: Reader,
     memory: &DeliveryMemory,
 ) -> bool {

@@ -9,11 +9,11 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
 use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::{Call, MqttCall, Reply};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, warn};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use crate::availability::{Availability, ISOLATION_GRACE};
@@ -271,8 +271,12 @@ impl Frontend for MqttFrontend {
         }))
     }
 
-    fn retention_limit(&self, partition: PartitionKey) -> Offset {
-        let history = self.broker.metadata().state().topic_history(partition.0);
+    fn retention_limit(&self, partition: TopicIdPartition) -> Offset {
+        let history = self
+            .broker
+            .metadata()
+            .state()
+            .topic_history(partition.topic);
         let is_copied = history.is_some_and(|it| it.is_target());
         match is_copied {
             true => self.retained.retention_limit(partition),

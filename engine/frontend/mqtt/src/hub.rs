@@ -10,10 +10,10 @@ use std::time::Duration;
 use highwater_broker::access::{Receipt, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Listener, Runtime};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, SessionUser};
 
 use crate::authorization::AclCache;
@@ -141,7 +141,7 @@ impl Hub {
     }
 
     /// See [`Publisher::partition`].
-    pub(crate) fn partition(&self, topic: &str) -> Result<PartitionKey, Blocked> {
+    pub(crate) fn partition(&self, topic: &str) -> Result<TopicIdPartition, Blocked> {
         self.publisher.borrow_mut().partition(&self.frontend, topic)
     }
 

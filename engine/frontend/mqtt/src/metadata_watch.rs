@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use highwater_partition::ReadySet;
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 /// Shared by all cores. A [`ReadySet`] wakes one task, so each task has its own.
 #[derive(Debug, Default)]
@@ -37,8 +38,9 @@ impl MetadataWatch {
 
     /// Wakes the tasks without a change, so that they notice a shutdown.
     pub(crate) fn wake_tasks(&self) {
-        self.background.notify((TopicId::NONE, 0));
-        self.rules.notify((TopicId::NONE, 0));
+        self.background
+            .notify(TopicIdPartition::new(TopicId::NONE, 0));
+        self.rules.notify(TopicIdPartition::new(TopicId::NONE, 0));
     }
 }
 

@@ -1,29 +1,29 @@
 //! One offset for each of a set of partitions.
 
-use highwater_partition::PartitionKey;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 /// The offsets from which records are read, sorted by partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StartOffsets(Vec<(PartitionKey, Offset)>);
+pub(crate) struct StartOffsets(Vec<(TopicIdPartition, Offset)>);
 
 impl StartOffsets {
     /// A partition or topic that was created after the offsets were taken is read from its start.
     #[inline]
-    pub(crate) fn of(&self, partition: PartitionKey) -> Offset {
+    pub(crate) fn of(&self, partition: TopicIdPartition) -> Offset {
         self.get(partition).unwrap_or(Offset::ZERO)
     }
 
     #[inline]
-    pub(crate) fn get(&self, partition: PartitionKey) -> Option<Offset> {
+    pub(crate) fn get(&self, partition: TopicIdPartition) -> Option<Offset> {
         self.find(partition).ok().map(|at| self.0[at].1)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartitionKey, Offset)> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (TopicIdPartition, Offset)> + Clone {
         self.0.iter().copied()
     }
 
-    pub(crate) fn set(&mut self, partition: PartitionKey, offset: Offset) {
+    pub(crate) fn set(&mut self, partition: TopicIdPartition, offset: Offset) {
         match self.find(partition) {
             Ok(at) => self.0[at].1 = offset,
             Err(at) => self.0.insert(at, (partition, offset)),
@@ -31,7 +31,7 @@ impl StartOffsets {
     }
 
     /// Raises each offset to that of `others`, and adds their other partitions.
-    pub(crate) fn raise(&mut self, others: impl IntoIterator<Item = (PartitionKey, Offset)>) {
+    pub(crate) fn raise(&mut self, others: impl IntoIterator<Item = (TopicIdPartition, Offset)>) {
         for (partition, offset) in others {
             self.set(partition, offset.max(self.of(partition)));
         }
@@ -45,13 +45,13 @@ impl StartOffsets {
     }
 
     #[inline]
-    fn find(&self, partition: PartitionKey) -> Result<usize, usize> {
+    fn find(&self, partition: TopicIdPartition) -> Result<usize, usize> {
         self.0.binary_search_by(|(key, _)| key.cmp(&partition))
     }
 }
 
-impl FromIterator<(PartitionKey, Offset)> for StartOffsets {
-    fn from_iter<I: IntoIterator<Item = (PartitionKey, Offset)>>(offsets: I) -> Self {
+impl FromIterator<(TopicIdPartition, Offset)> for StartOffsets {
+    fn from_iter<I: IntoIterator<Item = (TopicIdPartition, Offset)>>(offsets: I) -> Self {
         let mut all = Self::default();
         all.raise(offsets);
         all

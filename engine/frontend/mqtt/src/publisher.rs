@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use highwater_broker::access::{PartitionWriter, Receipt, Router};
 use highwater_metadata::settings::MqttSettings;
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord};
+use highwater_types::TopicIdPartition;
 use highwater_types::plant;
 
 use crate::routes::Routes;
@@ -20,7 +20,7 @@ pub(crate) struct Publisher {
     routes: Routes,
     /// A writer is started by its first record. It outlives its rule, so that a partition that is
     /// mapped again keeps the order of the publishes.
-    writers: BTreeMap<PartitionKey, PartitionWriter>,
+    writers: BTreeMap<TopicIdPartition, PartitionWriter>,
     /// The `MetadataWatch::version` that `routes` reflects.
     metadata_version: Option<u64>,
     headers: HeadersBuilder,
@@ -68,7 +68,7 @@ impl Publisher {
         &mut self,
         frontend: &MqttFrontend,
         topic: &str,
-    ) -> Result<PartitionKey, Blocked> {
+    ) -> Result<TopicIdPartition, Blocked> {
         self.refresh(frontend);
         self.routes.route(topic).map_err(|missing| {
             // The topic can be served before the version changes.
@@ -92,7 +92,7 @@ impl Publisher {
             self.routes = Routes::new(&frontend.broker);
             let catalog = frontend.broker.catalog();
             self.writers
-                .retain(|(topic, _), _| catalog.with_id(*topic).is_some());
+                .retain(|TopicIdPartition { topic, .. }, _| catalog.with_id(*topic).is_some());
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use crate::memory::{DeliveryMemory, Reservation};
 use crate::message_set::MessageSet;
@@ -36,7 +36,7 @@ pub(crate) struct Deliveries {
 #[derive(Debug)]
 pub(crate) struct QueuedSet {
     /// The partition of the messages, unless a [`Reference`] says otherwise.
-    pub(crate) partition: PartitionKey,
+    pub(crate) partition: TopicIdPartition,
     pub(crate) set: Rc<MessageSet>,
     pub(crate) deliveries: Deliveries,
     reservation: Reservation,
@@ -66,7 +66,7 @@ impl QueuedSet {
 
     /// Returns `None` if there are no deliveries.
     pub(crate) fn new(
-        (partition, set): (PartitionKey, &Rc<MessageSet>),
+        (partition, set): (TopicIdPartition, &Rc<MessageSet>),
         deliveries: Deliveries,
         memory: &DeliveryMemory,
     ) -> Option<Self> {
@@ -132,7 +132,7 @@ pub(crate) struct DeliveryQueue {
     /// The deliveries that the dispatch in progress has matched.
     pub(crate) staged: Deliveries,
     /// The next offset to read, for each partition in which the session lags.
-    pub(crate) cursors: BTreeMap<PartitionKey, Offset>,
+    pub(crate) cursors: BTreeMap<TopicIdPartition, Offset>,
 }
 
 impl DeliveryQueue {
@@ -152,7 +152,7 @@ impl DeliveryQueue {
     }
 
     /// The offset of the first record of `partition` that is neither sent nor with the tailer.
-    pub(crate) fn first_unsent(&self, partition: PartitionKey) -> Option<Offset> {
+    pub(crate) fn first_unsent(&self, partition: TopicIdPartition) -> Option<Offset> {
         let queued = self.live.iter().find(|it| it.partition == partition);
         queued
             .map(QueuedSet::next_offset)

@@ -3,9 +3,9 @@
 
 use std::collections::VecDeque;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use crate::mapping::{Message, checksum};
 use crate::queue::QueuedSet;
@@ -21,7 +21,7 @@ pub(crate) struct Reference {
     pub(crate) qos: QoS,
     /// The RETAIN flag with which it was sent.
     pub(crate) retain: bool,
-    pub(crate) partition: PartitionKey,
+    pub(crate) partition: TopicIdPartition,
     pub(crate) offset: Offset,
     /// The checksum of the message that was sent; 0 if it was not. If the partition loses committed
     /// records, the offset can come to hold another message.

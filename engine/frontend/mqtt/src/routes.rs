@@ -5,9 +5,9 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, Rules};
-use highwater_partition::PartitionKey;
 use highwater_record::partition_for_key;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 /// The rules and their partitions, from one snapshot of the metadata. So a publish goes only to a
 /// partition that every broker will read, even if this one has stale rules.
@@ -16,8 +16,8 @@ pub(crate) struct Routes {
     rules: Rules,
     has_exposure: bool,
     /// The result of [`partitions_of`] for each rule.
-    of_rules: Vec<Vec<Option<PartitionKey>>>,
-    catch_all: Vec<Option<PartitionKey>>,
+    of_rules: Vec<Vec<Option<TopicIdPartition>>>,
+    catch_all: Vec<Option<TopicIdPartition>>,
     partition_key: Vec<u8>,
 }
 
@@ -47,7 +47,7 @@ impl Routes {
     /// # Errors
     /// The Kafka topic, if it does not exist or cannot be written yet: see `topics::ensure_target`.
     #[inline]
-    pub(crate) fn route(&mut self, name: &str) -> Result<PartitionKey, Arc<str>> {
+    pub(crate) fn route(&mut self, name: &str) -> Result<TopicIdPartition, Arc<str>> {
         let mut rules = self.rules.as_slice().iter().zip(&self.of_rules);
         let found = rules.find(|(rule, _)| rule.covers(name));
         let found = found.filter(|(rule, _)| rule.exposed_as().is_none());
@@ -73,7 +73,7 @@ pub(crate) fn partitions_of(
     broker: &Broker,
     state: &MetadataState,
     name: &str,
-) -> Vec<Option<PartitionKey>> {
+) -> Vec<Option<TopicIdPartition>> {
     let partitions = || {
         let id = state.topic(name)?.id;
         let count = broker.catalog().with_id(id)?.partitions.len() as u32;
@@ -81,7 +81,7 @@ pub(crate) fn partitions_of(
         let key = |index| {
             history
                 .next_mapped(index, Offset::ZERO)
-                .map(|_| (id, index))
+                .map(|_| TopicIdPartition::new(id, index))
         };
         Some((0..count).map(key).collect())
     };

@@ -9,9 +9,9 @@ use std::time::Duration;
 use highwater_broker::Broker;
 use highwater_broker::access::Router;
 use highwater_metadata::mapping::{EndOffsets, RULES_SETTING};
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{MappingStatus, Reply};
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 
 use crate::MqttFrontend;
 
@@ -59,10 +59,10 @@ pub(crate) async fn activate(router: &Router) -> bool {
 /// those that arrive within `limit`.
 pub(crate) async fn fetch_end_offsets(
     router: &Router,
-    partitions: &[PartitionKey],
+    partitions: &[TopicIdPartition],
     limit: Duration,
 ) -> EndOffsets {
-    let call = |key: &PartitionKey| (*key, Box::pin(router.committed_end(*key)));
+    let call = |key: &TopicIdPartition| (*key, Box::pin(router.committed_end(*key)));
     let mut calls: Vec<_> = partitions.iter().map(call).collect();
     let mut ends = EndOffsets::new();
     let all = poll_fn(|context| {

@@ -8,10 +8,10 @@ use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules, TopicHistory};
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
 use highwater_record::{Flags, FrameView};
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use crate::mapping::{Message, as_topic_name};
 
@@ -32,11 +32,14 @@ impl RecordMapper {
     /// Why a record that no rule applies to is not a message.
     pub(crate) const UNMAPPED: &str = "no mapping rule used its topic when it was written";
 
-    pub(crate) fn new(broker: &Broker, partition: PartitionKey) -> Self {
+    pub(crate) fn new(broker: &Broker, partition: TopicIdPartition) -> Self {
         Self::of(&broker.metadata().state(), partition)
     }
 
-    pub(crate) fn of(state: &MetadataState, (topic, partition): PartitionKey) -> Self {
+    pub(crate) fn of(
+        state: &MetadataState,
+        TopicIdPartition { topic, partition }: TopicIdPartition,
+    ) -> Self {
         Self {
             history: state.topic_history(topic),
             partition,
@@ -153,7 +156,7 @@ impl RecordMapper {
 /// them: the result then has no records, and ends after those offsets.
 pub(crate) async fn read(
     router: &Router,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     from: Offset,
     bytes_max: u32,
     wait: Duration,
@@ -175,7 +178,7 @@ pub(crate) async fn read(
 /// pauses and returns [`ReadFailure::Unavailable`].
 pub(crate) async fn follow(
     router: &Router,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     from: Offset,
     bytes_max: u32,
     wait: Duration,
@@ -215,7 +218,7 @@ mod tests {
         let mut state = MetadataState::default();
         assert!(state.apply(&MetadataRecord::TopicCreated { topic }).is_ok());
         for (start, rules) in versions {
-            let ends = EndOffsets::from([((ID, 0), Offset(*start))]);
+            let ends = EndOffsets::from([(TopicIdPartition::new(ID, 0), Offset(*start))]);
             let mapping = Arc::new(state.mapping_with(&rules.parse().expect(rules), &ends));
             assert!(
                 state

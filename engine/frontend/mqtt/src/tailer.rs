@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use highwater_broker::access::ReadFailure;
 use highwater_metadata::mapping::TopicHistory;
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::warn;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use crate::dispatch::{Reader, dispatch};
 use crate::session::Subscription;
@@ -37,21 +37,21 @@ const QUEUED_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(crate) struct Tailer {
     /// The offset up to which each partition was dispatched. A task ends when its entry is removed.
-    positions: RefCell<BTreeMap<PartitionKey, Rc<Cell<Offset>>>>,
+    positions: RefCell<BTreeMap<TopicIdPartition, Rc<Cell<Offset>>>>,
     /// The partitions that were unavailable when this core began to read, and that none of its
     /// subscriptions can match under this history. Following them from their start would delay the
     /// first subscription that can.
-    deferred: RefCell<BTreeMap<PartitionKey, Arc<TopicHistory>>>,
+    deferred: RefCell<BTreeMap<TopicIdPartition, Arc<TopicHistory>>>,
 }
 
 impl Tailer {
     /// The offset up to which `partition` was dispatched, if it is followed.
-    pub(crate) fn position(&self, partition: PartitionKey) -> Option<Offset> {
+    pub(crate) fn position(&self, partition: TopicIdPartition) -> Option<Offset> {
         self.positions.borrow().get(&partition).map(|it| it.get())
     }
 
     /// The positions of all partitions that are followed.
-    pub(crate) fn positions(&self) -> Vec<(PartitionKey, Offset)> {
+    pub(crate) fn positions(&self) -> Vec<(TopicIdPartition, Offset)> {
         let positions = self.positions.borrow();
         positions
             .iter()
@@ -60,7 +60,7 @@ impl Tailer {
     }
 
     /// Follows `partition` from `from`, unless it is followed already.
-    pub(crate) fn follow(&self, hub: &Rc<Hub>, partition: PartitionKey, from: Offset) {
+    pub(crate) fn follow(&self, hub: &Rc<Hub>, partition: TopicIdPartition, from: Offset) {
         self.deferred.borrow_mut().remove(&partition);
         self.positions
             .borrow_mut()
@@ -74,23 +74,28 @@ impl Tailer {
     }
 
     /// Does not follow `partition` for as long as its topic has this `history`.
-    pub(crate) fn defer(&self, partition: PartitionKey, history: Arc<TopicHistory>) {
+    pub(crate) fn defer(&self, partition: TopicIdPartition, history: Arc<TopicHistory>) {
         self.deferred.borrow_mut().insert(partition, history);
     }
 
-    pub(crate) fn is_deferred(&self, partition: PartitionKey, history: &Arc<TopicHistory>) -> bool {
+    pub(crate) fn is_deferred(
+        &self,
+        partition: TopicIdPartition,
+        history: &Arc<TopicHistory>,
+    ) -> bool {
         self.deferred.borrow().get(&partition) == Some(history)
     }
 
     /// Stops following the partitions that are not in `wanted`, which is sorted.
-    pub(crate) fn retain(&self, wanted: &[(PartitionKey, Arc<TopicHistory>)]) {
-        let is_wanted = |key: &PartitionKey| wanted.binary_search_by_key(key, |it| it.0).is_ok();
+    pub(crate) fn retain(&self, wanted: &[(TopicIdPartition, Arc<TopicHistory>)]) {
+        let is_wanted =
+            |key: &TopicIdPartition| wanted.binary_search_by_key(key, |it| it.0).is_ok();
         self.positions.borrow_mut().retain(|key, _| is_wanted(key));
         self.deferred.borrow_mut().retain(|key, _| is_wanted(key));
     }
 }
 
-async fn tail(hub: Rc<Hub>, partition: PartitionKey, position: Rc<Cell<Offset>>) {
+async fn tail(hub: Rc<Hub>, partition: TopicIdPartition, position: Rc<Cell<Offset>>) {
     let runtime = hub.runtime();
     loop {
         let from = position.get();
@@ -120,14 +125,14 @@ async fn tail(hub: Rc<Hub>, partition: PartitionKey, position: Rc<Cell<Offset>>)
             }
             Err(ReadFailure::OutOfRange { end, .. }) => {
                 let catalog = hub.frontend.broker.catalog();
-                let topic = catalog.with_id(partition.0).map_or("?", |it| &it.name);
+                let topic = catalog.with_id(partition.topic).map_or("?", |it| &it.name);
                 warn!(
                     runtime,
                     topic = topic,
-                    partition = partition.1,
+                    partition = partition.partition,
                     "{topic}-{} lost committed records: it ends at offset {end}, and MQTT \
                      subscribers have read up to {from}. Disconnecting them",
-                    partition.1
+                    partition.partition
                 );
                 position.set(end);
                 hub.catch_up.clear();
@@ -144,7 +149,7 @@ async fn tail(hub: Rc<Hub>, partition: PartitionKey, position: Rc<Cell<Offset>>)
 /// to continue, and the number of messages that were queued.
 pub(crate) fn deliver<'a>(
     hub: &Hub,
-    (partition, frames): (PartitionKey, impl Iterator<Item = FrameView<'a>>),
+    (partition, frames): (TopicIdPartition, impl Iterator<Item = FrameView<'a>>),
     end: Offset,
     trie: &SubscriptionTrie<Rc<Subscription>>,
     reader: Reader,
@@ -167,7 +172,7 @@ pub(crate) fn deliver<'a>(
 /// shared subscription, or `None` for the tailer.
 pub(crate) fn report_deleted(
     frontend: &MqttFrontend,
-    (partition, from, start): (PartitionKey, Offset, Offset),
+    (partition, from, start): (TopicIdPartition, Offset, Offset),
     reader: Option<&str>,
 ) {
     let runtime = frontend.broker.runtime();
@@ -175,18 +180,18 @@ pub(crate) fn report_deleted(
     stats::add(&frontend.stats.deleted_offsets, start.since(from));
     if frontend.deleted_log.allows(runtime.mono()) {
         let catalog = frontend.broker.catalog();
-        let topic = catalog.with_id(partition.0).map_or("?", |it| &it.name);
+        let topic = catalog.with_id(partition.topic).map_or("?", |it| &it.name);
         let reader = reader.map_or("the MQTT subscribers of this broker".to_owned(), |id| {
             format!("the MQTT session {:?}", &id[..id.floor_char_boundary(128)])
         });
         warn!(
             runtime,
             topic = topic,
-            partition = partition.1,
+            partition = partition.partition,
             "offsets {from} to {} of {topic}-{} were deleted before {reader} read them; raise \
              retention.ms or retention.bytes",
             start.0 - 1,
-            partition.1
+            partition.partition
         );
     }
 }

@@ -7,12 +7,12 @@ use highwater_broker::{Broker, access};
 pub use highwater_metadata::mapping::MESSAGES_TOPIC;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::{NewTopic, RETAINED_TOPIC};
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
 use highwater_runtime::task::{Semaphore, timeout};
+use highwater_types::TopicIdPartition;
 
 use crate::routes::partitions_of;
-use crate::share;
+use crate::shared_subscription;
 
 /// The pause before an operation on a partition or the controller is retried.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ const COMPARED_FILTERS_MAX: usize = 256;
 const RULES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The partitions that can hold messages, sorted, each with the history of its topic.
-pub(crate) fn mapped_partitions(broker: &Broker) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
+pub(crate) fn mapped_partitions(broker: &Broker) -> Vec<(TopicIdPartition, Arc<TopicHistory>)> {
     let (state, mut all) = (broker.metadata().state(), Vec::new());
     for (topic, history) in state.mapped_topics() {
         let partitions = partitions_of(broker, &state, &topic.name).into_iter();
@@ -37,7 +37,7 @@ pub(crate) fn mapped_partitions(broker: &Broker) -> Vec<(PartitionKey, Arc<Topic
 }
 
 /// The keys of [`mapped_partitions`].
-pub(crate) fn message_partitions(broker: &Broker) -> Vec<PartitionKey> {
+pub(crate) fn message_partitions(broker: &Broker) -> Vec<TopicIdPartition> {
     mapped_partitions(broker)
         .into_iter()
         .map(|it| it.0)
@@ -54,8 +54,11 @@ pub(crate) fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
 }
 
 /// The partition that stores the retained messages, if its topic exists.
-pub(crate) fn retained_partition(broker: &Broker) -> Option<PartitionKey> {
-    Some((broker.catalog().named(RETAINED_TOPIC)?.id, 0))
+pub(crate) fn retained_partition(broker: &Broker) -> Option<TopicIdPartition> {
+    Some(TopicIdPartition::new(
+        broker.catalog().named(RETAINED_TOPIC)?.id,
+        0,
+    ))
 }
 
 /// Whether this broker serves both topics.

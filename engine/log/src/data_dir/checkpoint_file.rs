@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use crate::LogCheckpoint;
 use crate::coding::{self, Decoder, Opened};
@@ -20,19 +21,26 @@ const VERSION: u8 = 1;
 /// The result of decoding the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Read {
-    Good(BTreeMap<(TopicId, u32), LogCheckpoint>),
+    Good(BTreeMap<TopicIdPartition, LogCheckpoint>),
     Newer(u8),
     Corrupt,
 }
 
 pub(super) fn encode(logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint)>) -> Bytes {
-    let sorted: BTreeMap<(TopicId, u32), LogCheckpoint> = logs
+    let sorted: BTreeMap<TopicIdPartition, LogCheckpoint> = logs
         .into_iter()
-        .map(|(id, partition, log)| ((id, partition), log))
+        .map(|(id, partition, log)| (TopicIdPartition::new(id, partition), log))
         .collect();
     let mut out = coding::begin(MAGIC, VERSION);
     out.put_u32(u32::try_from(sorted.len()).expect("fewer partitions than 2^32"));
-    for ((topic_id, partition), log) in sorted {
+    for (
+        TopicIdPartition {
+            topic: topic_id,
+            partition,
+        },
+        log,
+    ) in sorted
+    {
         out.put_slice(&topic_id.0);
         out.put_u32(partition);
         log.encode(&mut out);
@@ -48,11 +56,11 @@ pub(super) fn decode(content: &[u8]) -> Read {
     }
 }
 
-fn entries(body: &[u8]) -> Option<BTreeMap<(TopicId, u32), LogCheckpoint>> {
+fn entries(body: &[u8]) -> Option<BTreeMap<TopicIdPartition, LogCheckpoint>> {
     let mut take = Decoder(body);
     let mut entries = BTreeMap::new();
     for _ in 0..take.u32()? {
-        let key = (TopicId(take.id()?), take.u32()?);
+        let key = TopicIdPartition::new(TopicId(take.id()?), take.u32()?);
         entries.insert(key, LogCheckpoint::decode(&mut take)?);
     }
     take.done()?;

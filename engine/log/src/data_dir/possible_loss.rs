@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use bytes::{BufMut, Bytes};
 use highwater_runtime::{Disk, DiskError};
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use super::{DataDir, remove_durably};
 use crate::coding::{self, Decoder, Opened};
@@ -21,7 +22,7 @@ const FILE: &str = "possible-loss";
 const MAGIC: [u8; 4] = *b"HWDB";
 const VERSION: u8 = 1;
 
-pub(super) type PossibleLosses = BTreeSet<(TopicId, u32)>;
+pub(super) type PossibleLosses = BTreeSet<TopicIdPartition>;
 
 impl DataDir {
     /// Records that this partition's log was truncated at corruption. The controller must learn of
@@ -29,7 +30,7 @@ impl DataDir {
     pub async fn record_possible_loss(&self, topic: TopicId, partition: u32) {
         let content = {
             let mut unconfirmed_errors = self.possible_losses.lock();
-            unconfirmed_errors.insert((topic, partition));
+            unconfirmed_errors.insert(TopicIdPartition::new(topic, partition));
             encode(&unconfirmed_errors)
         };
         // If the write fails, this run still has the entry in memory, but the next run may not.
@@ -38,7 +39,7 @@ impl DataDir {
 
     /// The partitions that may have lost acknowledged records, found at this or an earlier startup.
     #[must_use]
-    pub fn possible_losses(&self) -> BTreeSet<(TopicId, u32)> {
+    pub fn possible_losses(&self) -> BTreeSet<TopicIdPartition> {
         self.possible_losses.lock().clone()
     }
 
@@ -65,7 +66,7 @@ pub(super) fn load(disk: &Disk) -> PossibleLosses {
 
 fn encode(unconfirmed_errors: &PossibleLosses) -> Bytes {
     let mut out = coding::begin(MAGIC, VERSION);
-    for (topic, partition) in unconfirmed_errors {
+    for TopicIdPartition { topic, partition } in unconfirmed_errors {
         out.put_slice(&topic.0);
         out.put_u32(*partition);
     }
@@ -78,7 +79,10 @@ fn decode(content: &[u8]) -> PossibleLosses {
     };
     let (mut take, mut unconfirmed_errors) = (Decoder(body), PossibleLosses::new());
     while let (Some(topic), Some(partition)) = (take.bytes(16), take.u32()) {
-        unconfirmed_errors.insert((TopicId(topic.try_into().expect("16 bytes")), partition));
+        unconfirmed_errors.insert(TopicIdPartition::new(
+            TopicId(topic.try_into().expect("16 bytes")),
+            partition,
+        ));
     }
     unconfirmed_errors
 }
@@ -89,8 +93,10 @@ mod tests {
 
     #[test]
     fn entries_round_trip_and_a_corrupt_file_decodes_as_empty() {
-        let unconfirmed_errors =
-            PossibleLosses::from([(TopicId([1; 16]), 3), (TopicId([2; 16]), 0)]);
+        let unconfirmed_errors = PossibleLosses::from([
+            TopicIdPartition::new(TopicId([1; 16]), 3),
+            TopicIdPartition::new(TopicId([2; 16]), 0),
+        ]);
         let content = encode(&unconfirmed_errors);
         assert_eq!(decode(&content), unconfirmed_errors);
         for len in 0..content.len() {

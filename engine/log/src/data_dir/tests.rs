@@ -266,7 +266,15 @@ fn mutated_checkpoints_and_identities_never_panic() {
         let checkpoint_file::Read::Good(found) = checkpoint_file::decode(bytes) else {
             return false;
         };
-        let logs = found.iter().map(|((id, number), log)| (*id, *number, *log));
+        let logs = found.iter().map(
+            |(
+                TopicIdPartition {
+                    topic: id,
+                    partition: number,
+                },
+                log,
+            )| (*id, *number, *log),
+        );
         let again = checkpoint_file::decode(&checkpoint_file::encode(logs));
         assert_eq!(again, checkpoint_file::Read::Good(found), "round {round}");
         true
@@ -291,7 +299,10 @@ fn possible_losses_survive_a_power_loss_until_cleared() {
     rt.block_on(data_dir.record_possible_loss(TopicId([7; 16]), 3));
     let rt = rt.power_loss(NOTHING_KEPT);
     let data_dir = open(&rt).expect("its own directory");
-    assert_eq!(data_dir.possible_losses(), [(TopicId([7; 16]), 3)].into());
+    assert_eq!(
+        data_dir.possible_losses(),
+        [TopicIdPartition::new(TopicId([7; 16]), 3)].into()
+    );
     rt.sim_disk().fail_dir_syncs(1);
     assert!(rt.block_on(data_dir.clear_possible_losses()).is_err());
     rt.block_on(data_dir.clear_possible_losses())

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend};
+use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 
 use super::Log;
@@ -81,7 +82,10 @@ impl Replacement {
     pub fn new(
         disk: &Disk,
         dir: &str,
-        (topic_id, partition): (TopicId, u32),
+        TopicIdPartition {
+            topic: topic_id,
+            partition,
+        }: TopicIdPartition,
         wanted: SealedSegment,
         seed: CrcSeed,
     ) -> Result<Self, DiskError> {
@@ -217,7 +221,7 @@ impl Log {
         if !self.may_replace_file(&wanted) {
             return Err(ReplaceError::Changed(wanted.no));
         }
-        let of = (self.topic_id, self.name.partition);
+        let of = TopicIdPartition::new(self.topic_id, self.name.partition);
         Ok(Replacement::new(
             &self.disk,
             &self.dir,

@@ -18,6 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use crate::{MetadataState, Topic};
@@ -33,7 +34,7 @@ pub const MESSAGES_TOPIC: &str = "mqtt.messages";
 pub const RULES_SETTING: &str = "mqtt.mapping.rules";
 
 /// The committed log end offsets of the partitions whose leaders have reported one.
-pub type EndOffsets = BTreeMap<(TopicId, u32), Offset>;
+pub type EndOffsets = BTreeMap<TopicIdPartition, Offset>;
 
 /// The active rules, and the history of the topics that existed when the rules last changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,14 +77,18 @@ impl MetadataState {
 
     /// The partitions whose log end offsets [`MetadataState::mapping_with`] needs for `rules`.
     #[must_use]
-    pub fn partitions_to_map(&self, rules: &Rules) -> Vec<(TopicId, u32)> {
+    pub fn partitions_to_map(&self, rules: &Rules) -> Vec<TopicIdPartition> {
         let mut partitions = Vec::new();
         for (id, topic) in self.topics_of(rules) {
             let all = 0..topic.partitions.len() as u32;
             let history = self.mapping().history(topic);
             match history.filter(|it| !it.is_changed_by(rules)) {
-                Some(history) => partitions.extend(history.pending_partitions().map(|at| (id, at))),
-                None => partitions.extend(all.map(|at| (id, at))),
+                Some(history) => partitions.extend(
+                    history
+                        .pending_partitions()
+                        .map(|at| TopicIdPartition::new(id, at)),
+                ),
+                None => partitions.extend(all.map(|at| TopicIdPartition::new(id, at))),
             }
         }
         partitions
@@ -94,7 +99,11 @@ impl MetadataState {
     #[must_use]
     pub fn mapping_with(&self, rules: &Rules, ends: &EndOffsets) -> Mapping {
         let next = |topic: &Topic| {
-            let end = |at| ends.get(&(topic.id, at)).copied().unwrap_or(PENDING);
+            let end = |at| {
+                ends.get(&TopicIdPartition::new(topic.id, at))
+                    .copied()
+                    .unwrap_or(PENDING)
+            };
             let ends: Vec<Offset> = (0..topic.partitions.len() as u32).map(end).collect();
             let Some(history) = self.mapping().history(topic) else {
                 return TopicHistory::new(&topic.name, rules, ends);

@@ -31,7 +31,7 @@ fn create(state: &mut MetadataState, name: &str) {
 /// Activates `text` while partition `n` of every topic ends at `ends[n]`.
 fn activate(state: &mut MetadataState, text: &str, ends: &[u64]) {
     let needed = state.partitions_to_map(&rules(text)).into_iter();
-    let ends = needed.filter_map(|key| Some((key, Offset(*ends.get(key.1 as usize)?))));
+    let ends = needed.filter_map(|key| Some((key, Offset(*ends.get(key.partition as usize)?))));
     let mapping = Arc::new(state.mapping_with(&rules(text), &ends.collect()));
     let applied = state.apply(&MetadataRecord::MappingChanged { mapping });
     applied.expect("a mapping is always consistent");
@@ -145,7 +145,10 @@ fn an_unavailable_partition_delays_the_change_in_that_partition_only() {
     activate(&mut state, "a/# -> a", &[3]);
     let next = |state: &_| [0, 1].map(|at| history(state, "a").next_mapped(at, Offset::ZERO));
     assert_eq!(next(&state), [Some(Offset(3)), None]);
-    assert_eq!(state.partitions_to_map(&rules("a/# -> a")), [(id("a"), 1)]);
+    assert_eq!(
+        state.partitions_to_map(&rules("a/# -> a")),
+        [TopicIdPartition::new(id("a"), 1)]
+    );
     activate(&mut state, "a/# -> a", &[99, 7]);
     assert_eq!(next(&state), [Some(Offset(3)), Some(Offset(7))]);
     assert_eq!(state.partitions_to_map(&rules("a/# -> a, b -> b")), []);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use highwater_runtime::{error, warn};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, plant};
 
 use super::{CommitError, Metadata};
@@ -200,10 +201,12 @@ impl Metadata {
     pub async fn record_lost_records(
         &self,
         broker: BrokerId,
-        partitions: &BTreeSet<(TopicId, u32)>,
+        partitions: &BTreeSet<TopicIdPartition>,
         loss: Loss,
     ) -> Result<u64, CommitError<Infallible>> {
-        let is_lost = |topic: &Topic, partition| partitions.contains(&(topic.id, partition));
+        let is_lost = |topic: &Topic, partition| {
+            partitions.contains(&TopicIdPartition::new(topic.id, partition))
+        };
         let command = |draft: &mut Draft<'_>| {
             for record in draft.state().remove_lost_replicas(broker, loss, &is_lost) {
                 draft.add(record);

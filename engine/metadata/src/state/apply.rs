@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, TopicId};
 use thiserror::Error;
 
@@ -109,7 +110,8 @@ impl MetadataState {
                 *slot = state.clone();
                 if is_unclean {
                     // The new leader may lack these segments, and reports the ones that it has.
-                    self.sealed.remove_partition((id, partition));
+                    self.sealed
+                        .remove_partition(TopicIdPartition::new(id, partition));
                 }
             }
             MetadataRecord::TopicConfigured {
@@ -174,7 +176,8 @@ impl MetadataState {
                     let (id, partition) = (*id, *partition);
                     return Err(Inconsistent::PartitionBack { id, partition });
                 }
-                self.sealed.merge((*id, *partition), *start, segments);
+                self.sealed
+                    .merge(TopicIdPartition::new(*id, *partition), *start, segments);
             }
         }
         Ok(())

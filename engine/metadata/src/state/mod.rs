@@ -23,6 +23,7 @@ mod unverified;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
 
 use crate::Users;
@@ -137,7 +138,13 @@ impl MetadataState {
 
     /// A partition of the topic of that id.
     #[must_use]
-    pub fn partition_by_id(&self, (id, partition): (TopicId, u32)) -> Option<&PartitionState> {
+    pub fn partition_by_id(
+        &self,
+        TopicIdPartition {
+            topic: id,
+            partition,
+        }: TopicIdPartition,
+    ) -> Option<&PartitionState> {
         self.topic_by_id(id)?.partitions.get(partition as usize)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, TopicId};
 
 use super::MetadataState;
@@ -11,11 +12,11 @@ use super::record::MetadataRecord;
 
 /// The sorted sealed segments of each partition. Copy-on-write, because the state is cloned often.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sealed(Arc<BTreeMap<(TopicId, u32), Arc<[SealedSegment]>>>);
+pub(super) struct Sealed(Arc<BTreeMap<TopicIdPartition, Arc<[SealedSegment]>>>);
 
 impl Sealed {
     /// Adds new segments, which are in order, and removes those that end at `start` or before.
-    pub fn merge(&mut self, of: (TopicId, u32), start: Offset, new: &[SealedSegment]) {
+    pub fn merge(&mut self, of: TopicIdPartition, start: Offset, new: &[SealedSegment]) {
         let known = self.of(of);
         let all = merged(known, start, new);
         if all == known {
@@ -29,20 +30,20 @@ impl Sealed {
         }
     }
 
-    fn of(&self, of: (TopicId, u32)) -> &[SealedSegment] {
+    fn of(&self, of: TopicIdPartition) -> &[SealedSegment] {
         self.0.get(&of).map_or(&[], |known| known)
     }
 
     /// Removes a topic.
     pub fn remove_topic(&mut self, id: TopicId) {
-        let of_topic = (id, 0)..=(id, u32::MAX);
+        let of_topic = TopicIdPartition::new(id, 0)..=TopicIdPartition::new(id, u32::MAX);
         if self.0.range(of_topic).next().is_some() {
-            Arc::make_mut(&mut self.0).retain(|(topic, _), _| *topic != id);
+            Arc::make_mut(&mut self.0).retain(|TopicIdPartition { topic, .. }, _| *topic != id);
         }
     }
 
     /// Removes a partition: after an unclean election its segments may be different ones.
-    pub fn remove_partition(&mut self, of: (TopicId, u32)) {
+    pub fn remove_partition(&mut self, of: TopicIdPartition) {
         if self.0.contains_key(&of) {
             Arc::make_mut(&mut self.0).remove(&of);
         }
@@ -51,7 +52,13 @@ impl Sealed {
     /// The records that build this from an empty one.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.0.iter().map(
-            |((id, partition), segments)| MetadataRecord::SegmentsSealed {
+            |(
+                TopicIdPartition {
+                    topic: id,
+                    partition,
+                },
+                segments,
+            )| MetadataRecord::SegmentsSealed {
                 id: *id,
                 partition: *partition,
                 start: Offset::ZERO,
@@ -66,7 +73,7 @@ impl MetadataState {
     /// later than it seals them.
     #[must_use]
     pub fn sealed(&self, topic: TopicId, partition: u32) -> &[SealedSegment] {
-        self.sealed.of((topic, partition))
+        self.sealed.of(TopicIdPartition::new(topic, partition))
     }
 
     /// Returns the record for the `report` from `sender`; `None` if it contains nothing new.

@@ -5,6 +5,7 @@
 //! does not compile.
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{
     AcquireSession, BrokerId, CleanOffsets, CompactionState, ConnectionEnd, ConnectionId,
     EndTransaction, Endpoint, EpochEnd, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
@@ -179,6 +180,11 @@ tagged!(Verdict {
     3 UnknownProducer,
 });
 
+fields!(TopicIdPartition {
+    topic: TopicId,
+    partition: u32,
+});
+
 fields!(ProducerIdAndEpoch {
     id: ProducerId,
     epoch: ProducerEpoch,
@@ -322,7 +328,7 @@ tagged!(SharedSubscriptionReply {
 
 fields!(Assignment {
     serial: u64,
-    partition: (TopicId, u32),
+    partition: TopicIdPartition,
     offset: Offset,
     qos: u8,
 });
@@ -430,7 +436,7 @@ fields!(ClientIdClaim {
 fields!(RetainedQuery {
     filter: String,
     after: String,
-    starts: Vec<((TopicId, u32), Offset)>,
+    starts: Vec<(TopicIdPartition, Offset)>,
     awaited: Vec<TopicId>,
 });
 
@@ -548,7 +554,7 @@ fields!(ReplicaFetch {
     throttled_bytes_max: u32,
     wait_ms: u32,
     positions: Vec<ReplicaPosition>,
-    forgotten: Vec<(TopicId, u32)>,
+    forgotten: Vec<TopicIdPartition>,
 });
 
 fields!(PartitionFetchResponse {
@@ -661,12 +667,12 @@ fields!(TrafficReport {
 });
 
 fields!(ReplicaQuery {
-    partition: (TopicId, u32),
+    partition: TopicIdPartition,
     committed: Vec<Offset>,
 });
 
 fields!(ReplicaReport {
-    partition: (TopicId, u32),
+    partition: TopicIdPartition,
     is_leader: bool,
     log_start: Offset,
     last_stable: Offset,

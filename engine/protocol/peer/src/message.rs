@@ -1,6 +1,7 @@
 //! The messages of the peer protocol. Their encoding is specified in `docs/format/peer.md`.
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{
     BrokerId, CompactionState, Endpoint, FetchResult, IsrChange, LeaderEpoch, LogEndReport, Offset,
     ProducerIdAndEpoch, SealedReport, SegmentNo, SessionInfo, SessionResponse, TopicId,
@@ -67,7 +68,7 @@ pub enum Call {
     /// Like [`Call::Records`], if the log of the sender or the receiver is compacted.
     CompactedRecords {
         /// The topic and partition.
-        partition: (TopicId, u32),
+        partition: TopicIdPartition,
         /// An offset in the first requested batch.
         from: Offset,
         /// Below this offset, the receiver removes aborted records and clears the transactional
@@ -76,9 +77,9 @@ pub enum Call {
     },
     /// Reports that the sender lost, or may have lost, fsynced records of these partitions: its
     /// replicas no longer count as having all committed records.
-    Lost(Vec<(TopicId, u32)>),
+    Lost(Vec<TopicIdPartition>),
     /// Reports that the sender cannot read these partitions: other replicas should lead them.
-    Unreadable(Vec<(TopicId, u32)>),
+    Unreadable(Vec<TopicIdPartition>),
     /// Reports the log end offsets of the sender's unverified replicas to the controller.
     LogEndOffsets(Vec<LogEndReport>),
     /// Asks the controller to create topics that a broker needs. Errors of single topics are not
@@ -87,14 +88,14 @@ pub enum Call {
     /// Asks a partition's leader to append a batch with acks=all.
     Append {
         /// The topic and partition.
-        partition: (TopicId, u32),
+        partition: TopicIdPartition,
         /// One stored batch, with the CRCs of this partition and any base offset.
         batch: Bytes,
     },
     /// Reads committed batches from a partition's leader.
     Read {
         /// The topic and partition.
-        partition: (TopicId, u32),
+        partition: TopicIdPartition,
         /// The first batch contains this offset.
         from: Offset,
         /// Limit on the bytes of the response; a single batch may exceed it.
@@ -104,12 +105,12 @@ pub enum Call {
     },
     /// Requests the log end offset of a partition's leader, once that offset is committed, or the
     /// last stable offset if that is lower.
-    CommittedEnd((TopicId, u32)),
+    CommittedEnd(TopicIdPartition),
     /// Asks a partition's confirmed leader for the next sequence number of a producer, once the
     /// producer's batches are committed.
     NextSequence {
         /// The topic and partition.
-        partition: (TopicId, u32),
+        partition: TopicIdPartition,
         /// The producer.
         producer: ProducerIdAndEpoch,
     },
@@ -120,7 +121,7 @@ pub enum Call {
     /// Like [`Call::Append`], for a caller that does not retry and needs the offset.
     AppendOnce {
         /// The topic and partition.
-        partition: (TopicId, u32),
+        partition: TopicIdPartition,
         /// As in [`Call::Append`].
         batch: Bytes,
     },
@@ -245,7 +246,7 @@ pub enum Reply {
     /// Response to [`TransactionCall::Verify`].
     Verified(Verdict),
     /// Response to [`MqttCall::CopiedOffsets`].
-    Copied(Vec<((TopicId, u32), Offset)>),
+    Copied(Vec<(TopicIdPartition, Offset)>),
     /// Response to [`crate::AdminCall::Authorize`].
     Authorization {
         /// Whether the operation is allowed.
@@ -374,7 +375,7 @@ pub struct ReplicaFetch {
     /// New and changed positions.
     pub positions: Vec<ReplicaPosition>,
     /// Partitions that the sender no longer follows.
-    pub forgotten: Vec<(TopicId, u32)>,
+    pub forgotten: Vec<TopicIdPartition>,
 }
 
 /// One partition's part of the response to a follower fetch.

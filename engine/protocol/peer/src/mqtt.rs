@@ -1,5 +1,6 @@
 //! The calls between the MQTT front ends of a cluster.
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset, SessionRequest, SessionUser, TopicId};
 
 use crate::SharedSubscriptionCall;
@@ -28,7 +29,7 @@ pub enum MqttCall {
     /// [`crate::Reply::Offsets`], with the first skipped offset if there is one.
     SkipRetained {
         /// A partition of a mapped topic.
-        partition: (TopicId, u32),
+        partition: TopicIdPartition,
         /// The offset at which the copy continues.
         before: Offset,
     },
@@ -90,7 +91,7 @@ pub struct RetainedQuery {
     pub after: String,
     /// The subscription's start offset in each partition, sorted. The response omits the messages
     /// from these offsets on.
-    pub starts: Vec<((TopicId, u32), Offset)>,
+    pub starts: Vec<(TopicIdPartition, Offset)>,
     /// The topics that the filter can match. The response reflects their records below `starts`.
     pub awaited: Vec<TopicId>,
 }

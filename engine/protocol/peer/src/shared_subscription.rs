@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use highwater_types::{Offset, TopicId};
+use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 /// A member's request. Every request may be repeated or arrive late.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub enum SharedSubscriptionAction {
         /// The member's properties.
         member: SharedSubscriptionMember,
         /// The current end offset of each partition. A new group starts there.
-        starts: Vec<((TopicId, u32), Offset)>,
+        starts: Vec<(TopicIdPartition, Offset)>,
     },
     /// Waits up to this many milliseconds for assignments that the member has not received.
     Poll(u32),
@@ -88,7 +89,7 @@ pub struct Assignment {
     /// Increases with each assignment to the member.
     pub serial: u64,
     /// The record's topic and partition.
-    pub partition: (TopicId, u32),
+    pub partition: TopicIdPartition,
     /// The record's offset.
     pub offset: Offset,
     /// The QoS with which it is delivered.

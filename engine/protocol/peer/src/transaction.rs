@@ -1,8 +1,7 @@
 //! The calls between transaction coordinators and partition leaders.
 
-use highwater_types::{
-    EndTransaction, LeaderEpoch, ProducerIdAndEpoch, TopicId, TransactionSequence,
-};
+use highwater_types::TopicIdPartition;
+use highwater_types::{EndTransaction, LeaderEpoch, ProducerIdAndEpoch, TransactionSequence};
 
 /// A request about a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,12 +16,12 @@ pub enum TransactionCall {
         /// Whether to add the partitions to the transaction (TV2), or only to look for them (TV1).
         add: bool,
         /// The topics and partitions.
-        partitions: Vec<(TopicId, u32)>,
+        partitions: Vec<TopicIdPartition>,
     },
     /// Asks a partition's leader to append a marker. Kafka: WriteTxnMarkers.
     WriteMarker {
         /// The topic and partition.
-        partition: (TopicId, u32),
+        partition: TopicIdPartition,
         /// The receiver must lead the partition in this epoch.
         leader_epoch: LeaderEpoch,
         /// The marker.
@@ -38,7 +37,7 @@ pub enum Verdict {
         /// The producer's latest transaction.
         sequence: TransactionSequence,
         /// The partitions that are not in it. If it has ended, these are all.
-        missing: Vec<(TopicId, u32)>,
+        missing: Vec<TopicIdPartition>,
     },
     /// The producer's epoch is not the current one.
     Fenced,

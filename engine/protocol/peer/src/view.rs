@@ -3,6 +3,7 @@
 //! The receiver applies no ACLs; the sender filters what it shows to a user.
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 /// A request for state that only the receiver has.
@@ -75,7 +76,7 @@ pub struct TrafficReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaQuery {
     /// The topic and partition.
-    pub partition: (TopicId, u32),
+    pub partition: TopicIdPartition,
     /// The offsets for which a leader reports [`ReplicaReport::timestamps`].
     pub committed: Vec<Offset>,
 }
@@ -84,7 +85,7 @@ pub struct ReplicaQuery {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     /// The topic and partition.
-    pub partition: (TopicId, u32),
+    pub partition: TopicIdPartition,
     /// Whether the offsets are those of the partition: the replica is the leader, holds a lease and
     /// knows the high watermark.
     pub is_leader: bool,

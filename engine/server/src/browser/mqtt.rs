@@ -9,6 +9,7 @@ use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_peer::{TreeChild, TreeLevel, TreeSubscriber};
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 use serde::Serialize;
 
 use super::record_view::{FIELD_BYTES, RecordRenderer, StoredRecord, origin};
@@ -75,7 +76,7 @@ impl Browser {
         message: SingleMessage,
     ) -> Result<Written, BrowseError> {
         let published = self.server.mqtt.publish_single(&self.router, who, message);
-        let ((topic, partition), offset) = published.await?;
+        let (TopicIdPartition { topic, partition }, offset) = published.await?;
         let state = self.server.broker.metadata().state();
         let name = state.topic_by_id(topic).map(|it| it.name.to_string());
         let is_visible =
@@ -165,7 +166,7 @@ impl Browser {
         let topic = broker
             .metadata()
             .state()
-            .topic_by_id(key.0)?
+            .topic_by_id(key.topic)?
             .name
             .to_string();
         if !self.allows(who, Operation::Read, (ResourceType::Topic, &topic)) {
@@ -230,7 +231,7 @@ impl TreeView {
         mqtt.client_id.take_if(|_| kafka_topic.is_none());
         self.kafka_topic = kafka_topic;
         self.message = Some(RecordView {
-            partition: retained.partition.1,
+            partition: retained.partition.partition,
             offset: retained.offset.0,
             timestamp_ms: Some(retained.timestamp).filter(|it| *it != -1),
             origin: origin(retained.is_from_mqtt),

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use highwater_broker::access::Records;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::SeekResult;
 use highwater_record::FrameView;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::record_view::{Filter, StoredRecord};
 
@@ -26,7 +26,7 @@ const GROWTH: u64 = 4;
 
 /// One partition's part of a request.
 pub(super) struct PartitionScan {
-    pub(super) key: PartitionKey,
+    pub(super) key: TopicIdPartition,
     /// The offsets that are not examined yet.
     unread: Range<u64>,
     /// The matching records that were not taken yet, in the order of the scan.
@@ -68,7 +68,7 @@ impl Window {
 }
 
 impl PartitionScan {
-    pub(super) fn new(key: PartitionKey, range: SeekResult, is_backward: bool) -> Self {
+    pub(super) fn new(key: TopicIdPartition, range: SeekResult, is_backward: bool) -> Self {
         let unread = range.offset.0..range.end.0.max(range.offset.0);
         Self {
             key,

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use highwater_broker::access::Records;
 use highwater_frontend_mqtt::{MessageView, MessageViewer};
 use highwater_metadata::MetadataState;
-use highwater_partition::PartitionKey;
 use highwater_record::{BatchHead, CrcSeed, Flags, FrameView, Headers, HeadersBuilder};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position};
 use memchr::memmem::Finder;
 use serde::Serialize;
@@ -223,7 +223,7 @@ impl StoredRecord {
     /// The application records of the batches in `records`, with their bytes and producer ids.
     pub(super) fn frames(
         records: &Records,
-        (topic, partition): PartitionKey,
+        TopicIdPartition { topic, partition }: TopicIdPartition,
     ) -> impl Iterator<Item = (FrameView<'_>, &[u8], Option<i64>)> {
         let (seed, mut producer_id) = (CrcSeed::new(topic, partition), None);
         records.frames_with_bytes().map(move |(frame, bytes)| {
@@ -284,14 +284,14 @@ impl RecordRenderer {
     pub(super) fn render(
         &mut self,
         (state, now_ms): (&MetadataState, i64),
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         record: &StoredRecord,
     ) -> RecordView {
         let (frame, mut viewer) = (record.frame(), MessageViewer::new(state, partition));
         let mqtt = viewer.view(frame, now_ms).map(|it| MqttView::new(&it));
         let absent = |why| format!("MQTT subscribers do not get this record: {why}.");
         RecordView {
-            partition: partition.1,
+            partition: partition.partition,
             offset: frame.offset.0,
             timestamp_ms: Some(frame.timestamp).filter(|it| *it != -1),
             origin: origin(frame.flags.has(Flags::ORIGIN_MQTT)),

@@ -11,6 +11,7 @@ use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::{Call, Reply, SeekQuery, SeekResult, SeekTarget};
 use highwater_record::partition_for_key;
 use highwater_runtime::task::{timeout, yield_now};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset};
 
 use super::cursor::Cursor;
@@ -88,7 +89,10 @@ impl Browser {
                 keyless_partition(&found, count)
             }
         };
-        let (kafka, key) = (&self.server.kafka, (found.id, partition));
+        let (kafka, key) = (
+            &self.server.kafka,
+            TopicIdPartition::new(found.id, partition),
+        );
         let offset = kafka.produce_single(&self.router, who, key, record).await?;
         Ok(Written {
             topic: Some(topic.to_owned()),
@@ -113,7 +117,7 @@ impl Browser {
         let runtime = broker.runtime();
         let deadline = runtime.mono() + SCAN_TIMEOUT;
         while let Some((slot, from, bytes_max)) = scan.next_read(runtime.mono() >= deadline) {
-            let key = (scan.cursor.topic, scan.cursor.partition_at(slot));
+            let key = TopicIdPartition::new(scan.cursor.topic, scan.cursor.partition_at(slot));
             let read = (self.router).read_from_leader(key, from, bytes_max, Duration::ZERO);
             let result = timeout(runtime, READ_TIMEOUT, read).await;
             scan.on_read(slot, result.unwrap_or(Err(ReadFailure::Unavailable)));
@@ -140,7 +144,10 @@ impl Seeks {
     ) -> Self {
         let (cursor, mut by_leader) = (&scan.cursor, BTreeMap::<_, Vec<_>>::new());
         for slot in 0..cursor.positions.len() {
-            let partition = state.partition_by_id((cursor.topic, cursor.partition_at(slot)));
+            let partition = state.partition_by_id(TopicIdPartition::new(
+                cursor.topic,
+                cursor.partition_at(slot),
+            ));
             if let Some(leader) = partition.and_then(|it| it.leader)
                 && (wait.is_none() || scan.is_available(slot))
             {

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_broker::access::{ReadFailure, Records};
 use highwater_metadata::MetadataState;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::SeekResult;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::cursor::Cursor;
 use super::partition_scan::PartitionScan;
@@ -45,7 +45,7 @@ pub(super) struct Scan {
     order: BTreeSet<(i64, usize)>,
     /// The slots of the partitions that cannot be read in this round.
     unavailable: BTreeSet<usize>,
-    taken: Vec<(PartitionKey, StoredRecord)>,
+    taken: Vec<(TopicIdPartition, StoredRecord)>,
     /// The size of `taken` in the response.
     pub(super) response_bytes: usize,
     read_bytes: usize,
@@ -107,7 +107,7 @@ impl Scan {
             if let Some(older) = &mut self.older {
                 older.positions[slot] = Some(range.offset);
             }
-            let key = (self.cursor.topic, self.cursor.partition_at(slot));
+            let key = TopicIdPartition::new(self.cursor.topic, self.cursor.partition_at(slot));
             let mut scan = PartitionScan::new(key, range, self.is_backward());
             scan.deleted = position.map_or(0, |it| range.offset.0.saturating_sub(it.0));
             self.partitions.insert(slot, scan);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use highwater_metadata::acl::Operation;
 use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::view::{GroupDetails, GroupReport};
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset};
 use serde::Serialize;
 
@@ -231,7 +232,9 @@ pub(super) fn members(
 pub(super) fn query_assigned(state: &MetadataState, members: &[Member], queries: &mut Queries) {
     for (topic, index, _) in assigned(state, members) {
         if let Some(leader) = topic.partitions[index as usize].leader {
-            queries.entry((leader, (topic.id, index))).or_default();
+            queries
+                .entry((leader, TopicIdPartition::new(topic.id, index)))
+                .or_default();
         }
     }
 }
@@ -261,7 +264,7 @@ pub(super) fn describe(
                 .partitions
                 .get(index as usize)
                 .and_then(|it| it.leader);
-            let leader = replicas.led(leader, (topic.id, index));
+            let leader = replicas.led(leader, TopicIdPartition::new(topic.id, index));
             let lag = committed.map_or_else(Lag::default, |it| Lag::at(leader, it, time_ms));
             GroupOffset {
                 topic: name.to_string(),

@@ -3,6 +3,7 @@
 use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::view::{GroupReport, ReplicaReport};
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::request::{Queries, Replicas};
 
@@ -47,7 +48,11 @@ impl Lag {
                 .partitions
                 .get(index as usize)
                 .and_then(|it| it.leader);
-            Self::at(replicas.led(leader, (topic.id, index)), committed, now_ms)
+            Self::at(
+                replicas.led(leader, TopicIdPartition::new(topic.id, index)),
+                committed,
+                now_ms,
+            )
         });
         lags.reduce(Self::plus).unwrap_or_default()
     }
@@ -80,7 +85,9 @@ pub(super) fn queries(
                 .get(index as usize)
                 .and_then(|it| it.leader)
             {
-                let offsets = queries.entry((leader, (*id, index))).or_default();
+                let offsets = queries
+                    .entry((leader, TopicIdPartition::new(*id, index)))
+                    .or_default();
                 offsets.insert(committed);
             }
         }

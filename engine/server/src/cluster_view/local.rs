@@ -10,6 +10,7 @@ use highwater_metadata::{MetadataState, StaticSettings, Topic, TopicSettings};
 use highwater_protocol_peer::view::{ViewCall, ViewReply};
 use highwater_protocol_peer::{Call, Reply};
 use highwater_runtime::task::LocalBoxFuture;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, TopicId};
 
 use super::ClusterView;
@@ -83,7 +84,7 @@ impl LocalBroker {
     }
 
     /// The partition of `__consumer_offsets` that stores the group `id`, if that topic exists.
-    pub(super) fn group_partition(&self, id: &str) -> Option<(TopicId, u32)> {
+    pub(super) fn group_partition(&self, id: &str) -> Option<TopicIdPartition> {
         self.server.kafka.group_partition(id)
     }
 

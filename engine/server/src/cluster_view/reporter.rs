@@ -17,6 +17,7 @@ use highwater_protocol_peer::view::{
 use highwater_protocol_peer::{Call, Reply};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use super::group_pages;
@@ -75,7 +76,7 @@ impl Reporter {
                     ViewReply::Groups(Box::new(group_pages::page(&query, &read_groups)))
                 }
                 ViewCall::Group(id) => {
-                    let (_, partition) = self.kafka.group_partition(&id)?;
+                    let TopicIdPartition { partition, .. } = self.kafka.group_partition(&id)?;
                     let mut details = None;
                     read_groups(partition, &mut |it| details = group_pages::details(it, &id))
                         .then_some(ViewReply::Group(details))?

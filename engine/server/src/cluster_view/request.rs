@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::OFFSETS_TOPIC;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::view::{
     GroupDetails, GroupReport, GroupsQuery, OffsetSelection, ReplicaQuery, ReplicaReport,
     StatusReport, ViewCall, ViewReply,
 };
 use highwater_runtime::task::LocalBoxFuture;
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset};
 
 use super::ViewError;
@@ -33,18 +33,22 @@ const WAIT_TIME_MAX: Duration = Duration::from_millis(900);
 const PAGING_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// For each replica to ask about, the committed offsets whose timestamps are needed.
-pub(super) type Queries = BTreeMap<(BrokerId, PartitionKey), BTreeSet<Offset>>;
+pub(super) type Queries = BTreeMap<(BrokerId, TopicIdPartition), BTreeSet<Offset>>;
 
 /// The reports of the replicas that responded.
-pub(super) struct Replicas(BTreeMap<(BrokerId, PartitionKey), ReplicaReport>);
+pub(super) struct Replicas(BTreeMap<(BrokerId, TopicIdPartition), ReplicaReport>);
 
 impl Replicas {
-    pub fn get(&self, broker: BrokerId, partition: PartitionKey) -> Option<&ReplicaReport> {
+    pub fn get(&self, broker: BrokerId, partition: TopicIdPartition) -> Option<&ReplicaReport> {
         self.0.get(&(broker, partition))
     }
 
     /// The report of `leader`, if that broker confirmed its leadership.
-    pub fn led(&self, leader: Option<BrokerId>, partition: PartitionKey) -> Option<&ReplicaReport> {
+    pub fn led(
+        &self,
+        leader: Option<BrokerId>,
+        partition: TopicIdPartition,
+    ) -> Option<&ReplicaReport> {
         self.get(leader?, partition).filter(|it| it.is_leader)
     }
 }
@@ -276,15 +280,22 @@ mod tests {
         let broker = |index: u32| BrokerId(1 + index % 3);
         let queries = (0..50_000).map(|index| {
             let committed = BTreeSet::from([Offset(1), Offset(2)]);
-            ((broker(index), (TopicId::NONE, index)), committed)
+            (
+                (broker(index), TopicIdPartition::new(TopicId::NONE, index)),
+                committed,
+            )
         });
         let mut asked = Vec::new();
         for (to, call) in replica_calls(queries.collect()) {
             let ViewCall::Replicas(queries) = &call else {
                 panic!("{call:?}");
             };
-            assert!(queries.iter().all(|it| broker(it.partition.1) == to));
-            asked.extend(queries.iter().map(|it| it.partition.1));
+            assert!(
+                queries
+                    .iter()
+                    .all(|it| broker(it.partition.partition) == to)
+            );
+            asked.extend(queries.iter().map(|it| it.partition.partition));
             let call = Call::View(call);
             let parts = Frame::Call { id: 1, call }.encode().expect("it fits");
             assert!(parts.iter().map(|it| it.len()).sum::<usize>() < 100_000);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
+use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, Offset};
 
 /// The limit of entries in each of the two generations; about 5 MiB.
@@ -14,7 +14,7 @@ const ENTRIES_MAX: usize = 50_000;
 const GENERATION_TIME: Duration = Duration::from_secs(150);
 
 /// A partition, and the offset at which a search starts.
-type Key = (PartitionKey, Offset);
+type Key = (TopicIdPartition, Offset);
 
 /// Changes whenever records that were committed may have been replaced or removed, other than by
 /// advancing the log start offset.

@@ -5,6 +5,7 @@ use highwater_metadata::mapping::MESSAGES_TOPIC;
 use highwater_metadata::settings::Source;
 use highwater_metadata::{PartitionState, Topic};
 use highwater_protocol_peer::view::ReplicaReport;
+use highwater_types::TopicIdPartition;
 use serde::Serialize;
 
 use super::request::{Groups, Queries, Replicas, Request};
@@ -144,7 +145,9 @@ pub(super) fn leader_queries(topics: &[&Topic]) -> Queries {
     for topic in topics {
         for (partition, index) in topic.partitions.iter().zip(0..) {
             if let Some(leader) = partition.leader {
-                queries.entry((leader, (topic.id, index))).or_default();
+                queries
+                    .entry((leader, TopicIdPartition::new(topic.id, index)))
+                    .or_default();
             }
         }
     }
@@ -156,7 +159,9 @@ pub(super) fn replica_queries(topic: &Topic) -> Queries {
     let mut queries = Queries::new();
     for (partition, index) in topic.partitions.iter().zip(0..) {
         for broker in &partition.replicas {
-            queries.entry((*broker, (topic.id, index))).or_default();
+            queries
+                .entry((*broker, TopicIdPartition::new(topic.id, index)))
+                .or_default();
         }
     }
     queries
@@ -171,7 +176,8 @@ pub(super) fn list(
     let shows_bytes = rights.describes_cluster();
     let topics = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(0..);
-        let leaders = partitions.map(|(it, index)| replicas.led(it.leader, (topic.id, index)));
+        let leaders = partitions
+            .map(|(it, index)| replicas.led(it.leader, TopicIdPartition::new(topic.id, index)));
         let leaders: Option<Vec<_>> = leaders.collect();
         let sum = |of: fn(&ReplicaReport) -> u64| {
             let values = leaders.as_ref()?.iter().map(|it| of(it));
@@ -251,7 +257,7 @@ fn partitions(
 ) -> Vec<PartitionInfo> {
     let partitions = topic.partitions.iter().zip(0..).map(|(partition, index)| {
         let replicas = partition.replicas.iter().map(|broker| {
-            let report = reports.get(*broker, (topic.id, index));
+            let report = reports.get(*broker, TopicIdPartition::new(topic.id, index));
             ReplicaInfo {
                 broker: broker.0,
                 is_in_sync: partition.in_sync.contains(broker),
@@ -261,7 +267,7 @@ fn partitions(
                 bytes: report.map(|it| it.bytes).filter(|_| shows_bytes),
             }
         });
-        let leader = reports.led(partition.leader, (topic.id, index));
+        let leader = reports.led(partition.leader, TopicIdPartition::new(topic.id, index));
         PartitionInfo {
             partition: index,
             leader: partition.leader.map(|it| it.0),

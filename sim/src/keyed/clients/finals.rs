@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_testkit::ClientError;
+use highwater_types::TopicIdPartition;
 
 use super::fetch::{self, OFFSET_OUT_OF_RANGE};
 use super::{RETRY_BACKOFF, plan_of};
@@ -106,7 +107,7 @@ fn uncompacted(workload: &Workload) -> Option<String> {
         for (node, broker) in cluster.brokers() {
             let catalog = broker.catalog();
             let topic = catalog.named(&place.topic_name());
-            let key = topic.map(|topic| (topic.id, place.partition as u32));
+            let key = topic.map(|topic| TopicIdPartition::new(topic.id, place.partition as u32));
             let Some(partition) = key.and_then(|key| catalog.with_key(key)) else {
                 continue;
             };

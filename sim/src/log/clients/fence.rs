@@ -1,6 +1,7 @@
 //! Epoch fencing: a broker rejects a Fetch with a stale leader epoch (KIP-320), even if only the
 //! first request of the fetch session carried the epoch.
 
+use highwater_types::TopicIdPartition;
 use kafka_protocol::messages::FetchResponse;
 
 use super::consumer::FetchPosition;
@@ -27,8 +28,12 @@ pub(super) fn stale_partitions(
     let catalog = broker.catalog();
     let is_over = |asked: &&FetchPosition| {
         let topic = catalog.named(&asked.topic_partition.topic_name());
-        let partition = topic
-            .and_then(|topic| catalog.with_key((topic.id, asked.topic_partition.partition as u32)));
+        let partition = topic.and_then(|topic| {
+            catalog.with_key(TopicIdPartition::new(
+                topic.id,
+                asked.topic_partition.partition as u32,
+            ))
+        });
         partition.is_some_and(|partition| i64::from(partition.epoch().0) > i64::from(asked.epoch))
     };
     let named = asked.iter().filter(|asked| asked.epoch >= 0);

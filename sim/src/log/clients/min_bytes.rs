@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{chance, stream};
 use highwater_testkit::ClientError;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -228,7 +229,8 @@ impl MinBytesConsumer {
                 .broker()?
                 .catalog();
             let topic = catalog.named(&self.place.topic_name())?;
-            let partition = catalog.with_key((topic.id, self.place.partition as u32))?;
+            let partition =
+                catalog.with_key(TopicIdPartition::new(topic.id, self.place.partition as u32))?;
             let offset = Offset::from_wire(fetched.offset)?;
             partition.with_log(|log| (log.start() <= offset).then(|| log.segment_end(offset)))
         };

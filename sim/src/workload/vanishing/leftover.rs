@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use highwater_testkit::{ClientError, KafkaConnection};
+use highwater_types::TopicIdPartition;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::{
     ApiVersionsRequest, ConsumerGroupDescribeRequest, DescribeGroupsRequest,
@@ -144,7 +145,7 @@ pub(super) fn active_segment_start(client: &DirectClient) -> Result<i64, ClientE
         .broker();
     let start = broker.and_then(|broker| {
         let catalog = broker.catalog();
-        let partition = catalog.with_key((catalog.named(topic)?.id, 0))?;
+        let partition = catalog.with_key(TopicIdPartition::new(catalog.named(topic)?.id, 0))?;
         partition.with_log(|log| Some(log.segments().last()?.start.wire()))
     });
     start.ok_or(ClientError::NoLeader)

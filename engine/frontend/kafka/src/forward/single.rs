@@ -7,7 +7,6 @@ use bytes::Bytes;
 use highwater_broker::access::{BrowseError, Router, WRITE_TIMEOUT, await_quota};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
-use highwater_partition::PartitionKey;
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch, WireHeader, WireRecord};
 use highwater_protocol_kafka::message::ApiKey;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
@@ -16,6 +15,7 @@ use highwater_protocol_kafka::message::messages::produce_request::{
 };
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::controller::{forward_call, frame_of};
 use super::decode_produce_response;
@@ -46,7 +46,7 @@ impl KafkaFrontend {
         &self,
         router: &Router,
         who: &Identity,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         record: SingleRecord,
     ) -> Result<Offset, BrowseError> {
         let (runtime, quotas) = (self.broker.runtime(), &*self.quotas);
@@ -58,7 +58,14 @@ impl KafkaFrontend {
     }
 }
 
-fn request((topic, index): PartitionKey, record: SingleRecord, now_ms: i64) -> Bytes {
+fn request(
+    TopicIdPartition {
+        topic,
+        partition: index,
+    }: TopicIdPartition,
+    record: SingleRecord,
+    now_ms: i64,
+) -> Bytes {
     let header = |(key, value): (String, _)| WireHeader {
         key: key.into(),
         value,

@@ -21,6 +21,7 @@ use highwater_protocol_kafka::message::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
+use highwater_types::TopicIdPartition;
 use highwater_types::{TopicId, plant};
 
 use crate::KafkaFrontend;
@@ -251,7 +252,7 @@ impl Shared<'_> {
                     undecided.unconfirmed_errors.push(UnconfirmedError {
                         topic,
                         partition,
-                        key: (entry.id, data.index.cast_unsigned()),
+                        key: TopicIdPartition::new(entry.id, data.index.cast_unsigned()),
                     });
                 }
                 rejected(self.version, data.index, why)

@@ -5,10 +5,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_coordinator::groups::{Event, Response};
 use highwater_metadata::state::OFFSETS_TOPIC;
-use highwater_partition::{Ack, EpochFence, PartitionKey, marker_batch};
+use highwater_partition::{Ack, EpochFence, marker_batch};
 use highwater_protocol_kafka::batch;
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 use highwater_types::{EndTransaction, LeaderEpoch, Offset, Position};
 
 use crate::KafkaFrontend;
@@ -27,17 +28,20 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// other error the marker may still be in the log; a second one is harmless.
 pub(crate) async fn append_marker(
     frontend: &KafkaFrontend,
-    key: PartitionKey,
+    key: TopicIdPartition,
     fence: EpochFence,
     end: EndTransaction,
 ) -> Result<(), ResponseError> {
     let broker = &frontend.broker;
-    let partition = broker.partition_by_id(key.0, key.1.cast_signed());
+    let partition = broker.partition_by_id(key.topic, key.partition.cast_signed());
     let partition = partition.map_err(|error| error.wire())?;
     if &*partition.name().topic == OFFSETS_TOPIC {
         // The group coordinator appends the marker, so that it applies everything in log order.
         let not_leader = |_| ResponseError::NotLeaderOrFollower;
-        let shard = frontend.groups.shard_at(key.1).map_err(not_leader)?;
+        let shard = frontend
+            .groups
+            .shard_at(key.partition)
+            .map_err(not_leader)?;
         if fence.is_some_and(|epoch| epoch != shard.epoch()) {
             return Err(ResponseError::NotLeaderOrFollower);
         }
@@ -62,8 +66,11 @@ pub(crate) async fn append_marker(
 }
 
 /// The marker as a v2 batch. Without it, every marker would empty the tail cache.
-fn encoded(key: PartitionKey, end: &EndTransaction, now_ms: i64) -> Bytes {
-    let (mut staged, seed) = (marker_batch(end, now_ms), CrcSeed::new(key.0, key.1));
+fn encoded(key: TopicIdPartition, end: &EndTransaction, now_ms: i64) -> Bytes {
+    let (mut staged, seed) = (
+        marker_batch(end, now_ms),
+        CrcSeed::new(key.topic, key.partition),
+    );
     staged.assign(seed, Offset::ZERO, LeaderEpoch(0));
     let stored = StoredBatch::parse(staged.bytes(), Position(0), seed);
     let stored = stored.ok().flatten().expect("the batch was just built");

@@ -21,9 +21,9 @@ use highwater_coordinator::transactions::{
 };
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, Reply, TransactionCall};
 use highwater_runtime::Lock;
+use highwater_types::TopicIdPartition;
 use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence, plant};
 
 pub(crate) use markers::append_marker;
@@ -121,7 +121,7 @@ impl Transactions {
     async fn call_leader(
         &self,
         broker: &Arc<Broker>,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         call: TransactionCall,
     ) -> Reply {
         let _slot = CallSlot(&self.calls);

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use highwater_coordinator::transactions::{Event, Request, TransactionError};
-use highwater_partition::{PartitionKey, Verification};
+use highwater_partition::Verification;
 use highwater_protocol_peer::{Reply, TransactionCall, Verdict};
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerIdAndEpoch, TransactionSequence, plant};
 
 use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};
 
 /// The partitions to which a producer may not write, each with the reason.
-pub(crate) type Unverified = BTreeMap<PartitionKey, VerifyError>;
+pub(crate) type Unverified = BTreeMap<TopicIdPartition, VerifyError>;
 
 /// Why a producer may not write to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +51,7 @@ pub(crate) async fn verify(
     frontend: &KafkaFrontend,
     (id, producer): (&str, ProducerIdAndEpoch),
     add: bool,
-    mut pending: BTreeMap<PartitionKey, Verification>,
+    mut pending: BTreeMap<TopicIdPartition, Verification>,
 ) -> Unverified {
     let (broker, coordinators) = (&frontend.broker, &frontend.transactions);
     let call = TransactionCall::Verify {
@@ -97,7 +98,7 @@ pub(super) async fn handle(
     id: &str,
     producer: ProducerIdAndEpoch,
     add: bool,
-    partitions: Vec<PartitionKey>,
+    partitions: Vec<TopicIdPartition>,
 ) -> Result<Verdict, ResponseError> {
     let broker = &frontend.broker;
     // A partition that is not in this broker's metadata yet would get no marker.

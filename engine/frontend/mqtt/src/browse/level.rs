@@ -7,7 +7,7 @@ use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{TreeChild, TreeLevel, TreeQuery, TreeSubscriber};
 
 use crate::session::Session;
-use crate::share;
+use crate::shared_subscription;
 
 /// The maximum number of subscribers of one filter in a response.
 const SUBSCRIBERS_MAX: usize = 1_000;

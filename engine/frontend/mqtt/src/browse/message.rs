@@ -2,9 +2,9 @@
 
 use bytes::BytesMut;
 use highwater_metadata::MetadataState;
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Properties, Property};
 use highwater_record::FrameView;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position};
 
 use crate::mapping::{Message, remaining_seconds};
@@ -82,7 +82,7 @@ pub struct MessageViewer {
 impl MessageViewer {
     /// Uses the mapping rules of `state`.
     #[must_use]
-    pub fn new(state: &MetadataState, partition: PartitionKey) -> Self {
+    pub fn new(state: &MetadataState, partition: TopicIdPartition) -> Self {
         Self {
             mapper: RecordMapper::of(state, partition),
             properties: BytesMut::new(),
@@ -117,7 +117,7 @@ impl MessageViewer {
 /// The message of a [`highwater_protocol_peer::TreeLevel`].
 pub struct RetainedMessage<'a> {
     /// The partition of the record that was copied.
-    pub partition: PartitionKey,
+    pub partition: TopicIdPartition,
     /// The offset of that record, which may be deleted by now.
     pub offset: Offset,
     /// Its timestamp, in ms.

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use highwater_broker::access::{self, BROWSER_CLIENT_ID, BrowseError, Router, await_quota};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, Version, topic};
 use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply, RetainedQuery};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
 use highwater_runtime::task::Semaphore;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::RESPONSE_TIMEOUT;
 use crate::connection::check_name;
@@ -77,7 +77,7 @@ impl MqttFrontend {
         router: &Router,
         who: &Identity,
         message: SingleMessage,
-    ) -> Result<(PartitionKey, Offset), BrowseError> {
+    ) -> Result<(TopicIdPartition, Offset), BrowseError> {
         let (runtime, quotas) = (self.broker.runtime(), &*self.quotas);
         let mut throttle = await_quota((runtime, quotas), QuotaKey::ProducerByteRate, who).await?;
         let message = message.validate();
@@ -107,7 +107,7 @@ impl MqttFrontend {
                 filter: publish.topic.to_owned(),
                 after: publish.topic.to_owned(),
                 starts: vec![(partition, offset.plus(1))],
-                awaited: vec![partition.0],
+                awaited: vec![partition.topic],
             }));
             Box::pin(router.call_leader(retained, call, RESPONSE_TIMEOUT)).await;
         }
@@ -115,7 +115,11 @@ impl MqttFrontend {
     }
 
     /// Checks that `who` may publish to `name`, and returns the partition for that.
-    async fn admit_single(&self, who: &Identity, name: &str) -> Result<PartitionKey, BrowseError> {
+    async fn admit_single(
+        &self,
+        who: &Identity,
+        name: &str,
+    ) -> Result<TopicIdPartition, BrowseError> {
         // A user who may not publish to `name` must not learn that a Kafka topic is exposed there.
         let is_exposed = || {
             let authorizer = self.security.authorizer();

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router};
-use highwater_partition::PartitionKey;
 use highwater_record::FrameView;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position, plant};
 
 /// Above this size, the oldest blocks are dropped.
@@ -33,9 +33,9 @@ pub(crate) struct BlockCache(RefCell<Blocks>);
 
 #[derive(Default)]
 struct Blocks {
-    by_end: BTreeMap<(PartitionKey, Offset), Rc<Block>>,
+    by_end: BTreeMap<(TopicIdPartition, Offset), Rc<Block>>,
     /// The keys of `by_end`, oldest first.
-    order: VecDeque<(PartitionKey, Offset)>,
+    order: VecDeque<(TopicIdPartition, Offset)>,
     bytes: usize,
 }
 
@@ -88,10 +88,10 @@ impl BlockCache {
     pub(super) async fn read(
         &self,
         router: &Router,
-        wanted: impl Iterator<Item = (PartitionKey, Offset)>,
+        wanted: impl Iterator<Item = (TopicIdPartition, Offset)>,
     ) -> Frames {
         let (mut frames, mut missed_bytes) = (Frames::default(), 0);
-        let mut last: Option<(PartitionKey, Rc<Block>)> = None;
+        let mut last: Option<(TopicIdPartition, Rc<Block>)> = None;
         for (partition, offset) in wanted {
             let in_last = last
                 .take()
@@ -134,7 +134,7 @@ impl BlockCache {
         frames
     }
 
-    fn get(&self, partition: PartitionKey, offset: Offset) -> Option<Rc<Block>> {
+    fn get(&self, partition: TopicIdPartition, offset: Offset) -> Option<Rc<Block>> {
         let blocks = self.0.borrow();
         let later = blocks
             .by_end
@@ -147,7 +147,7 @@ impl BlockCache {
             .cloned()
     }
 
-    fn insert(&self, partition: PartitionKey, block: Block) -> Rc<Block> {
+    fn insert(&self, partition: TopicIdPartition, block: Block) -> Rc<Block> {
         let (blocks, block) = (&mut *self.0.borrow_mut(), Rc::new(block));
         blocks.bytes += block.memory_len();
         match blocks
@@ -170,7 +170,7 @@ impl BlockCache {
 
 /// Whether the log ends at `offset`, whose record was once committed. A read at that offset is just
 /// as empty on a replica that lags, but only the leader rejects a read after it.
-async fn is_lost(router: &Router, partition: PartitionKey, offset: Offset) -> bool {
+async fn is_lost(router: &Router, partition: TopicIdPartition, offset: Offset) -> bool {
     plant!(AwaitsLostRecord => return false);
     let after = router.read(partition, offset.plus(1), 1, Duration::ZERO);
     matches!(after.await, Err(ReadFailure::OutOfRange { end, .. }) if end <= offset)

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 /// Above this size, the spans that were used least recently are dropped.
 const BYTES_MAX: usize = 128 << 20;
@@ -32,7 +32,7 @@ const FOUND_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct TopicIndex {
     /// By partition and first offset. They do not overlap.
-    spans: BTreeMap<(PartitionKey, Offset), Span>,
+    spans: BTreeMap<(TopicIdPartition, Offset), Span>,
     bytes: usize,
     /// Counts the uses of spans.
     clock: u64,
@@ -62,7 +62,7 @@ impl TopicIndex {
     }
 
     /// The first offset and the end of the last span that starts at or before `offset`.
-    fn span_before(&self, partition: PartitionKey, offset: Offset) -> Option<(Offset, &Span)> {
+    fn span_before(&self, partition: TopicIdPartition, offset: Offset) -> Option<(Offset, &Span)> {
         let ((_, first), span) = self
             .spans
             .range((partition, Offset::ZERO)..=(partition, offset))
@@ -70,14 +70,14 @@ impl TopicIndex {
         Some((*first, span))
     }
 
-    pub(super) fn covers(&self, partition: PartitionKey, offset: Offset) -> bool {
+    pub(super) fn covers(&self, partition: TopicIdPartition, offset: Offset) -> bool {
         self.span_before(partition, offset)
             .is_some_and(|(_, span)| offset < span.end)
     }
 
     /// The offsets to scan so that `offset`, which is not covered, will be: from the first up to
     /// the second at most.
-    pub(super) fn gap(&self, partition: PartitionKey, offset: Offset) -> (Offset, Offset) {
+    pub(super) fn gap(&self, partition: TopicIdPartition, offset: Offset) -> (Offset, Offset) {
         let aligned = Offset(offset.0 - offset.0 % ALIGNMENT);
         let from = self
             .span_before(partition, offset)
@@ -92,7 +92,7 @@ impl TopicIndex {
     /// Adds the `records` of the offsets `[from, end)`, which are in a [`TopicIndex::gap`].
     pub(super) fn add<'a>(
         &mut self,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         (from, end): (Offset, Offset),
         records: impl Iterator<Item = (Offset, &'a str)>,
     ) {
@@ -137,7 +137,7 @@ impl TopicIndex {
     /// `from` is not covered.
     pub(super) fn find<'f>(
         &mut self,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         (from, limit): (Offset, Offset),
         filters: impl Iterator<Item = &'f str>,
     ) -> Option<Found> {
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
     use crate::trie::tests::all;
 
-    const PARTITION: PartitionKey = (TopicId([1; 16]), 0);
+    const PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 
     fn index_of(names: &[String]) -> TopicIndex {
         let (mut index, end) = (TopicIndex::default(), Offset(names.len() as u64));

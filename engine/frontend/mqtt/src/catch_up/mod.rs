@@ -11,9 +11,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_broker::access::ReadFailure;
-use highwater_partition::PartitionKey;
 use highwater_record::FrameView;
 use highwater_runtime::task::{Semaphore, yield_now};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, plant};
 
 use crate::Hub;
@@ -94,7 +94,7 @@ impl CatchUp {
 /// Reads the first of the committed records `wanted`. If the result has none, retry after a backoff.
 pub(crate) async fn read_offsets(
     hub: &Hub,
-    wanted: impl Iterator<Item = (PartitionKey, Offset)>,
+    wanted: impl Iterator<Item = (TopicIdPartition, Offset)>,
 ) -> Frames {
     let frames = hub.catch_up.blocks.read(&hub.router, wanted).await;
     hub.catch_up.blocks_used.set(hub.runtime().mono());
@@ -137,7 +137,7 @@ pub(crate) async fn read_once(hub: &Hub, session: &Session) {
 async fn read_indexed(
     hub: &Hub,
     session: &Session,
-    (partition, from, tail): (PartitionKey, Offset, Offset),
+    (partition, from, tail): (TopicIdPartition, Offset, Offset),
 ) -> bool {
     let index = &hub.catch_up.index;
     if !index.borrow().covers(partition, from) {
@@ -176,7 +176,7 @@ async fn read_indexed(
 }
 
 /// Adds the next part of the log, from about `offset` up to `tail` at most, to the index.
-async fn scan(hub: &Hub, partition: PartitionKey, offset: Offset, tail: Offset) {
+async fn scan(hub: &Hub, partition: TopicIdPartition, offset: Offset, tail: Offset) {
     let (index, _permit) = (&hub.catch_up.index, hub.catch_up.scanner.acquire().await);
     if index.borrow().covers(partition, offset) {
         return;
@@ -209,7 +209,7 @@ async fn scan(hub: &Hub, partition: PartitionKey, offset: Offset, tail: Offset) 
 fn advance<'a>(
     hub: &Hub,
     session: &Session,
-    (partition, from, end): (PartitionKey, Offset, Offset),
+    (partition, from, end): (TopicIdPartition, Offset, Offset),
     frames: impl Iterator<Item = FrameView<'a>>,
 ) {
     let Some(tail) = tail_if_unchanged(hub, session, partition, from) else {
@@ -238,7 +238,11 @@ fn advance<'a>(
 }
 
 /// Moves the session's cursor past the deleted offsets `[from, start)`.
-fn skip_to(hub: &Hub, session: &Session, (partition, from, start): (PartitionKey, Offset, Offset)) {
+fn skip_to(
+    hub: &Hub,
+    session: &Session,
+    (partition, from, start): (TopicIdPartition, Offset, Offset),
+) {
     if let Some(tail) = tail_if_unchanged(hub, session, partition, from) {
         session
             .deleted_offsets
@@ -257,14 +261,14 @@ fn skip_to(hub: &Hub, session: &Session, (partition, from, start): (PartitionKey
 fn tail_if_unchanged(
     hub: &Hub,
     session: &Session,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     from: Offset,
 ) -> Option<Offset> {
     let is_unchanged = session.queue.borrow().cursors.get(&partition) == Some(&from);
     hub.tailer.position(partition).filter(|_| is_unchanged)
 }
 
-fn set_cursor(session: &Session, partition: PartitionKey, next: Offset, tail: Offset) {
+fn set_cursor(session: &Session, partition: TopicIdPartition, next: Offset, tail: Offset) {
     let cursors = &mut session.queue.borrow_mut().cursors;
     match next < tail {
         true => cursors.insert(partition, next),
@@ -277,7 +281,7 @@ fn set_cursor(session: &Session, partition: PartitionKey, next: Offset, tail: Of
 
 /// Drops the cursors that have no records to read. Returns the one that is furthest behind, with
 /// the tailer's position.
-fn next_cursor(hub: &Hub, session: &Session) -> Option<(PartitionKey, Offset, Offset)> {
+fn next_cursor(hub: &Hub, session: &Session) -> Option<(TopicIdPartition, Offset, Offset)> {
     let tail = |partition| hub.tailer.position(partition).unwrap_or(Offset::ZERO);
     let cursors = &mut session.queue.borrow_mut().cursors;
     cursors.retain(|partition, cursor| *cursor < tail(*partition));

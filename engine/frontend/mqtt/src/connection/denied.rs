@@ -1,6 +1,7 @@
 //! Checks each queued message against the ACLs, and removes those that are denied.
 
 use highwater_protocol_mqtt::QoS;
+use highwater_types::TopicIdPartition;
 
 use super::Connection;
 use crate::queue::{Delivery, DeliveryQueue, QueuedSet};
@@ -15,7 +16,8 @@ pub(super) fn is_allowed(
 ) -> bool {
     let Connection { hub, session, .. } = connection;
     let name = queued.set.publish(queued.set.entry(delivery.index)).topic;
-    let (source, _) = reference.map_or(queued.partition, |it| it.partition);
+    let TopicIdPartition { topic: source, .. } =
+        reference.map_or(queued.partition, |it| it.partition);
     let membership = reference.and_then(|it| session.membership(it.ticket?.member));
     hub.may_receive(session, name, source)
         && membership.is_none_or(|it| hub.may_subscribe(session, &it.filter))

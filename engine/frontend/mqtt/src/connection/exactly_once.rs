@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_broker::access::{self, Completer, Receipt};
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
+use highwater_types::TopicIdPartition;
 
 use super::stored::StoredSession;
 use super::{Connection, End, until};
@@ -35,7 +35,7 @@ pub(super) struct Pending {
 
 #[derive(Default)]
 struct Round {
-    messages: BTreeMap<PartitionKey, Vec<Message>>,
+    messages: BTreeMap<TopicIdPartition, Vec<Message>>,
     len: usize,
     completer: Completer,
 }
@@ -177,7 +177,7 @@ async fn run_round(connection: &Connection, stored: &StoredSession) -> Result<()
 async fn store(
     connection: &Connection,
     stored: &StoredSession,
-    mut messages: BTreeMap<PartitionKey, Vec<Message>>,
+    mut messages: BTreeMap<TopicIdPartition, Vec<Message>>,
 ) -> Result<(), End> {
     let (runtime, mut gaps) = (connection.hub.runtime(), BTreeSet::new());
     while !messages.is_empty() {
@@ -218,7 +218,7 @@ async fn store(
 async fn number(
     connection: &Connection,
     stored: &StoredSession,
-    (partition, has_gap): (PartitionKey, bool),
+    (partition, has_gap): (TopicIdPartition, bool),
     messages: &mut Vec<Message>,
 ) -> Result<Option<Producer>, End> {
     let (hub, ledger) = (&connection.hub, &stored.ledger);
@@ -259,7 +259,7 @@ async fn number(
 /// Appends `messages` as one batch. Returns `false` if the leader expects another sequence number.
 async fn append(
     connection: &Connection,
-    (partition, producer): (PartitionKey, Producer),
+    (partition, producer): (TopicIdPartition, Producer),
     messages: &[Message],
 ) -> Result<bool, End> {
     let (hub, client_id) = (&connection.hub, &connection.session.client_id);
@@ -291,7 +291,7 @@ async fn append(
 }
 
 /// Waits before a retry, unless the topic of `partition` was deleted.
-async fn back_off(connection: &Connection, partition: PartitionKey) -> Result<(), End> {
+async fn back_off(connection: &Connection, partition: TopicIdPartition) -> Result<(), End> {
     let broker = &connection.hub.frontend.broker;
     if broker
         .metadata()

@@ -253,6 +253,7 @@ fn first_response(qos: QoS) -> PacketType {
 #[cfg(test)]
 mod tests {
     use PacketType::{PubAck, PubComp, PubRec};
+    use highwater_types::TopicIdPartition;
     use highwater_types::{Offset, TopicId};
 
     use super::*;
@@ -264,7 +265,7 @@ mod tests {
             packet_id,
             qos,
             retain: false,
-            partition: (TopicId::NONE, 0),
+            partition: TopicIdPartition::new(TopicId::NONE, 0),
             offset: Offset::ZERO,
             checksum: 0,
             ticket: None,

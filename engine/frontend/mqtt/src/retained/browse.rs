@@ -50,7 +50,7 @@ impl Walk<'_, '_> {
     fn visit(&mut self, name: &str, entry: &Entry) {
         let is_visible = || {
             remaining_seconds(entry.expiry_ms, self.now_ms).is_some()
-                && (self.may_receive)(name, entry.source.partition.0)
+                && (self.may_receive)(name, entry.source.partition.topic)
         };
         match self.level.add_retained(name, is_visible) {
             Some(Place::Parent) => self.parent = Some(entry.offset),

@@ -11,11 +11,12 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router, read_local};
-use highwater_partition::{Ack, CleaningPause, Partition, PartitionKey};
+use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_protocol_peer::{Reply, RetainedQuery};
 use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, warn};
+use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, Offset, TopicId, plant};
 
 use super::format::{RetainedBatches, RetainedRecord, Source};
@@ -68,7 +69,7 @@ struct State {
     pause: Option<CleaningPause>,
     /// For each source partition that has a task, the offset below which all retained records are
     /// committed to the log and are in `index`.
-    copied: BTreeMap<PartitionKey, Offset>,
+    copied: BTreeMap<TopicIdPartition, Offset>,
     /// Queries that wait for `copied` to advance. Dropping a sender wakes its query.
     waiters: Vec<oneshot::Sender<()>>,
 }
@@ -138,10 +139,12 @@ impl RetainedCopier {
     }
 
     /// How far the partitions of `topics` are copied.
-    pub(super) fn copied_offsets(&self, topics: &[TopicId]) -> Vec<(PartitionKey, Offset)> {
+    pub(super) fn copied_offsets(&self, topics: &[TopicId]) -> Vec<(TopicIdPartition, Offset)> {
         let state = self.state.lock();
         let copied = state.copied.iter().map(|(key, offset)| (*key, *offset));
-        copied.filter(|(key, _)| topics.contains(&key.0)).collect()
+        copied
+            .filter(|(key, _)| topics.contains(&key.topic))
+            .collect()
     }
 
     /// Copies the retained records of `source` until the leader epoch ends or `source` is deleted.
@@ -149,7 +152,7 @@ impl RetainedCopier {
         self: Arc<Self>,
         frontend: Arc<MqttFrontend>,
         router: Rc<Router>,
-        source: PartitionKey,
+        source: TopicIdPartition,
     ) {
         let runtime = self.broker.runtime();
         while self.load().await.is_none() {
@@ -163,7 +166,7 @@ impl RetainedCopier {
             runtime.mark("mqtt.retained-resumed");
         }
         let (mut unchecked_bytes, mut report_at) = (0, None);
-        let name = || Some(self.broker.catalog().with_id(source.0)?.name.clone());
+        let name = || Some(self.broker.catalog().with_id(source.topic)?.name.clone());
         while self.is_current()
             && let Some(topic) = name()
         {
@@ -173,7 +176,7 @@ impl RetainedCopier {
                 .await;
             from = end.unwrap_or(from);
             if let Some(skip) = self.skips.take(source, from, end.is_none()) {
-                let (partition, offset) = (source.1, skip.before);
+                let (partition, offset) = (source.partition, skip.before);
                 warn!(
                     runtime,
                     topic = &*topic,
@@ -207,7 +210,7 @@ impl RetainedCopier {
     async fn copy_once(
         &self,
         (frontend, router): (&MqttFrontend, &Router),
-        (source, from): (PartitionKey, Offset),
+        (source, from): (TopicIdPartition, Offset),
         unchecked_bytes: &mut usize,
     ) -> Option<Offset> {
         let (runtime, mut round, mut is_truncated) = (self.runtime(), None, false);
@@ -245,7 +248,7 @@ impl RetainedCopier {
         Some(end)
     }
 
-    fn set_copied(&self, source: PartitionKey, offset: Offset) {
+    fn set_copied(&self, source: TopicIdPartition, offset: Offset) {
         let mut state = self.state.lock();
         state.copied.insert(source, offset);
         state.waiters.clear();
@@ -349,9 +352,9 @@ impl RetainedCopier {
                 let mut state = self.state.lock();
                 let copied = |key| state.copied.get(key).copied().unwrap_or(Offset::ZERO);
                 let mut starts = query.starts.iter();
-                if starts
-                    .all(|(key, start)| copied(key) >= *start || !query.awaited.contains(&key.0))
-                {
+                if starts.all(|(key, start)| {
+                    copied(key) >= *start || !query.awaited.contains(&key.topic)
+                }) {
                     return;
                 }
                 state.waiters.retain(|waiter| !waiter.is_canceled());
@@ -369,7 +372,7 @@ impl RetainedCopier {
 /// Also counts the unmappable records, because no other task sees every record exactly once.
 fn select(
     frontend: &MqttFrontend,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     records: &Records,
 ) -> Option<RetainedBatches> {
     let (mapper, mut newest) = (
@@ -387,7 +390,7 @@ fn select(
             Some(_) => {}
             None => {
                 if let Some(topic) = mapper.keyed_topic(frame.offset) {
-                    report_unmappable(frontend, (topic, partition.1), &mapper, &frame);
+                    report_unmappable(frontend, (topic, partition.partition), &mapper, &frame);
                 }
             }
         }

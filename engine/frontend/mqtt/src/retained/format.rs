@@ -11,10 +11,10 @@
 //! source partition is copied. No topic name starts with 0x00, so compaction keeps the kinds
 //! apart. A truncation affects earlier messages, so later checkpoints must not supersede it.
 
-use highwater_partition::PartitionKey;
 use highwater_record::{
     BatchBuilder, Flags, FrameView, Headers, HeadersBuilder, MqttFields, NewRecord, StagedBatch,
 };
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use crate::mapping::Message;
@@ -27,7 +27,7 @@ const BATCH_BYTES: usize = 8 << 10;
 /// A position in a mapped topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Source {
-    pub(super) partition: PartitionKey,
+    pub(super) partition: TopicIdPartition,
     pub(super) offset: Offset,
 }
 
@@ -50,7 +50,7 @@ impl<'a> RetainedRecord<'a> {
         let (topic, rest) = source.split_first_chunk()?;
         let (partition, offset) = rest.split_first_chunk()?;
         let source = Source {
-            partition: (TopicId(*topic), u32::from_be_bytes(*partition)),
+            partition: TopicIdPartition::new(TopicId(*topic), u32::from_be_bytes(*partition)),
             offset: Offset(u64::from_be_bytes(*offset.as_array()?)),
         };
         Some(match (frame.key?, frame.value) {
@@ -96,8 +96,8 @@ impl RetainedBatches {
         is_truncated: bool,
         now_ms: i64,
     ) -> Vec<StagedBatch> {
-        let mut key = [&[0][..], &copied.partition.1.to_be_bytes()].concat();
-        key.extend(copied.partition.0.0);
+        let mut key = [&[0][..], &copied.partition.partition.to_be_bytes()].concat();
+        key.extend(copied.partition.topic.0);
         if is_truncated {
             key.extend(copied.offset.0.to_be_bytes());
         }
@@ -116,8 +116,8 @@ impl RetainedBatches {
         source: Source,
     ) {
         let mut position = [0; 28];
-        position[..16].copy_from_slice(&source.partition.0.0);
-        position[16..20].copy_from_slice(&source.partition.1.to_be_bytes());
+        position[..16].copy_from_slice(&source.partition.topic.0);
+        position[16..20].copy_from_slice(&source.partition.partition.to_be_bytes());
         position[20..].copy_from_slice(&source.offset.0.to_be_bytes());
         self.headers.push(&[SOURCE_HEADER], &position);
         let record = NewRecord {
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn compaction_keeps_a_truncation_and_the_newest_checkpoint() {
         let key = |offset, is_truncated| {
-            let (partition, offset) = ((TopicId([7; 16]), 3), Offset(offset));
+            let (partition, offset) = (TopicIdPartition::new(TopicId([7; 16]), 3), Offset(offset));
             let round = RetainedBatches::default();
             let batches = round.finish(Source { partition, offset }, is_truncated, 0);
             let frame = batches[0].frames().next().expect("a checkpoint");
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn every_kind_of_record_round_trips_and_a_forged_source_header_is_not_copied() {
         let source = Source {
-            partition: (TopicId([7; 16]), 3),
+            partition: TopicIdPartition::new(TopicId([7; 16]), 3),
             offset: Offset(9),
         };
         let mut forged = HeadersBuilder::default();

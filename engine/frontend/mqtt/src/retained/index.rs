@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::RetainedQuery;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::format::{RetainedRecord, Source};
 
@@ -21,7 +21,7 @@ const FOUND_MAX: usize = 512;
 #[derive(Debug, Default)]
 pub(super) struct RetainedIndex {
     messages: BTreeMap<Box<str>, Entry>,
-    checkpoints: BTreeMap<PartitionKey, Offset>,
+    checkpoints: BTreeMap<TopicIdPartition, Offset>,
 }
 
 /// One retained message.
@@ -71,7 +71,9 @@ impl RetainedIndex {
                 let sources = self.messages.values_mut().map(|it| &mut it.source);
                 let lost =
                     sources.filter(|it| it.partition == end.partition && it.offset >= end.offset);
-                lost.for_each(|source| source.partition.0 = highwater_types::TopicId([0xff; 16]));
+                lost.for_each(|source| {
+                    source.partition.topic = highwater_types::TopicId([0xff; 16])
+                });
             }
         }
     }
@@ -91,7 +93,7 @@ impl RetainedIndex {
     }
 
     /// The offset at which the copy of `partition` resumes.
-    pub(super) fn checkpoint(&self, partition: PartitionKey) -> Offset {
+    pub(super) fn checkpoint(&self, partition: TopicIdPartition) -> Offset {
         self.checkpoints
             .get(&partition)
             .copied()
@@ -117,7 +119,7 @@ impl RetainedIndex {
                 .last()
                 .is_some_and(|(key, start)| match *key == source.partition {
                     true => source.offset >= *start,
-                    false => key.0 == source.partition.0,
+                    false => key.topic == source.partition.topic,
                 })
         };
         let candidates = self.messages.range::<str, _>((from, Bound::Unbounded));
@@ -149,7 +151,7 @@ mod tests {
 
     fn source(offset: u64) -> Source {
         Source {
-            partition: (TOPIC, 0),
+            partition: TopicIdPartition::new(TOPIC, 0),
             offset: Offset(offset),
         }
     }
@@ -171,7 +173,10 @@ mod tests {
     fn find(index: &RetainedIndex, filter: &str, start: u64) -> Vec<u64> {
         let (mut all, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next {
-            let (filter, starts) = (filter.to_owned(), vec![((TOPIC, 0), Offset(start))]);
+            let (filter, starts) = (
+                filter.to_owned(),
+                vec![(TopicIdPartition::new(TOPIC, 0), Offset(start))],
+            );
             let found = index.find(&RetainedQuery {
                 filter,
                 after,

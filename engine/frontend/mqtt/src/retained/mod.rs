@@ -19,10 +19,10 @@ use std::time::Duration;
 use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
 use highwater_metadata::mapping::TopicHistory;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, Reply, RetainedQuery};
 use highwater_record::FrameView;
 use highwater_runtime::Lock;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position, TopicId};
 
 use crate::mapping::Message;
@@ -70,7 +70,7 @@ impl RetainedStore {
     }
 
     /// The offset of `partition`, of a mapped topic, below which no retained record needs copying.
-    pub(crate) fn retention_limit(&self, partition: PartitionKey) -> Offset {
+    pub(crate) fn retention_limit(&self, partition: TopicIdPartition) -> Offset {
         self.retention_limits.lock().of(partition)
     }
 
@@ -82,7 +82,7 @@ impl RetainedStore {
         for (key, _) in sources(broker) {
             let led = catalog.with_key(key).filter(|it| it.is_leader());
             if led.is_some_and(|it| self.retention_limit(key) != it.offsets().high_watermark) {
-                behind.insert(key.0);
+                behind.insert(key.topic);
             }
         }
         drop(catalog);
@@ -103,7 +103,7 @@ impl RetainedStore {
             let (catalog, mut limits) = (broker.catalog(), self.retention_limits.lock());
             let existing = limits
                 .iter()
-                .filter(|(key, _)| catalog.with_id(key.0).is_some());
+                .filter(|(key, _)| catalog.with_id(key.topic).is_some());
             *limits = existing.collect();
             offsets
                 .into_iter()
@@ -125,7 +125,7 @@ impl RetainedStore {
     }
 
     /// Handles `MqttCall::SkipRetained`.
-    pub(crate) async fn handle_skip(&self, source: PartitionKey, before: Offset) -> Reply {
+    pub(crate) async fn handle_skip(&self, source: TopicIdPartition, before: Offset) -> Reply {
         let Some(copier) = self.copier.lock().clone() else {
             return unavailable();
         };
@@ -142,14 +142,14 @@ impl RetainedStore {
 }
 
 /// The partitions whose retained records are copied. Topics that were only exposed have none.
-pub(crate) fn sources(broker: &Broker) -> Vec<(PartitionKey, Arc<TopicHistory>)> {
+pub(crate) fn sources(broker: &Broker) -> Vec<(TopicIdPartition, Arc<TopicHistory>)> {
     let mut partitions = topics::mapped_partitions(broker);
     partitions.retain(|(_, history)| history.is_target());
     partitions
 }
 
 /// The record that was copied to `frame`, a message of `__mqtt_retained`.
-pub(crate) fn source_of(frame: &FrameView<'_>) -> Option<(PartitionKey, Offset)> {
+pub(crate) fn source_of(frame: &FrameView<'_>) -> Option<(TopicIdPartition, Offset)> {
     match format::RetainedRecord::decode(frame)? {
         format::RetainedRecord::Set(_, source) => Some((source.partition, source.offset)),
         _ => None,
@@ -163,8 +163,8 @@ pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
     let (mut starts, mut awaited) = (Vec::new(), Vec::new());
     for (partition, history) in sources(broker) {
         starts.push((partition, scan.starts.of(partition)));
-        if awaited.last() != Some(&partition.0) && history.may_match(&scan.filter) {
-            awaited.push(partition.0);
+        if awaited.last() != Some(&partition.topic) && history.may_match(&scan.filter) {
+            awaited.push(partition.topic);
         }
     }
     let call = Call::Mqtt(MqttCall::Retained(RetainedQuery {
@@ -195,7 +195,7 @@ pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
         // The check before the write knows only the topic that the name maps to now.
         if let Some(format::RetainedRecord::Set(name, source)) =
             format::RetainedRecord::decode(&frame)
-            && !hub.may_receive(&subscription.session, name, source.partition.0)
+            && !hub.may_receive(&subscription.session, name, source.partition.topic)
         {
             continue;
         }

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_broker::access::{Router, unavailable};
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply};
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::{RESPONSE_TIMEOUT, sources};
 use crate::topics;
@@ -20,7 +20,7 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The requests that wait for the copier, at most one for each source partition.
 #[derive(Default)]
-pub(super) struct SkipRequests(Lock<BTreeMap<PartitionKey, SkipRequest>>);
+pub(super) struct SkipRequests(Lock<BTreeMap<TopicIdPartition, SkipRequest>>);
 
 pub(super) struct SkipRequest {
     pub(super) before: Offset,
@@ -32,7 +32,7 @@ impl SkipRequests {
     pub(super) async fn request(
         &self,
         runtime: &Runtime,
-        source: PartitionKey,
+        source: TopicIdPartition,
         before: Offset,
     ) -> Reply {
         let (response, reply) = oneshot::channel();
@@ -49,7 +49,7 @@ impl SkipRequests {
     /// to one that it has passed.
     pub(super) fn take(
         &self,
-        source: PartitionKey,
+        source: TopicIdPartition,
         from: Offset,
         has_failed: bool,
     ) -> Option<SkipRequest> {
@@ -87,7 +87,7 @@ pub(crate) async fn request_skip(
     let broker = router.broker();
     let impossible = |why| Reply::Rejected(PeerRejection::Impossible(why));
     let mut all = sources(broker).into_iter();
-    let source = all.find(|(key, history)| history.name() == topic && key.1 == index);
+    let source = all.find(|(key, history)| history.name() == topic && key.partition == index);
     let Some(((partition, _), retained)) = source.zip(topics::retained_partition(broker)) else {
         return impossible(format!(
             "{topic}-{index} does not exist or stores no MQTT messages; see `highwater map list`"
@@ -105,11 +105,11 @@ pub(crate) async fn request_skip(
 /// Logs that the copy of `source` keeps failing at `from`, unless the whole partition is unavailable.
 pub(super) async fn report_blocked(
     router: &Router,
-    (topic, source): (&str, PartitionKey),
+    (topic, source): (&str, TopicIdPartition),
     from: Offset,
 ) {
     if router.committed_end(source).await > Some(from) {
-        let partition = source.1;
+        let partition = source.partition;
         warn!(
             router.broker().runtime(),
             topic = topic,

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router};
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{
     MemberReport, SharedSubscriptionAction, SharedSubscriptionCall, SharedSubscriptionReply,
 };
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, error};
+use highwater_types::TopicIdPartition;
 use highwater_types::{ConnectionEnd, Offset, SessionUser, plant};
 
 use super::access::MemberAccess;
@@ -344,14 +344,14 @@ impl Dispatcher {
         self: Arc<Self>,
         frontend: Arc<MqttFrontend>,
         router: Rc<Router>,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
     ) {
         let (broker, runtime) = (&frontend.broker, frontend.broker.runtime());
         let cursor = |group: &mut SharedSubscription, _| {
             group.assign_returned().then(|| group.cursors.of(partition))
         };
         while let Some(from) = self.until(cursor).await
-            && broker.catalog().with_id(partition.0).is_some()
+            && broker.catalog().with_id(partition.topic).is_some()
         {
             let mut names = String::new();
             let (mut matching, end) =
@@ -381,7 +381,7 @@ impl Dispatcher {
                 let has_room = group.assign_returned();
                 let mut access = MemberAccess::new(&frontend, &self.filter);
                 let mut offer = |(offset, qos, name): &mut (Offset, u8, Range<usize>)| {
-                    let message = Some((&names[name.clone()], partition.0));
+                    let message = Some((&names[name.clone()], partition.topic));
                     let may_read = |member: (u64, &_)| access.allows(member, message);
                     has_room && group.offer((partition, *offset), *qos, may_read)
                 };
@@ -399,7 +399,7 @@ impl Dispatcher {
     /// The name is a range of `names`, and is empty if no ACLs need it.
     fn matching(
         &self,
-        (frontend, partition): (&MqttFrontend, PartitionKey),
+        (frontend, partition): (&MqttFrontend, TopicIdPartition),
         records: &Records,
         names: &mut String,
     ) -> Vec<(Offset, u8, Range<usize>)> {

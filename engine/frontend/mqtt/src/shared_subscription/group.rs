@@ -15,11 +15,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{
     Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionReply,
 };
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use crate::offsets::StartOffsets;
 use member::{Assigned, Member, Offer};
@@ -51,7 +51,7 @@ pub(super) struct SharedSubscription {
     /// Earlier records are not delivered at QoS 0, because no member was connected.
     qos0_starts: StartOffsets,
     /// The records to assign again, and those that wait for a member that may read them.
-    returned: BTreeMap<(PartitionKey, Offset), Offer>,
+    returned: BTreeMap<(TopicIdPartition, Offset), Offer>,
     members: BTreeMap<u64, Member>,
     last_served: u64,
     ticked_at: Option<Duration>,

@@ -24,6 +24,7 @@ use highwater_protocol_peer::{Reply, SharedSubscriptionCall, SharedSubscriptionR
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use crate::MqttFrontend;
 use dispatcher::Dispatcher;
@@ -95,7 +96,7 @@ impl SharedSubscriptionDispatchers {
 
     /// Ends [`SharedSubscriptionDispatchers::run`], because the broker is stopping.
     pub(crate) fn close(&self) {
-        self.changed.notify((TopicId::NONE, 0));
+        self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
     }
 
     /// Handles `MqttCall::SharedSubscription`.
@@ -122,7 +123,7 @@ impl SharedSubscriptionDispatchers {
             let dispatcher = Arc::new(Dispatcher::new(filter));
             running.insert(filter.to_owned(), Arc::clone(&dispatcher));
             self.starting.lock().push(dispatcher);
-            self.changed.notify((TopicId::NONE, 0));
+            self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
         }
         running.get(filter).cloned()
     }

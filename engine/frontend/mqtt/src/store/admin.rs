@@ -8,11 +8,11 @@ use highwater_broker::access::{self, ReadFailure, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::SESSIONS_TOPIC;
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::QoS;
 use highwater_protocol_peer::{AdminCall, Call, MqttCall, Reply, SessionDescription};
 use highwater_runtime::info;
 use highwater_runtime::task::{timeout, yield_now};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, SessionInfo, SessionUser};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
@@ -104,7 +104,7 @@ impl MqttFrontend {
                     after: after.clone(),
                 });
                 let Reply::Sessions(page) = router
-                    .call_leader((topic.id, partition), call, TIMEOUT)
+                    .call_leader(TopicIdPartition::new(topic.id, partition), call, TIMEOUT)
                     .await
                 else {
                     return Err(CoordinatorUnavailable);
@@ -235,7 +235,7 @@ pub(crate) async fn with_backlogs(
 /// Counts the backlogs in `partition`. Returns whether the end of the log was reached.
 async fn count(
     router: &Router,
-    (partition, starts, deadline): (PartitionKey, &[Offset], Duration),
+    (partition, starts, deadline): (TopicIdPartition, &[Offset], Duration),
     trie: &SubscriptionTrie<usize>,
     sessions: &mut [Counted],
 ) -> bool {
@@ -316,7 +316,7 @@ impl Counted {
     }
 
     /// The first offset of `partition` that can be in the backlog; `Offset::MAX` if there is none.
-    fn start(&self, partition: PartitionKey, history: &TopicHistory) -> Offset {
+    fn start(&self, partition: TopicIdPartition, history: &TopicHistory) -> Offset {
         let starts = self
             .subscriptions
             .iter()
@@ -325,7 +325,7 @@ impl Counted {
         starts.min().unwrap_or(Offset::MAX)
     }
 
-    fn start_of(&self, subscription: &StoredSubscription, partition: PartitionKey) -> Offset {
+    fn start_of(&self, subscription: &StoredSubscription, partition: TopicIdPartition) -> Offset {
         match &subscription.source {
             Source::Log(starts) if subscription.options.qos > QoS::AtMostOnce => starts
                 .of(partition)
@@ -338,7 +338,7 @@ impl Counted {
     fn gets(
         &self,
         index: usize,
-        (partition, offset): (PartitionKey, Offset),
+        (partition, offset): (TopicIdPartition, Offset),
         message: &Message<'_>,
     ) -> bool {
         let subscription = &self.subscriptions[index];

@@ -8,8 +8,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
 use highwater_metadata::acl::Identity;
-use highwater_partition::PartitionKey;
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use super::ledger::Ledger;
@@ -307,7 +307,7 @@ pub(crate) fn list<T>(
 
 pub(crate) fn put_offsets(
     out: &mut BytesMut,
-    offsets: impl IntoIterator<Item = (PartitionKey, Offset)>,
+    offsets: impl IntoIterator<Item = (TopicIdPartition, Offset)>,
 ) {
     put_list(out, offsets, |out, (partition, offset)| {
         put_partition(out, partition);
@@ -321,13 +321,19 @@ pub(crate) fn offsets(input: &mut Input) -> Result<StartOffsets, RecordError> {
         .collect()
 }
 
-pub(crate) fn put_partition(out: &mut BytesMut, (topic, index): PartitionKey) {
+pub(crate) fn put_partition(
+    out: &mut BytesMut,
+    TopicIdPartition {
+        topic,
+        partition: index,
+    }: TopicIdPartition,
+) {
     out.put_slice(&topic.0);
     out.put_u32(index);
 }
 
-pub(crate) fn partition(input: &mut Input) -> Result<PartitionKey, RecordError> {
-    Ok((TopicId(input.id()?), input.u32()?))
+pub(crate) fn partition(input: &mut Input) -> Result<TopicIdPartition, RecordError> {
+    Ok(TopicIdPartition::new(TopicId(input.id()?), input.u32()?))
 }
 
 pub(crate) fn text(input: &mut Input) -> Result<String, RecordError> {
@@ -343,7 +349,7 @@ mod tests {
     use super::*;
 
     fn at(offsets: &[u64]) -> Rc<StartOffsets> {
-        let partitions = (0..).map(|index| (TopicId([1; 16]), index));
+        let partitions = (0..).map(|index| TopicIdPartition::new(TopicId([1; 16]), index));
         Rc::new(
             partitions
                 .zip(offsets.iter().copied().map(Offset))
@@ -383,7 +389,7 @@ mod tests {
             packet_id: 4,
             qos: QoS::ExactlyOnce,
             retain: true,
-            partition: (TopicId([2; 16]), 1),
+            partition: TopicIdPartition::new(TopicId([2; 16]), 1),
             offset: Offset(6),
             checksum: 8,
             ticket: None,

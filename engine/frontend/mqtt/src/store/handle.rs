@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::access::Router;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{Call, MqttCall, Reply};
+use highwater_types::TopicIdPartition;
 use highwater_types::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
     SessionResponse, SessionUser, SessionWill,
@@ -26,7 +26,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 pub(crate) struct SessionHandle {
     client_id: Arc<str>,
     user: SessionUser,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     connection: ConnectionId,
     /// The number of connections that the session has had, once it is acquired.
     pub(crate) epoch: u32,
@@ -187,7 +187,7 @@ pub(crate) async fn user_of(
 
 async fn send(
     router: &Router,
-    (partition, client_id): (PartitionKey, &str),
+    (partition, client_id): (TopicIdPartition, &str),
     request: SessionRequest,
 ) -> SessionResponse {
     let (client_id, request) = (client_id.to_owned(), Box::new(request));

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, BytesMut};
 use highwater_coordinator::coding::Input;
 use highwater_coordinator::machine::RecordError;
-use highwater_partition::PartitionKey;
 use highwater_record::Producer;
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
 
 use super::format::{partition, put_list, put_partition};
@@ -29,7 +29,7 @@ pub(crate) const SEQUENCE_MAX: i32 = 1 << 30;
 pub(crate) struct Ledger {
     /// Each packet id with the checksum of its topic name and payload.
     unreleased: BTreeMap<u16, (u32, State)>,
-    producers: BTreeMap<PartitionKey, Sequence>,
+    producers: BTreeMap<TopicIdPartition, Sequence>,
 }
 
 /// How far a publish is.
@@ -38,7 +38,7 @@ pub(crate) enum State {
     /// No broker can have appended it. It is not saved.
     Accepted,
     /// It may be in this partition, with this sequence number.
-    Numbered(PartitionKey, i32),
+    Numbered(TopicIdPartition, i32),
     /// It is committed.
     Stored,
 }
@@ -83,12 +83,15 @@ impl Ledger {
     }
 
     /// The producer of `partition`, and whether some of its numbers are unconfirmed.
-    pub(crate) fn producer(&self, partition: PartitionKey) -> Option<(ProducerIdAndEpoch, bool)> {
+    pub(crate) fn producer(
+        &self,
+        partition: TopicIdPartition,
+    ) -> Option<(ProducerIdAndEpoch, bool)> {
         let sequence = self.producers.get(&partition)?;
         Some((sequence.producer, sequence.stored_below < sequence.next))
     }
 
-    pub(crate) fn add_producer(&mut self, partition: PartitionKey, id: ProducerId) {
+    pub(crate) fn add_producer(&mut self, partition: TopicIdPartition, id: ProducerId) {
         let producer = ProducerIdAndEpoch {
             id,
             epoch: ProducerEpoch(0),
@@ -104,12 +107,12 @@ impl Ledger {
     }
 
     /// Forgets the producers of the partitions that are not `wanted`.
-    pub(crate) fn retain_producers(&mut self, wanted: impl Fn(PartitionKey) -> bool) {
+    pub(crate) fn retain_producers(&mut self, wanted: impl Fn(TopicIdPartition) -> bool) {
         self.producers.retain(|partition, _| wanted(*partition));
     }
 
     /// Records that the numbers below `next` are committed. Returns whether that is new.
-    pub(crate) fn set_stored_below(&mut self, partition: PartitionKey, next: i32) -> bool {
+    pub(crate) fn set_stored_below(&mut self, partition: TopicIdPartition, next: i32) -> bool {
         let sequence = self.producers.get_mut(&partition);
         // The leader is further only if the session has lost state. That proves nothing about the
         // publishes that now have those numbers.
@@ -127,7 +130,7 @@ impl Ledger {
 
     /// Starts a new sequence in `partition`, whose first batch fences delayed ones of the old
     /// sequence. The unconfirmed numbers count as not stored.
-    pub(crate) fn restart(&mut self, partition: PartitionKey) {
+    pub(crate) fn restart(&mut self, partition: TopicIdPartition) {
         for (_, state) in self.unreleased.values_mut() {
             if matches!(*state, State::Numbered(key, _) if key == partition) {
                 *state = State::Accepted;
@@ -153,7 +156,7 @@ impl Ledger {
     /// records: the client has skipped or reordered publishes that are unconfirmed.
     pub(crate) fn number(
         &mut self,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         packet_ids: &[u16],
     ) -> Option<Producer> {
         let Sequence {
@@ -244,7 +247,7 @@ mod tests {
 
     use super::*;
 
-    const PARTITION: PartitionKey = (TopicId([1; 16]), 0);
+    const PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 
     /// The ledger that another broker loads after the packet ids 1 to 3 were numbered, and 4 was
     /// only accepted.

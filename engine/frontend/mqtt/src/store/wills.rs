@@ -7,10 +7,10 @@ use bytes::Bytes;
 use highwater_broker::access::{self, Router};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::sessions::PreparedWills;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::{PeerRejection, Reply};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, StagedBatch};
 use highwater_runtime::{Lock, LogLimiter, debug, error, warn};
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 
 use super::format::{StoredWill, decode_will};
@@ -21,7 +21,7 @@ use crate::routes::Routes;
 use crate::{authorization, topics};
 
 /// The target of corrupt and denied wills. Like the wills for a deleted topic, they are dropped.
-const NO_PARTITION: PartitionKey = (TopicId::NONE, 0);
+const NO_PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId::NONE, 0);
 
 /// Numbers and appends the rounds of wills of this broker's coordinators.
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub(super) struct WillPublisher {
 /// so that wills do not add to the producer state of a partition.
 #[derive(Default)]
 struct Producers {
-    idle: BTreeMap<PartitionKey, Vec<Producer>>,
+    idle: BTreeMap<TopicIdPartition, Vec<Producer>>,
     /// The producer id and base sequence of each batch that this broker has prepared.
     in_use: BTreeSet<(ProducerId, i32)>,
 }
@@ -45,7 +45,7 @@ impl WillPublisher {
         &self,
         (broker, security): (&Arc<Broker>, &Security),
         wills: &[(Arc<str>, Bytes)],
-        busy: &[PartitionKey],
+        busy: &[TopicIdPartition],
     ) -> Option<Vec<PreparedWills>> {
         let (runtime, settings) = (broker.runtime(), broker.settings().mqtt);
         let (mut prepared, mut headers) = (Vec::new(), HeadersBuilder::default());
@@ -92,7 +92,7 @@ impl WillPublisher {
         &self,
         (broker, security): (&Arc<Broker>, &Security),
         wills: &'a [(Arc<str>, Bytes)],
-    ) -> BTreeMap<Option<PartitionKey>, Vec<(&'a Arc<str>, OwnedPublish)>> {
+    ) -> BTreeMap<Option<TopicIdPartition>, Vec<(&'a Arc<str>, OwnedPublish)>> {
         let (runtime, mut routes) = (broker.runtime(), Routes::new(broker));
         let (mut groups, mut missing) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (client_id, will) in wills {
@@ -140,7 +140,7 @@ impl WillPublisher {
     async fn take_producer(
         &self,
         broker: &Arc<Broker>,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
     ) -> Option<Producer> {
         let idle = self
             .producers
@@ -164,10 +164,11 @@ impl WillPublisher {
     pub(super) async fn publish(
         &self,
         broker: &Arc<Broker>,
-        partition: PartitionKey,
+        partition: TopicIdPartition,
         batch: &Bytes,
     ) -> Option<()> {
-        let batch = StagedBatch::from_bytes(batch, CrcSeed::new(partition.0, partition.1)).ok();
+        let batch =
+            StagedBatch::from_bytes(batch, CrcSeed::new(partition.topic, partition.partition)).ok();
         let Some((producer, mut batch)) = batch.and_then(|it| Some((it.facts().producer?, it)))
         else {
             error!(broker.runtime(), "dropping a corrupt batch of MQTT wills");
@@ -194,7 +195,7 @@ impl WillPublisher {
 /// Appends `batch` unless the partition has it. Returns whether `producer` can continue after it.
 async fn append(
     router: &Router,
-    partition: PartitionKey,
+    partition: TopicIdPartition,
     batch: &mut StagedBatch,
     producer: Producer,
 ) -> Option<bool> {

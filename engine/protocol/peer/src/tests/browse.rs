@@ -1,6 +1,7 @@
 //! Sample messages for browsing records, MQTT sessions and the topic tree.
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use crate::{
@@ -29,7 +30,7 @@ fn calls() -> [(&'static str, Call); 4] {
         wait_ms: 9,
     };
     let append = Call::AppendOnce {
-        partition: (TOPIC, 3),
+        partition: TopicIdPartition::new(TOPIC, 3),
         batch: Bytes::from_static(b"batch"),
     };
     let sessions = Box::new(SessionQuery {

@@ -1,6 +1,7 @@
 //! Messages for tests: one of every kind, and random ones.
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{
     BrokerId, CleanOffsets, CompactionState, EndTransaction, EpochEnd, FetchResult, IsrChange,
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, SealedReport,
@@ -107,7 +108,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         throttled_bytes_max: 1 << 16,
         wait_ms: 500,
         positions: vec![position()],
-        forgotten: vec![(TOPIC, 4)],
+        forgotten: vec![TopicIdPartition::new(TOPIC, 4)],
     };
     let sealed = Call::Sealed(vec![SealedReport {
         topic: TOPIC,
@@ -202,8 +203,14 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         ("sealed", call(sealed)),
         ("segment", call(segment)),
         ("records", call(records_from)),
-        ("lost", call(Call::Lost(vec![(TOPIC, 3)]))),
-        ("unread", call(Call::Unreadable(vec![(TOPIC, 3)]))),
+        (
+            "lost",
+            call(Call::Lost(vec![TopicIdPartition::new(TOPIC, 3)])),
+        ),
+        (
+            "unread",
+            call(Call::Unreadable(vec![TopicIdPartition::new(TOPIC, 3)])),
+        ),
         (
             "ends",
             call(Call::LogEndOffsets(vec![highwater_types::LogEndReport {
@@ -253,7 +260,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         (
             "compacted-records",
             call(Call::CompactedRecords {
-                partition: (TOPIC, 3),
+                partition: TopicIdPartition::new(TOPIC, 3),
                 from: Offset(10),
                 resolve_below: Offset(45),
             }),
@@ -285,7 +292,9 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
 
 /// The calls with which front ends reach other brokers, and their responses.
 fn front_end_samples() -> [(&'static str, Frame); 29] {
-    let (partition, bytes) = ((TOPIC, 3), || Bytes::from_static(b"frames"));
+    let (partition, bytes) = (TopicIdPartition::new(TOPIC, 3), || {
+        Bytes::from_static(b"frames")
+    });
     let topic = NewTopic {
         name: "t".to_owned(),
         partitions: Some(4),
@@ -415,7 +424,7 @@ fn front_end_samples() -> [(&'static str, Frame); 29] {
         (
             "skip_retained",
             mqtt(MqttCall::SkipRetained {
-                partition: (TOPIC, 2),
+                partition: TopicIdPartition::new(TOPIC, 2),
                 before: Offset(9),
             }),
         ),
@@ -587,7 +596,9 @@ pub(super) fn any_frame(draw: &mut Draw) -> Frame {
             throttled_bytes_max: draw.next() as u32,
             wait_ms: draw.next() as u32,
             positions: list(draw, any_position),
-            forgotten: list(draw, |draw| (topic(draw), draw.next() as u32)),
+            forgotten: list(draw, |draw| {
+                TopicIdPartition::new(topic(draw), draw.next() as u32)
+            }),
         })),
         1 | 2 => reply(Reply::Fetched(list(draw, any_partition_response))),
         3 => call(Call::Forward {

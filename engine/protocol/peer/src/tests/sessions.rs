@@ -1,6 +1,7 @@
 //! Sample messages about MQTT sessions and shared subscriptions.
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{
     AcquireSession, BrokerId, ConnectionEnd, ConnectionId, Offset, ProducerEpoch, ProducerId,
     ProducerIdAndEpoch, SaveSession, SessionInfo, SessionRequest, SessionResponse, SessionUser,
@@ -12,7 +13,7 @@ use crate::{
     SharedSubscriptionCall, SharedSubscriptionMember, SharedSubscriptionReply,
 };
 
-const PARTITION: (TopicId, u32) = (TopicId([7; 16]), 3);
+const PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId([7; 16]), 3);
 const CONNECTION: ConnectionId = ConnectionId {
     node: BrokerId(2),
     incarnation: 5,

@@ -1,6 +1,7 @@
 //! Sample messages about the state of the cluster.
 
 use bytes::Bytes;
+use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
 
 use crate::view::*;
@@ -21,11 +22,11 @@ fn reply(reply: ViewReply) -> Frame {
 /// One frame of each of these messages, with its name.
 pub(super) fn samples() -> Vec<(&'static str, Frame)> {
     let query = ReplicaQuery {
-        partition: (TOPIC, 3),
+        partition: TopicIdPartition::new(TOPIC, 3),
         committed: vec![Offset(2), Offset(4)],
     };
     let replica = ReplicaReport {
-        partition: (TOPIC, 3),
+        partition: TopicIdPartition::new(TOPIC, 3),
         is_leader: true,
         log_start: Offset(1),
         last_stable: Offset(4),

@@ -1,6 +1,7 @@
 //! Log truncation detection in Fetch (KIP-595): a consumer sends the leader epoch of its last
 //! record, and the leader reports whether its own log diverges from that.
 
+use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::EpochEndOffset;
@@ -99,7 +100,8 @@ impl Consumer {
         let topic = metadata.topic(&place.topic_name())?;
         let state = topic.partitions.get(place.partition as usize)?;
         let catalog = serving.catalog();
-        let partition = catalog.with_key((topic.id, place.partition as u32))?;
+        let partition =
+            catalog.with_key(TopicIdPartition::new(topic.id, place.partition as u32))?;
         let epochs = [state.leader_epoch.wire(), partition.epoch().wire()];
         let leads = state.leader == Some(BrokerId(broker.into()))
             && epochs == [self.cursors[&place].epoch; 2];

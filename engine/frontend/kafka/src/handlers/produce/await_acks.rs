@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::Broker;
-use highwater_partition::{AckError, PartitionKey};
+use highwater_partition::AckError;
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_protocol_kafka::message::messages::ProduceResponse;
 use highwater_protocol_kafka::message::messages::produce_response::TopicProduceResponse;
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_types::TopicId;
+use highwater_types::TopicIdPartition;
 
 use super::rejected;
 use crate::deadline::TIMEOUT_MIN;
@@ -28,7 +29,7 @@ pub(super) struct PendingAck {
 pub(super) struct UnconfirmedError {
     pub(super) topic: usize,
     pub(super) partition: usize,
-    pub(super) key: PartitionKey,
+    pub(super) key: TopicIdPartition,
 }
 
 /// The partition responses that are not yet final after all batches have been appended.

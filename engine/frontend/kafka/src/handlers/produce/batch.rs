@@ -9,6 +9,7 @@ use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerIdAndEpoch, plant};
 
 use crate::KafkaFrontend;
@@ -177,7 +178,10 @@ impl Shared<'_> {
         wire: &Bytes,
         error: ProduceError,
     ) -> BatchRejection {
-        let (topic, index) = partition.key();
+        let TopicIdPartition {
+            topic,
+            partition: index,
+        } = partition.key();
         if let ProduceError::Log(AppendError::Producer(rejection)) = &error
             && let ProducerRejection::OutOfOrder { expected, .. } = *rejection
             && let Some(place) = batch::producer_sequence(wire)

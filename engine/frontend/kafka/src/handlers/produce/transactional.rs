@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use highwater_partition::{Partition, PartitionKey, Verification};
+use highwater_partition::{Partition, Verification};
 use highwater_protocol_kafka::batch;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_record::{BatchFacts, Producer};
 use highwater_runtime::task::timeout;
 use highwater_types::ProducerIdAndEpoch;
+use highwater_types::TopicIdPartition;
 
 use super::batch::Shared;
 use crate::deadline::time_limit;
@@ -20,7 +21,7 @@ const ABORTABLE_SINCE: i16 = 11;
 /// The first version whose clients leave it to the leader to add the partition (TV2).
 const ADDS_SINCE: i16 = 12;
 
-type Pending = BTreeMap<PartitionKey, Verification>;
+type Pending = BTreeMap<TopicIdPartition, Verification>;
 
 impl Shared<'_> {
     /// Returns the partitions to which `request` writes for the first time in its transaction, if

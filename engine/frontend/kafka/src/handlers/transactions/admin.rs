@@ -17,6 +17,7 @@ use highwater_protocol_kafka::message::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
     ListTransactionsResponse, ProducerId,
 };
+use highwater_types::TopicIdPartition;
 use regex_lite::{Regex, RegexBuilder};
 
 use crate::KafkaFrontend;
@@ -153,7 +154,11 @@ fn described(
     metadata: &TransactionMetadata,
 ) -> Described {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
-    for (id, index) in &metadata.partitions {
+    for TopicIdPartition {
+        topic: id,
+        partition: index,
+    } in &metadata.partitions
+    {
         if let Some(topic) = state.topic_by_id(*id)
             && access.sees(ResourceType::Topic, &topic.name)
         {

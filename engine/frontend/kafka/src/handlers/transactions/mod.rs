@@ -12,8 +12,8 @@ use std::sync::Arc;
 use highwater_broker::access;
 use highwater_coordinator::transactions::{Event, Granted, Request, TransactionError};
 use highwater_metadata::state::MetadataState;
-use highwater_partition::PartitionKey;
 use highwater_protocol_kafka::message::messages::{self, EndTxnRequest, EndTxnResponse};
+use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, plant};
 
 use crate::KafkaFrontend;
@@ -108,7 +108,7 @@ pub(super) fn fenced_since(
 }
 
 /// The key of partition `index` of the topic `name`, if it exists.
-fn partition_key(state: &MetadataState, name: &str, index: i32) -> Option<PartitionKey> {
+fn partition_key(state: &MetadataState, name: &str, index: i32) -> Option<TopicIdPartition> {
     let (topic, index) = (state.topic(name)?, u32::try_from(index).ok()?);
-    ((index as usize) < topic.partitions.len()).then_some((topic.id, index))
+    ((index as usize) < topic.partitions.len()).then_some(TopicIdPartition::new(topic.id, index))
 }

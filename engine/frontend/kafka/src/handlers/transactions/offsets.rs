@@ -10,6 +10,7 @@ use highwater_protocol_kafka::message::messages::txn_offset_commit_response::{
 use highwater_protocol_kafka::message::messages::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
+use highwater_types::TopicIdPartition;
 
 use super::{partition_key, producer};
 use crate::context::Context;
@@ -45,7 +46,10 @@ pub(crate) async fn commit(
         .flat_map(|(topic, _)| {
             let (state, name) = (&state, to_arc_str(&topic.name));
             topic.partitions.iter().filter_map(move |requested| {
-                let (topic_id, partition) = partition_key(state, &name, requested.partition_index)?;
+                let TopicIdPartition {
+                    topic: topic_id,
+                    partition,
+                } = partition_key(state, &name, requested.partition_index)?;
                 Some(CommitOffset {
                     topic: Arc::clone(&name),
                     topic_id,

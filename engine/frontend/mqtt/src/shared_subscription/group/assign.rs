@@ -2,9 +2,9 @@
 
 use std::ops::Bound;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::{Assigned, Member, Offer, SharedSubscription};
 
@@ -12,12 +12,12 @@ use super::{Assigned, Member, Offer, SharedSubscription};
 /// continue. At this many the whole group waits, because every round of assignments writes them.
 pub(super) const WAITING_MAX: usize = 1_024;
 
-type Record = (PartitionKey, Offset);
+type Record = (TopicIdPartition, Offset);
 
 impl SharedSubscription {
     /// Assigns the returned records as far as possible, and drops those that no member may read.
     /// Returns whether a member has room left.
-    pub(in crate::share) fn assign_returned(&mut self) -> bool {
+    pub(in crate::shared_subscription) fn assign_returned(&mut self) -> bool {
         let mut after = Bound::Unbounded;
         while self.members.values().any(Member::has_room) {
             let Some((&record, offer)) = self.returned.range((after, Bound::Unbounded)).next()
@@ -43,7 +43,7 @@ impl SharedSubscription {
     /// Assigns a matching record of this `qos` to the next member that has room and `may_read` it,
     /// sets it aside for such a member, or skips it if there is none. Returns `false` if the record
     /// must be offered again later.
-    pub(in crate::share) fn offer(
+    pub(in crate::shared_subscription) fn offer(
         &mut self,
         record: Record,
         qos: u8,

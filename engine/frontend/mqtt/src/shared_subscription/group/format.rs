@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 use super::{Assigned, Member, Offer, SharedSubscription};
 use crate::store::format::{
@@ -15,7 +15,7 @@ use crate::store::format::{
 };
 
 impl SharedSubscription {
-    pub(in crate::share) fn encode(&self) -> Bytes {
+    pub(in crate::shared_subscription) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         put_offsets(&mut out, self.cursors.iter());
         put_offsets(&mut out, self.qos0_starts.iter());
@@ -51,7 +51,10 @@ impl SharedSubscription {
     }
 
     /// Empty `bytes` are a new group. The members' timeouts start at `now`.
-    pub(in crate::share) fn decode(bytes: &Bytes, now: Duration) -> Result<Self, RecordError> {
+    pub(in crate::shared_subscription) fn decode(
+        bytes: &Bytes,
+        now: Duration,
+    ) -> Result<Self, RecordError> {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
@@ -96,13 +99,13 @@ fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError
     Ok((id, member))
 }
 
-fn put_record(out: &mut BytesMut, (partition, offset): (PartitionKey, Offset), qos: u8) {
+fn put_record(out: &mut BytesMut, (partition, offset): (TopicIdPartition, Offset), qos: u8) {
     put_partition(out, partition);
     out.put_u64(offset.0);
     out.put_u8(qos);
 }
 
-fn record(input: &mut Input) -> Result<((PartitionKey, Offset), Offer), RecordError> {
+fn record(input: &mut Input) -> Result<((TopicIdPartition, Offset), Offer), RecordError> {
     Ok((
         (partition(input)?, Offset(input.u64()?)),
         Offer::new(input.u8()?),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_partition::PartitionKey;
 use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::Offset;
+use highwater_types::TopicIdPartition;
 
 #[derive(Debug)]
 pub(super) struct Member {
@@ -41,7 +41,7 @@ impl Offer {
 
 #[derive(Debug)]
 pub(super) struct Assigned {
-    pub(super) record: (PartitionKey, Offset),
+    pub(super) record: (TopicIdPartition, Offset),
     pub(super) offer: Offer,
     /// The QoS of this delivery.
     pub(super) granted: u8,

@@ -4,7 +4,7 @@ use highwater_types::TopicId;
 
 use super::*;
 
-const PARTITION: PartitionKey = (TopicId([1; 16]), 0);
+const PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 const START: Duration = Duration::ZERO;
 
 fn report(member: u64, epoch: u32, sent_below: u64, unacknowledged: &[u64]) -> MemberReport {
