@@ -10,7 +10,7 @@ use highwater_sim_runtime::{Delivery, Framing, InFlightMessage, SimNet};
 
 use crate::exec;
 use crate::nemesis::{FaultCounts, Scope};
-use crate::plan::{Action, MessageFault, MessageKind, MessageRule, Plan, Step, kind};
+use crate::plan::{Action, MessageFault, MessageKind, MessageRule, Plan, Step, peer_kind};
 use crate::process::{PEER_PORT, PORT};
 use crate::quorum::Inbox;
 use crate::runtime::Marks;
@@ -21,12 +21,9 @@ use crate::world::CLIENTS;
 /// first frame. See `docs/format/peer.md`.
 const HANDSHAKE_LENS: (usize, usize) = (57 + 32, 57 + 33);
 
-/// The message kinds of peer replies. Replies may arrive in any order.
-const REPLIES: std::ops::Range<u8> = 64..128;
-
 /// The kind of the calls about transactions. A later one may overtake them, as the retry on a new
 /// connection does after the caller has given up on the old one.
-const TRANSACTION_CALL: u8 = 21;
+const TRANSACTION_CALL: &str = "transaction";
 
 /// How long a broker waits before it repeats a lost message.
 const RESEND_TIME_MAX: Duration = Duration::from_secs(6);
@@ -135,15 +132,15 @@ impl MessageFaults {
 
 impl State {
     fn filter_peer_message(&mut self, passing: &InFlightMessage<'_>) -> Delivery {
-        let Some(kind) = passing.message.first() else {
+        let Some(kind) = peer_kind::name_of(passing.message) else {
             return Delivery::Normal;
         };
-        match self.fault_for(MessageKind::Peer(*kind), passing.from) {
+        match self.fault_for(MessageKind::Peer(kind), passing.from) {
             None => Delivery::Normal,
             Some(MessageFault::Drop) => Delivery::Lost,
             Some(MessageFault::Duplicate) => Delivery::Duplicated,
             Some(MessageFault::Delay(by))
-                if REPLIES.contains(kind) || *kind == TRANSACTION_CALL =>
+                if peer_kind::is_response(passing.message) || kind == TRANSACTION_CALL =>
             {
                 Delivery::Reordered(by)
             }
@@ -212,10 +209,9 @@ impl State {
                 |stray: &ActiveFault| stray.seen < stray.message.after + stray.message.count;
             self.all.retain(is_due);
         }
-        let is_one = |name: &&str| kind(name).map(MessageKind::Peer) == Some(transport);
-        let scope = match ["fetch", "fetched", "progress"].iter().any(is_one) {
-            true => Scope::Replication,
-            false => Scope::Cluster,
+        let scope = match transport {
+            MessageKind::Peer("fetch" | "fetched" | "progress") => Scope::Replication,
+            _ => Scope::Cluster,
         };
         let lasts = match outcome {
             MessageFault::Delay(by) => by,

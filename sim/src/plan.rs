@@ -9,6 +9,7 @@ mod describe;
 mod expiring;
 pub(crate) mod fault;
 mod mark_fault;
+pub(crate) mod peer_kind;
 mod rare;
 mod settings;
 mod single_node;
@@ -47,7 +48,7 @@ pub use fault::{Fault, SequentialFault};
 pub use mark_fault::{MarkFault, MarkHit};
 pub use settings::{BROKER_SETTINGS, Draw, TOPIC_SETTINGS, settings_of};
 pub use step::{
-    Action, Direction, KINDS, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
+    Action, Direction, MessageFault, MessageKind, MessageRule, Peers, REQUESTS, Step,
     TRANSACTION_REQUESTS, Target, all_requests,
 };
 

@@ -8,7 +8,7 @@ use highwater_metadata::settings::BrokerSettings;
 use highwater_metadata::state::CreateTopicError;
 use highwater_metadata::{Metadata, NewTopic, PartitionState, Topic, settings};
 use highwater_partition::{Partition, ReadySet};
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Listener, Lock, Reader, Runtime, Writer, error};
 use highwater_types::TopicIdPartition;
@@ -304,18 +304,18 @@ impl Broker {
         self.client.live_controller()
     }
 
-    /// Sends `call` to the controller, which may be this node, searching for it for at most
+    /// Sends `request` to the controller, which may be this node, searching for it for at most
     /// `limit`.
     ///
     /// # Errors
     /// [`ControllerCallError`]; after [`ControllerCallError::Peer`] the request may have been
     /// executed.
-    pub fn call_controller(
+    pub fn call_controller<R: Request>(
         &self,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> impl Future<Output = Result<Reply, ControllerCallError>> {
-        self.client.call(call, limit)
+    ) -> impl Future<Output = Result<Response<R>, ControllerCallError>> {
+        self.client.call(request, limit)
     }
 
     /// Returns when all metadata changes that were committed before the call have taken effect on

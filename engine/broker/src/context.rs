@@ -7,9 +7,11 @@ use std::time::Duration;
 use highwater_log::DataDir;
 use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
+use highwater_protocol_peer::{Handlers, Pending, Request, Response};
 use highwater_runtime::{Kv, Lock, Runtime};
 use highwater_types::Endpoint;
 use highwater_types::TopicIdPartition;
+use std::sync::OnceLock;
 
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;
@@ -29,6 +31,8 @@ pub(crate) struct BrokerContext {
     settings: Lock<Arc<BrokerSettings>>,
     catalog: Lock<Arc<Catalog>>,
     pub(crate) frontends: Frontends,
+    /// Set at the beginning of startup, before any request is sent or received.
+    pub(crate) handlers: OnceLock<Handlers>,
     /// Connections to the other nodes; `None` for a single-node broker.
     pub(crate) peers: Option<Arc<Peers>>,
     /// This node's peer address; empty for a single-node broker.
@@ -65,6 +69,7 @@ impl BrokerContext {
             metadata,
             catalog: Lock::default(),
             frontends: Frontends::default(),
+            handlers: OnceLock::new(),
             peers,
             address,
             endpoints: config.endpoints.clone(),
@@ -117,6 +122,16 @@ impl BrokerContext {
     /// Makes the background tasks end.
     pub(crate) fn begin_stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// The handlers of the peer requests that this broker supports.
+    pub(crate) fn handlers(&self) -> &Handlers {
+        self.handlers.get().expect("startup has set the handlers")
+    }
+
+    /// Handles a request of this node to itself.
+    pub(crate) fn call_local<R: Request>(&self, request: R) -> Pending<Response<R>> {
+        self.handlers().call(self.local_caller(), request)
     }
 
     /// The [`Caller`] for requests that this node sends to itself.

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_protocol_peer::{
+    AlterIsr, Discover, Discovered, Heartbeat, Join, PeerRejection, Registration, ReportLogEnds,
+    ReportLost, ReportSealed, ReportUnreadable, Request, Response,
+};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{DiskError, LogLimiter, error};
 use highwater_types::BrokerId;
@@ -32,6 +35,17 @@ pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// A controller that has sent nothing for longer than this may be down.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
+/// The requests that two successive controllers may both execute.
+const IDEMPOTENT_KEYS: [u16; 7] = [
+    Registration::KEY,
+    Heartbeat::KEY,
+    AlterIsr::KEY,
+    ReportSealed::KEY,
+    ReportLost::KEY,
+    ReportUnreadable::KEY,
+    ReportLogEnds::KEY,
+];
+
 /// Why a request to the controller got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerCallError {
@@ -50,7 +64,7 @@ pub enum ControllerCallError {
 /// Finds the controller and calls it.
 pub(crate) struct ControllerClient {
     ctx: Arc<BrokerContext>,
-    /// Handles the calls while this node is the controller.
+
     controller: Arc<Controller>,
 }
 
@@ -62,17 +76,17 @@ impl ControllerClient {
         })
     }
 
-    /// Sends `call` to the controller, which may be this node, searching for it for at most
-    /// `limit`. An idempotent `call` is resent as soon as there is a new controller.
+    /// Sends `request` to the controller, which may be this node, searching for it for at most
+    /// `limit`. An idempotent `request` is resent as soon as there is a new controller.
     ///
     /// # Errors
     /// [`ControllerCallError`]; after [`ControllerCallError::Peer`] the request may have been
     /// executed.
-    pub(crate) async fn call(
+    pub(crate) async fn call<R: Request>(
         &self,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> Result<Reply, ControllerCallError> {
+    ) -> Result<Response<R>, ControllerCallError> {
         let ctx = &self.ctx;
         let deadline = ctx.runtime.mono() + limit;
         let me = ctx.metadata.broker();
@@ -101,13 +115,13 @@ impl ControllerClient {
             let reply = match (known, &ctx.peers) {
                 (Some(controller), _) if controller == me => {
                     // A controller that has lost its majority may wait long for a commit.
-                    let response = self.call_local(call.clone());
+                    let response = ctx.call_local(request.clone());
                     let response = timeout(&ctx.runtime, left, response).await;
                     Some(response.ok_or(ControllerCallError::NoMajority)?)
                 }
                 (Some(controller), Some(peers)) => {
-                    let response = peers.call(controller, call.clone(), left);
-                    let responded = match is_idempotent(&call) {
+                    let response = peers.call(controller, request.clone(), left);
+                    let responded = match IDEMPOTENT_KEYS.contains(&R::KEY) {
                         true => select_biased(response, self.await_new_controller(believed)).await,
                         false => Either::First(response.await),
                     };
@@ -127,7 +141,7 @@ impl ControllerClient {
             };
             found = match reply {
                 None => None,
-                Some(Reply::Rejected(PeerRejection::NotController(next))) => {
+                Some(Err(PeerRejection::NotController(next))) => {
                     next.filter(|next| *next != me && self.knows_address(*next))
                 }
                 Some(reply) => return Ok(reply),
@@ -135,17 +149,6 @@ impl ControllerClient {
             // A new controller ends this wait at once. The wait is short, because one may have been
             // elected just before it.
             timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
-        }
-    }
-
-    async fn call_local(&self, call: Call) -> Reply {
-        match call {
-            Call::Forward { .. } => self.ctx.frontends.handle_call(call).await,
-            _ => {
-                self.controller
-                    .handle_call(&self.ctx.local_caller(), call)
-                    .await
-            }
         }
     }
 
@@ -175,8 +178,8 @@ impl ControllerClient {
         let ctx = &self.ctx;
         let peers = ctx.peers.as_ref()?;
         for node in peers.known() {
-            let seen = peers.call(node, Call::Discover, DISCOVER_TIMEOUT).await;
-            let Ok(Reply::Discovered { leader, .. }) = seen else {
+            let seen = peers.call(node, Discover {}, DISCOVER_TIMEOUT).await;
+            let Ok(Ok(Discovered { leader, .. })) = seen else {
                 continue;
             };
             match leader {
@@ -188,7 +191,7 @@ impl ControllerClient {
                 None => {
                     // That node may have to vote for this one without knowing its address: see
                     // `Controller::learn_peer_address`.
-                    let call = Call::Join {
+                    let call = Join {
                         node: ctx.metadata.broker(),
                         address: ctx.address.clone(),
                         voter: true,
@@ -241,29 +244,5 @@ impl ControllerClient {
             .last_contact
             .is_some_and(|received| now <= received + SILENT_MAX);
         received.then_some(controller)
-    }
-}
-
-/// Whether it is safe for two successive controllers to both execute `call`.
-fn is_idempotent(call: &Call) -> bool {
-    matches!(
-        call,
-        Call::Register(_)
-            | Call::Heartbeat(_)
-            | Call::AlterIsr(_)
-            | Call::Sealed(_)
-            | Call::Lost(_)
-            | Call::Unreadable(_)
-            | Call::LogEndOffsets(_)
-    )
-}
-
-/// Formats a controller's rejection for a log line.
-pub(crate) fn rejection_reason(reply: &Reply) -> String {
-    match reply {
-        Reply::Rejected(PeerRejection::Unavailable(why) | PeerRejection::Impossible(why)) => {
-            why.clone()
-        }
-        other => format!("{other:?}"),
     }
 }

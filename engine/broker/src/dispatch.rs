@@ -1,17 +1,20 @@
 //! Dispatches peer requests to the services of the broker.
 
-use std::future::Future;
+use std::future::ready;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
+use highwater_protocol_peer::{
+    AnyResponse, Discover, Discovered, EncodedRequest, Handlers, Notice, PeerRejection, Pending,
+    ReplicaFetch,
+};
 use highwater_types::BrokerId;
 use highwater_types::TopicIdPartition;
 
 use crate::context::BrokerContext;
 use crate::peer::{Caller, Service};
-use crate::repair::serve::{handle_compacted_fetch, handle_records_fetch, handle_segment_fetch};
-use crate::{Broker, access};
+
+use crate::{Broker, Frontend, access, repair};
 
 /// Dispatches peer requests to the broker. Until the broker exists, it only reports whether this
 /// node belongs to a cluster.
@@ -48,35 +51,24 @@ impl PeerDispatcher {
 }
 
 impl Service for PeerDispatcher {
-    fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
-        let (dispatcher, from) = (Arc::clone(self), *from);
-        // Positions must be applied in arrival order, so they are recorded before the first await.
-        if let (Call::Fetch(fetch), Some(broker)) = (&call, self.broker.get()) {
-            broker
-                .follower_sessions
-                .record_positions(&from, &fetch.positions, &fetch.forgotten);
+    fn call(self: &Arc<Self>, from: &Caller, request: EncodedRequest) -> Pending<AnyResponse> {
+        if let Some(broker) = self.broker.get() {
+            return broker.ctx.handlers().call_encoded(*from, request);
         }
-        async move {
-            match (dispatcher.broker.get(), call) {
-                (Some(broker), call) => dispatch(broker, &from, call).await,
-                (None, Call::Discover)
-                    if dispatcher.was_empty
-                        && dispatcher.is_expected_member.load(Ordering::Relaxed) =>
-                {
-                    let why = "this node is a member of an unlisted cluster".to_owned();
-                    Reply::Rejected(PeerRejection::Impossible(why))
-                }
-                (None, Call::Discover) if dispatcher.was_empty => Reply::Discovered {
-                    node: dispatcher.node,
-                    cluster: None,
-                    leader: None,
-                },
-                (None, _) => {
-                    let why = "the node is starting".to_owned();
-                    Reply::Rejected(PeerRejection::Unavailable(why))
-                }
-            }
-        }
+        let response: AnyResponse = if !request.is::<Discover>() || !self.was_empty {
+            Err(PeerRejection::unavailable("the node is starting"))
+        } else if self.is_expected_member.load(Ordering::Relaxed) {
+            Err(PeerRejection::impossible(
+                "this node is a member of an unlisted cluster",
+            ))
+        } else {
+            Ok(Box::new(Discovered {
+                node: self.node,
+                cluster: None,
+                leader: None,
+            }))
+        };
+        Box::pin(ready(response))
     }
 
     fn notice(self: &Arc<Self>, from: &Caller, notice: Notice) {
@@ -101,45 +93,33 @@ impl Service for PeerDispatcher {
     }
 }
 
-async fn dispatch(broker: &Arc<Broker>, from: &Caller, call: Call) -> Reply {
-    let ctx = &broker.ctx;
-    match call {
-        Call::Discover => handle_discover(ctx),
-        Call::Fetch(fetch) => broker.follower_sessions.handle_fetch(from, &fetch).await,
-        Call::Segment(fetch) => handle_segment_fetch(ctx, fetch).await,
-        Call::Records {
-            topic,
-            partition,
-            from,
-        } => handle_records_fetch(ctx, TopicIdPartition::new(topic, partition), from),
-        Call::CompactedRecords {
-            partition,
-            from,
-            resolve_below,
-        } => handle_compacted_fetch(ctx, partition, from, resolve_below),
-        Call::Join { .. }
-        | Call::Register(_)
-        | Call::Heartbeat(_)
-        | Call::AlterIsr(_)
-        | Call::ProducerIds
-        | Call::CreateTopics(_)
-        | Call::Sealed(_)
-        | Call::Lost(_)
-        | Call::Unreadable(_)
-        | Call::LogEndOffsets(_) => broker.controller.handle_call(from, call).await,
-        Call::Append { .. }
-        | Call::AppendOnce { .. }
-        | Call::Seek(_)
-        | Call::Read { .. }
-        | Call::CommittedEnd(_)
-        | Call::NextSequence { .. } => access::handle_call(broker, call).await,
-        Call::Forward { .. } | Call::View(_) | Call::Mqtt(_) | Call::Transaction(_) => {
-            ctx.frontends.handle_call(call).await
-        }
+/// Collects the handlers of the core and of `frontends`.
+pub(crate) fn set_handlers(broker: &Arc<Broker>, frontends: &[Arc<dyn Frontend>]) {
+    let mut handlers = Handlers::default();
+    handlers.add(&broker.ctx, async |ctx, _, _: Discover| {
+        Ok(handle_discover(&ctx))
+    });
+    handlers.add(
+        &broker.follower_sessions,
+        async |sessions, from, fetch: ReplicaFetch| {
+            // Positions must be applied in arrival order, so they are recorded before the first await.
+            sessions.record_positions(&from, &fetch.positions, &fetch.forgotten);
+            Ok(sessions.handle_fetch(&from, &fetch).await)
+        },
+    );
+    broker.controller.add_handlers(&mut handlers);
+    repair::serve::add_handlers(&broker.ctx, &mut handlers);
+    access::add_handlers(broker, &mut handlers);
+    for frontend in frontends {
+        Arc::clone(frontend).add_handlers(&mut handlers);
     }
+    assert!(
+        broker.ctx.handlers.set(handlers).is_ok(),
+        "a broker starts once"
+    );
 }
 
-fn handle_discover(ctx: &BrokerContext) -> Reply {
+fn handle_discover(ctx: &BrokerContext) -> Discovered {
     let state = ctx.metadata.state();
     let leader = ctx.metadata.controller().and_then(|leader| {
         let address = match &ctx.peers {
@@ -149,7 +129,7 @@ fn handle_discover(ctx: &BrokerContext) -> Reply {
         };
         Some((leader, address?))
     });
-    Reply::Discovered {
+    Discovered {
         node: ctx.metadata.broker(),
         cluster: state
             .has_cluster_id()
@@ -160,6 +140,7 @@ fn handle_discover(ctx: &BrokerContext) -> Reply {
 
 #[cfg(test)]
 mod tests {
+    use highwater_protocol_peer::{Field, Input, Output, Request};
     use highwater_sim_runtime::TestRuntime;
 
     use super::*;
@@ -172,21 +153,23 @@ mod tests {
             incarnation: 1,
             connection: 1,
         };
-        let look = |was_empty| {
-            let dispatcher = PeerDispatcher::new(BrokerId(2), was_empty);
-            world.block_on(dispatcher.call(&caller, Call::Discover))
+        let discover = |dispatcher: &Arc<PeerDispatcher>| {
+            let (key, version, body) = (Discover::KEY, Discover::VERSION, Default::default());
+            let response =
+                world.block_on(dispatcher.call(&caller, EncodedRequest { key, version, body }))?;
+            let mut out = Output::new();
+            response.encode(&mut out);
+            let decoded = Input::decode(out.into_parts().concat().into(), Discovered::take);
+            Ok(decoded.expect("it was encoded").cluster)
         };
+        let empty = PeerDispatcher::new(BrokerId(2), true);
+        assert_eq!(discover(&empty), Ok(None));
+        let starting = discover(&PeerDispatcher::new(BrokerId(2), false));
+        assert!(matches!(starting, Err(PeerRejection::Unavailable(_))));
+        empty.is_expected_member.store(true, Ordering::Relaxed);
         assert!(matches!(
-            look(true),
-            Reply::Discovered { cluster: None, .. }
-        ));
-        assert!(matches!(look(false), Reply::Rejected(_)));
-        let dispatcher = PeerDispatcher::new(BrokerId(2), true);
-        dispatcher.is_expected_member.store(true, Ordering::Relaxed);
-        let look = world.block_on(dispatcher.call(&caller, Call::Discover));
-        assert!(matches!(
-            look,
-            Reply::Rejected(PeerRejection::Impossible(_))
+            discover(&empty),
+            Err(PeerRejection::Impossible(_))
         ));
     }
 }

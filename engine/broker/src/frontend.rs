@@ -1,15 +1,10 @@
 //! The interface through which the core calls its front ends, one for each client protocol.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_protocol_peer::Handlers;
 use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, TopicId};
-
-/// A front end's response to a call from another broker.
-pub type PeerResponse = Pin<Box<dyn Future<Output = Reply>>>;
 
 /// One client protocol on top of the core. The core may call it from any thread; no method blocks.
 pub trait Frontend: Send + Sync + 'static {
@@ -28,8 +23,8 @@ pub trait Frontend: Send + Sync + 'static {
     /// The broker is shutting down: fails all waiting requests and appends nothing more.
     fn close(&self);
 
-    /// Handles `call` from a broker. Returns `None` if it does not belong to this front end.
-    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse>;
+    /// Adds the handlers of the peer requests that this front end declares. Called once, at startup.
+    fn add_handlers(self: Arc<Self>, handlers: &mut Handlers);
 
     /// The offset from which this front end still needs the records of a partition. Retention
     /// and DeleteRecords wait until it has advanced.
@@ -61,17 +56,5 @@ impl Frontends {
     pub(crate) fn retention_limit(&self, partition: TopicIdPartition) -> Offset {
         let limits = self.iter().map(|it| it.retention_limit(partition));
         limits.min().unwrap_or(Offset::MAX)
-    }
-
-    /// Passes `call` to the front end that it belongs to.
-    pub(crate) async fn handle_call(&self, call: Call) -> Reply {
-        let response = self.iter().find_map(|one| one.handle_call(&call));
-        match response {
-            Some(response) => response.await,
-            None => {
-                let why = "no front end handles the request".to_owned();
-                Reply::Rejected(PeerRejection::Impossible(why))
-            }
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
-use highwater_protocol_peer::{AlterIsrErrorCode, Call, Reply};
+use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
 use highwater_runtime::task::timeout;
 use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, IsrChange, plant};
@@ -230,9 +230,9 @@ impl IsrUpdater {
         &self,
         changes: Vec<IsrChange>,
     ) -> Option<Vec<Result<(), AlterIsrErrorCode>>> {
-        let requested = self.client.call(Call::AlterIsr(changes.clone()), LIMIT);
+        let requested = self.client.call(AlterIsr(changes.clone()), LIMIT);
         let responses = match requested.await {
-            Ok(Reply::Altered(responses)) if responses.len() == changes.len() => responses,
+            Ok(Ok(responses)) if responses.len() == changes.len() => responses,
             _ => return None,
         };
         let agreed = changes.iter().zip(&responses);

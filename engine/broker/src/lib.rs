@@ -11,7 +11,7 @@
 //! | layer | module | responsibility |
 //! |---|---|---|
 //! | 13 | `lifecycle` | startup, shutdown |
-//! | 12 | `dispatch` | passes the requests of other brokers to the services |
+//! | 12 | `dispatch` | collects the handlers of peer requests, and passes requests to them |
 //! | 12 | `coordinator` | runs the state machines of coordinators on the partitions of internal topics |
 //! | 11 | `access` | appends and reads for front ends, on whichever broker leads the partition |
 //! | 11 | `security` | logins and authorization, for all front ends |
@@ -76,7 +76,7 @@ pub use catalog::{Catalog, HostedPartition, PartitionLookupError, TopicEntry};
 pub use config::{BrokerConfig, ClusterConfig};
 pub use controller_client::ControllerCallError;
 pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
-pub use frontend::{Frontend, PeerResponse};
+pub use frontend::Frontend;
 pub use lifecycle::start::{KV_DIR, StartError, Startup};
 pub use limits::disk_space::DiskSpace;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};

@@ -8,6 +8,7 @@ pub mod cluster_view;
 pub mod health;
 pub mod logins;
 pub mod metrics;
+pub mod peer;
 
 use std::future::poll_fn;
 use std::rc::Rc;

@@ -20,6 +20,7 @@ mod sequence_gaps;
 mod throttles;
 mod unknown_outcome;
 mod unreadable;
+mod unsupported_requests;
 mod view;
 mod voters;
 

@@ -1,5 +1,4 @@
-//! The tests of a whole broker. They are one binary, because each binary compiles the whole generic
-//! engine again.
+//! The tests of a whole broker. They are one binary, because each binary links the whole engine again.
 
 mod admin;
 mod admin_random;
@@ -12,6 +11,7 @@ mod groups;
 mod metrics;
 mod mqtt_security;
 mod packed_fetch;
+mod peer_messages;
 mod quotas;
 mod random_requests;
 mod security;

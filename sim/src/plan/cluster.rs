@@ -6,7 +6,7 @@ use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
 use super::fault::draw_fault;
-use super::step::{KINDS, MessageFault, MessageKind};
+use super::step::{MessageFault, MessageKind};
 use super::{
     Action, Direction, Fault, MessageRule, Peers, Plan, Step, Target, Timeouts, TopicPlan,
     draw_clock, pick, pick_ms,
@@ -248,7 +248,6 @@ pub(crate) fn draw_message(names: &[&str], who: Target, rng: &mut ChaCha8Rng) ->
 }
 
 /// Looks up a peer message kind by name.
-pub fn kind(name: &str) -> Option<u8> {
-    let found = KINDS.iter().find(|(known, _)| *known == name);
-    found.map(|(_, kind)| *kind)
+pub fn kind(name: &str) -> Option<&'static str> {
+    super::peer_kind::names().find(|known| *known == name)
 }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{
-    Action, Direction, DiskChange, Durability, ExtraClient, Fault, KINDS, MessageFault,
-    MessageKind, MessageRule, Peers, Plan, Target, all_requests,
+    Action, Direction, DiskChange, Durability, ExtraClient, Fault, MessageFault, MessageKind,
+    MessageRule, Peers, Plan, Target, all_requests,
 };
 use crate::corruption::{Corruption, Files};
 use crate::history::topic_name;
@@ -324,7 +324,7 @@ impl MessageKind {
     /// The name of the peer message or of the API, as in scenario files.
     pub fn name(self) -> &'static str {
         let name = match self {
-            Self::Peer(kind) => KINDS.iter().find(|one| one.1 == kind).map(|one| one.0),
+            Self::Peer(name) => Some(name),
             Self::Request(api) | Self::Response(api) => {
                 all_requests().find(|one| one.1 == api).map(|one| one.0)
             }

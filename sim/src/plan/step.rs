@@ -218,8 +218,8 @@ pub enum Action {
 /// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
-    /// A message between brokers, by the number of its kind in `docs/format/peer.md`.
-    Peer(u8),
+    /// A message between brokers, by its name in [`super::peer_kind`].
+    Peer(&'static str),
     /// A client's request with this API key.
     Request(i16),
     /// The response to a client's request with this API key.
@@ -356,49 +356,3 @@ pub fn all_requests() -> impl Iterator<Item = (&'static str, i16)> {
     let both = REQUESTS.into_iter().chain(TRANSACTION_REQUESTS);
     both.chain([("ConsumerGroupHeartbeat", 68)])
 }
-
-/// The kinds of peer messages, by name.
-pub const KINDS: [(&str, u8); 42] = [
-    ("ping", 0),
-    ("discover", 1),
-    ("join", 2),
-    ("register", 3),
-    ("heartbeat", 4),
-    ("alter-isr", 5),
-    ("producer-ids", 6),
-    ("forward", 7),
-    ("fetch", 8),
-    ("sealed", 9),
-    ("segment", 10),
-    ("records", 11),
-    ("lost", 12),
-    ("unreadable", 13),
-    ("log-end-offsets", 14),
-    ("create-topics", 16),
-    ("append", 17),
-    ("read", 18),
-    ("committed-end", 19),
-    ("mqtt", 20),
-    ("transaction", 21),
-    ("compacted-records", 22),
-    ("rejected", 64),
-    ("discovered", 65),
-    ("joined", 66),
-    ("registered", 67),
-    ("heartbeat-ack", 68),
-    ("isr-altered", 69),
-    ("producer-id-block", 70),
-    ("forwarded", 71),
-    ("fetched", 72),
-    ("chunk", 73),
-    ("committed", 75),
-    ("sequence-gap", 76),
-    ("out-of-range", 77),
-    ("offsets", 78),
-    ("claimed", 79),
-    ("retained", 80),
-    ("verified", 81),
-    ("compacted-records-response", 82),
-    ("quorum", 128),
-    ("progress", 129),
-];

@@ -9,9 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::fields::unknown;
 use crate::corruption::{Corruption, FileCorruption};
-use crate::plan::{
-    DiskChange, KINDS, MessageFault, MessageKind, MessageRule, Target, all_requests, kind,
-};
+use crate::plan::{DiskChange, MessageFault, MessageKind, MessageRule, Target, all_requests, kind};
 
 /// The default for which unsynced data survives a power loss.
 const TEAR: Tear = Tear {
@@ -298,9 +296,13 @@ impl MatchKeys {
                 .ok_or_else(|| unknown("api", api, &names))
         };
         match (&self.kind, &self.api, self.response.unwrap_or(false)) {
-            (Some(name), None, false) => kind(name)
-                .map(MessageKind::Peer)
-                .ok_or_else(|| unknown("kind", name, &KINDS.map(|(name, _)| name))),
+            (Some(name), None, false) => kind(name).map(MessageKind::Peer).ok_or_else(|| {
+                unknown(
+                    "kind",
+                    name,
+                    &Vec::from_iter(crate::plan::peer_kind::names()),
+                )
+            }),
             (None, Some(api), false) => api_key(api).map(MessageKind::Request),
             (None, Some(api), true) => api_key(api).map(MessageKind::Response),
             _ => Err("a match needs either kind, or api and optionally response = true".to_owned()),

@@ -9,7 +9,7 @@ use super::series::{Micros, Series, micros};
 use super::spans::list;
 use crate::corruption::Files;
 use crate::exec;
-use crate::plan::{Action, Fault, KINDS, MessageFault, MessageKind, MessageRule, all_requests};
+use crate::plan::{Action, Fault, MessageFault, MessageKind, MessageRule, all_requests};
 use crate::world::CLIENTS;
 
 /// A fault with its planned duration.
@@ -124,10 +124,7 @@ fn message_label(rule: &MessageRule) -> String {
     let what = match rule.kind {
         MessageKind::Request(key) => format!("{} requests", api(key)),
         MessageKind::Response(key) => format!("{} responses", api(key)),
-        MessageKind::Peer(kind) => {
-            let name = KINDS.iter().find(|(_, other)| *other == kind);
-            format!("{} messages", name.map_or("peer", |(name, _)| *name))
-        }
+        MessageKind::Peer(name) => format!("{name} messages"),
     };
     match rule.fault {
         MessageFault::Delay(delay) => format!("{what} delayed by {} ms", delay.as_millis()),

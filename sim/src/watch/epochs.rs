@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
+use highwater_types::TopicId;
 use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, Offset};
 

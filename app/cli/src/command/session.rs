@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
-use highwater_protocol_peer::SessionDescription;
+use highwater_protocol_admin::SessionDescription;
 use highwater_real_runtime::time::rfc3339;
 use serde_json::{Value, json};
 

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use highwater_protocol_peer::{AdminCall, Reply};
+use highwater_protocol_peer::Response as AdminResponse;
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
 };
@@ -251,15 +251,21 @@ impl Connection {
     }
 
     /// Sends one of Highwater's own requests and waits for the response.
-    pub(super) fn call_admin(&mut self, call: &AdminCall) -> Result<Reply, ClientError> {
+    pub(super) fn call_admin<R: highwater_protocol_peer::Request>(
+        &mut self,
+        request: &R,
+    ) -> Result<AdminResponse<R>, ClientError> {
         let response = self.authenticated(|this| {
             this.correlation_id = this.correlation_id.wrapping_add(1);
-            let frame = call.encode_request(this.correlation_id.cast_unsigned());
+            let frame = highwater_protocol_admin::encode_request(
+                request,
+                this.correlation_id.cast_unsigned(),
+            );
             let sent = this.stream.send(&frame.concat());
             sent.map_err(|error| this.broken(&error))?;
             this.receive(this.correlation_id, 0)
         })?;
-        let reply = Reply::decode_admin_response(response);
+        let reply = highwater_protocol_admin::decode_response::<R>(response);
         reply.map_err(|error| self.malformed(error.to_string()))
     }
 

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use highwater_log::AppendError;
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Ack, Acks, Appended, Partition, ProduceError};
-use highwater_protocol_peer::{PEER_FRAME_BYTES_MAX, PeerRejection, Reply};
+use highwater_protocol_peer::{
+    Append, AppendOutcome, PEER_FRAME_BYTES_MAX, PeerRejection, Response,
+};
 use highwater_record::{CrcSeed, StagedBatch};
 use highwater_types::TopicIdPartition;
 
-use super::unavailable;
 use crate::Broker;
 
 /// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
@@ -72,28 +73,28 @@ pub fn append_to_leader(
     }
 }
 
-/// Handles `Call::Append`. The batch is appended before the first await, so the batches of one peer
+/// Handles [`Append`]. The batch is appended before the first await, so the batches of one peer
 /// connection keep their order.
 pub(crate) async fn handle_append(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     bytes: Bytes,
-) -> Reply {
+) -> Response<Append> {
     let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.topic, key.partition)) {
         Ok(mut batch) => append_and_commit(broker, key, &mut batch),
-        Err(corrupt) => return Reply::Rejected(PeerRejection::Impossible(corrupt.to_string())),
+        Err(corrupt) => return Err(PeerRejection::Impossible(corrupt.to_string())),
     };
     drop(bytes);
     committed.await
 }
 
 /// Appends `batch` now if this broker leads the partition. The future returns the response to
-/// `Call::Append`.
+/// [`Append`].
 pub(super) fn append_and_commit(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     batch: &mut StagedBatch,
-) -> impl Future<Output = Reply> + use<> {
+) -> impl Future<Output = Response<Append>> + use<> {
     let catalog = broker.catalog();
     let replica = catalog.with_key(key).zip(catalog.with_id(key.topic));
     let appended = replica.map(|(partition, topic)| {
@@ -107,23 +108,25 @@ pub(super) fn append_and_commit(
     let broker = Arc::clone(broker);
     async move {
         match appended {
-            None => unavailable("this broker has no open replica of the partition"),
-            Some(Ok(Ack::Done)) => Reply::Committed,
+            None => Err(PeerRejection::unavailable(
+                "this broker has no open replica of the partition",
+            )),
+            Some(Ok(Ack::Done)) => Ok(AppendOutcome::Committed),
             Some(Ok(Ack::Wait(ack))) => match ack.await {
-                Ok(Ok(())) => Reply::Committed,
-                Ok(Err(error)) => unavailable(error),
-                Err(_) => unavailable("the broker is stopping"),
+                Ok(Ok(())) => Ok(AppendOutcome::Committed),
+                Ok(Err(error)) => Err(PeerRejection::unavailable(error)),
+                Err(_) => Err(PeerRejection::unavailable("the broker is stopping")),
             },
             // Only the current leader knows that the previous batch is missing.
             Some(Err(AppendRejection::Partition(ProduceError::Log(AppendError::Producer(_)))))
                 if broker.confirm_leadership(key).await =>
             {
-                Reply::SequenceGap
+                Ok(AppendOutcome::SequenceGap)
             }
             Some(Err(error @ AppendRejection::TooLarge(_))) => {
-                Reply::Rejected(PeerRejection::Impossible(error.to_string()))
+                Err(PeerRejection::Impossible(error.to_string()))
             }
-            Some(Err(error)) => unavailable(error),
+            Some(Err(error)) => Err(PeerRejection::unavailable(error)),
         }
     }
 }

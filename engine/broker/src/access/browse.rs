@@ -13,7 +13,9 @@ use highwater_metadata::quotas::QuotaKey;
 use highwater_partition::{
     Ack, Acks, DelayedFetch, Isolation, Partition, ProduceError, ReadBudget, Readable,
 };
-use highwater_protocol_peer::{Call, PeerRejection, Reply, SeekQuery, SeekResult, SeekTarget};
+use highwater_protocol_peer::{
+    AppendOnce, PeerRejection, Request, Response, SeekQuery, SeekResult, SeekTarget,
+};
 use highwater_record::{BatchHead, CrcSeed, FrameView, StagedBatch};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{timeout, yield_now};
@@ -21,7 +23,7 @@ use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset, Position};
 
 use super::read::NO_REPLICA;
-use super::{AppendRejection, Router, append_to_leader, unavailable};
+use super::{AppendRejection, Router, append_to_leader};
 use crate::{Broker, ClientQuotas, QuotaClient, Throttle};
 
 /// The client id under which ACLs and quotas apply to browsing, and with which it publishes.
@@ -102,13 +104,13 @@ impl Router {
     /// Sends `calls` concurrently to their brokers, which may include this one, and waits at most
     /// `limit`. Returns the responses in order; `None` for a broker that did not respond. With
     /// `needs_one`, returns at the first response, and not before `limit` if there is none.
-    pub async fn call_each(
+    pub async fn call_each<R: Request>(
         &self,
-        calls: Vec<(BrokerId, Call)>,
+        calls: Vec<(BrokerId, R)>,
         limit: Duration,
         needs_one: bool,
-    ) -> Vec<Option<Reply>> {
-        let mut replies = vec![None; calls.len()];
+    ) -> Vec<Option<Response<R>>> {
+        let mut replies: Vec<_> = calls.iter().map(|_| None).collect();
         let send = |(at, (to, call))| (at, Box::pin(self.call_broker(to, call, limit)));
         let mut pending: Vec<_> = calls.into_iter().enumerate().map(send).collect();
         let all = poll_fn(|context| {
@@ -130,20 +132,20 @@ impl Router {
         replies
     }
 
-    /// Sends `call`, which appends to `partition`, once to the leader.
+    /// Sends `request`, which appends to `partition`, once to the leader.
     ///
     /// # Errors
     /// [`BrowseError::Unavailable`] or [`BrowseError::OutcomeUnknown`].
-    pub async fn write_once(
+    pub async fn write_once<R: Request>(
         &self,
         partition: TopicIdPartition,
-        call: Call,
-    ) -> Result<Reply, BrowseError> {
+        request: R,
+    ) -> Result<Response<R>, BrowseError> {
         let no_leader = || BrowseError::not_stored("the partition has no leader");
         let (leader, _) = self.leader(partition).ok_or_else(no_leader)?;
         // Longer than the leader's own timeout, whose response has the reason.
         let limit = WRITE_TIMEOUT + Duration::from_secs(2);
-        match Box::pin(self.call_broker(leader, call, limit)).await {
+        match Box::pin(self.call_broker(leader, request, limit)).await {
             Ok(reply) => Ok(reply),
             Err(error) if error.may_have_executed() => {
                 Err(BrowseError::OutcomeUnknown(error.to_string()))
@@ -153,28 +155,28 @@ impl Router {
     }
 
     /// Like [`Router::call`], but `to` may be this broker, to which `limit` does not apply.
-    async fn call_broker(
+    async fn call_broker<R: Request>(
         &self,
         to: BrokerId,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> Result<Reply, crate::PeerError> {
+    ) -> Result<Response<R>, crate::PeerError> {
         let broker = &self.broker;
         if to != broker.metadata().broker() {
-            return self.call(to, call, limit).await;
+            return self.call(to, request, limit).await;
         }
 
-        Ok(Box::pin(super::handle_call(broker, call)).await)
+        Ok(self.call_local(request).await)
     }
 }
 
-/// Handles `Call::AppendOnce`.
+/// Handles [`AppendOnce`].
 pub(crate) async fn handle_append_once(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     bytes: Bytes,
-) -> Reply {
-    let impossible = |why: String| Reply::Rejected(PeerRejection::Impossible(why));
+) -> Response<AppendOnce> {
+    let impossible = |why: String| Err(PeerRejection::Impossible(why));
     let appended = {
         let mut batch =
             match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.topic, key.partition)) {
@@ -183,7 +185,7 @@ pub(crate) async fn handle_append_once(
             };
         let catalog = broker.catalog();
         let Some((partition, topic)) = catalog.with_key(key).zip(catalog.with_id(key.topic)) else {
-            return unavailable(NO_REPLICA);
+            return Err(PeerRejection::unavailable(NO_REPLICA));
         };
         let leader = (partition, &topic.settings);
         append_to_leader(broker, leader, &mut batch, None, Acks::All)
@@ -193,27 +195,29 @@ pub(crate) async fn handle_append_once(
         Err(error @ AppendRejection::TooLarge(_)) => return impossible(error.to_string()),
         // Recovery may find the batch of a failed write.
         Err(AppendRejection::Partition(error @ ProduceError::Log(AppendError::Failed(_)))) => {
-            return Reply::Unacknowledged(error.to_string());
+            return Ok(Err(error.to_string()));
         }
-        Err(error) => return unavailable(error),
+        Err(error) => return Err(PeerRejection::unavailable(error)),
     };
     if let Ack::Wait(ack) = appended.ack {
         let why = match timeout(broker.runtime(), WRITE_TIMEOUT, ack).await {
-            Some(Ok(Ok(()))) => return Reply::Offsets(vec![appended.base_offset]),
+            Some(Ok(Ok(()))) => return Ok(Ok(appended.base_offset)),
             Some(Ok(Err(error))) => error.to_string(),
             Some(Err(_)) => "the broker is stopping".to_owned(),
             None => "the ISR did not acknowledge it in time".to_owned(),
         };
-        return Reply::Unacknowledged(why);
+        return Ok(Err(why));
     }
-    Reply::Offsets(vec![appended.base_offset])
+    Ok(Ok(appended.base_offset))
 }
 
-/// Handles `Call::Seek`.
-pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: Box<SeekQuery>) -> Reply {
+/// Handles [`SeekQuery`].
+pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: SeekQuery) -> Response<SeekQuery> {
     // A deposed leader would move a position back to its own log end offset.
     if broker.lease_expired() {
-        return unavailable("another broker may lead the partitions");
+        return Err(PeerRejection::unavailable(
+            "another broker may lead the partitions",
+        ));
     }
     let (runtime, fetch) = (broker.runtime(), DelayedFetch::new(0));
     let deadline = runtime.mono() + TIMESTAMPS_TIMEOUT;
@@ -250,7 +254,7 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: Box<SeekQuery>) -> 
         let wait = Duration::from_millis(query.wait_ms.into());
         timeout(runtime, wait, fetch.woken()).await;
     }
-    Reply::Positions(results)
+    Ok(results)
 }
 
 /// Returns `None` unless `replica` is a leader that serves reads.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::NewTopic;
-use highwater_protocol_peer::{self as peer, Call, PeerRejection, Reply};
+use highwater_protocol_peer::{self as peer, AllocateProducerIds, CreateTopics, PeerRejection};
 use highwater_runtime::task::select_biased;
 use highwater_runtime::warn;
 use highwater_types::ProducerId;
@@ -60,14 +60,14 @@ async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
             .handle_create_topics(topics.collect())
             .await),
         false => {
-            let call = Call::CreateTopics(topics.collect());
+            let call = CreateTopics(topics.collect());
             let reply = broker.call_controller(call, CREATE_TIMEOUT).await;
             broker.publish_metadata().await;
             reply
         }
     };
     let why = match reply {
-        Ok(Reply::Rejected(PeerRejection::Unavailable(why))) => why,
+        Ok(Err(PeerRejection::Unavailable(why))) => why,
         Ok(_) => return,
         Err(error) => error.to_string(),
     };
@@ -84,14 +84,14 @@ pub async fn next_producer_id(broker: &Arc<Broker>) -> Result<ProducerId, Produc
         return Ok(id);
     }
     match broker
-        .call_controller(Call::ProducerIds, ALLOCATE_TIMEOUT)
+        .call_controller(AllocateProducerIds {}, ALLOCATE_TIMEOUT)
         .await
     {
-        Ok(Reply::ProducerIds { first, end }) => {
+        Ok(Ok((first, end))) => {
             broker.metadata().set_producer_id_block(first + 1, end);
             Ok(ProducerId(first))
         }
-        Ok(Reply::Rejected(PeerRejection::Unavailable(_))) if broker.is_alone() => {
+        Ok(Err(PeerRejection::Unavailable(_))) if broker.is_alone() => {
             Err(ProducerIdError::Storage)
         }
         Ok(_) | Err(_) => Err(ProducerIdError::NoController),

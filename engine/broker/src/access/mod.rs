@@ -18,10 +18,12 @@ mod sequence;
 mod writer;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_partition::Partition;
-use highwater_protocol_peer::{AdminCall, Call, MqttCall, PeerRejection, Reply};
+use highwater_protocol_peer::{
+    AnyResponse, Append, AppendOnce, CommittedEnd, EncodedRequest, Handlers, NextSequence, Pending,
+    Read, SeekQuery,
+};
 use highwater_types::Offset;
 
 use append::handle_append;
@@ -44,43 +46,33 @@ pub fn retention_limit(broker: &Broker, partition: &Partition) -> Offset {
     broker.ctx.frontends.retention_limit(partition.key())
 }
 
-/// Passes a request from the command line to the front end that handles it.
-pub async fn call_admin(broker: &Arc<Broker>, call: AdminCall) -> Reply {
-    let call = Call::Mqtt(MqttCall::Admin(call));
-    broker.ctx.frontends.handle_call(call).await
+/// Passes `request` to its handler on this broker. The caller must have checked that its sender may
+/// make that request.
+pub fn call_encoded(broker: &Broker, request: EncodedRequest) -> Pending<AnyResponse> {
+    broker
+        .ctx
+        .handlers()
+        .call_encoded(broker.ctx.local_caller(), request)
 }
 
-/// Handles a call that a [`Router`] of this or another broker has sent. Those that are not about
-/// appending or reading belong to a front end.
-pub(crate) async fn handle_call(broker: &Arc<Broker>, call: Call) -> Reply {
-    // Boxed, because these futures are large, and some of them use a router.
-    match call {
-        Call::Append { partition, batch } => {
-            Box::pin(handle_append(broker, partition, batch)).await
-        }
-        Call::AppendOnce { partition, batch } => {
-            Box::pin(handle_append_once(broker, partition, batch)).await
-        }
-        Call::Seek(query) => Box::pin(handle_seek(broker, query)).await,
-        Call::Read {
-            partition,
-            from,
-            bytes_max,
-            wait_ms,
-        } => {
-            let wait = Duration::from_millis(wait_ms.into());
-            Box::pin(handle_read(broker, partition, from, bytes_max, wait)).await
-        }
-        Call::CommittedEnd(partition) => Box::pin(handle_committed_end(broker, partition)).await,
-        Call::NextSequence {
-            partition,
-            producer,
-        } => Box::pin(handle_next_sequence(broker, partition, producer)).await,
-        call => broker.ctx.frontends.handle_call(call).await,
-    }
-}
-
-/// The response that tells the caller to retry.
-pub fn unavailable(why: impl ToString) -> Reply {
-    Reply::Rejected(PeerRejection::Unavailable(why.to_string()))
+/// Adds the handlers of the requests with which a [`Router`] appends and reads.
+pub(crate) fn add_handlers(broker: &Arc<Broker>, handlers: &mut Handlers) {
+    handlers.add(broker, async |broker, _, it: Append| {
+        handle_append(&broker, it.partition, it.batch).await
+    });
+    handlers.add(broker, async |broker, _, it: AppendOnce| {
+        handle_append_once(&broker, it.partition, it.batch).await
+    });
+    handlers.add(broker, async |broker, _, it: SeekQuery| {
+        handle_seek(&broker, it).await
+    });
+    handlers.add(broker, async |broker, _, it: Read| {
+        handle_read(&broker, it).await
+    });
+    handlers.add(broker, async |broker, _, CommittedEnd(partition)| {
+        handle_committed_end(&broker, partition).await
+    });
+    handlers.add(broker, async |broker, _, it: NextSequence| {
+        handle_next_sequence(&broker, it.partition, it.producer).await
+    });
 }

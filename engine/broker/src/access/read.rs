@@ -11,14 +11,14 @@ use highwater_log::AbortedTransaction;
 use highwater_partition::{
     DelayedFetch, EpochFence, Isolation, OffsetError, Partition, ReadBudget, Readable,
 };
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::{CommittedEnd, PeerRejection, Read, ReadOutcome, Response};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
 use highwater_runtime::task::timeout;
 use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position};
 
+use super::Router;
 use super::router::LEADER_CHECK_INTERVAL;
-use super::{Router, unavailable};
 use crate::Broker;
 
 /// How long the leader may take to respond, on top of the time that it may wait for records.
@@ -154,17 +154,19 @@ impl Router {
         wait: Duration,
     ) -> Result<Records, ReadFailure> {
         let seed = CrcSeed::new(partition.topic, partition.partition);
-        let call = Call::Read {
+        let call = Read {
             partition,
             from,
             bytes_max,
             wait_ms: wait.as_millis().try_into().unwrap_or(u32::MAX),
         };
         match Box::pin(self.call_leader(partition, call, wait + RESPONSE_TIMEOUT)).await {
-            Reply::Chunk(bytes) => {
+            Ok(ReadOutcome::Batches(bytes)) => {
                 Records::verify(&bytes, seed, from).map_err(|_| ReadFailure::Unavailable)
             }
-            Reply::OutOfRange { start, end } => Err(ReadFailure::OutOfRange { start, end }),
+            Ok(ReadOutcome::OutOfRange { start, end }) => {
+                Err(ReadFailure::OutOfRange { start, end })
+            }
             _ => Err(ReadFailure::Unavailable),
         }
     }
@@ -173,11 +175,10 @@ impl Router {
     /// before this call is below it. While a transaction is open, returns the last stable offset
     /// instead, because [`Router::read`] stops there. After `None`, retry with a backoff.
     pub async fn committed_end(&self, partition: TopicIdPartition) -> Option<Offset> {
-        let call = Call::CommittedEnd(partition);
-        match self.call_leader(partition, call, RESPONSE_TIMEOUT).await {
-            Reply::Offsets(offsets) => offsets.first().copied(),
-            _ => None,
-        }
+        let call = CommittedEnd(partition);
+        self.call_leader(partition, call, RESPONSE_TIMEOUT)
+            .await
+            .ok()
     }
 }
 
@@ -276,41 +277,44 @@ fn without_aborted(bytes: Bytes, seed: CrcSeed, aborted: &[AbortedTransaction]) 
     kept.freeze()
 }
 
-/// Handles `Call::Read`.
-pub(crate) async fn handle_read(
-    broker: &Arc<Broker>,
-    key: TopicIdPartition,
-    from: Offset,
-    bytes_max: u32,
-    wait: Duration,
-) -> Reply {
+/// Handles [`Read`].
+pub(crate) async fn handle_read(broker: &Arc<Broker>, read: Read) -> Response<Read> {
+    let Read {
+        partition: key,
+        from,
+        bytes_max,
+        wait_ms,
+    } = read;
+    let wait = Duration::from_millis(wait_ms.into());
     let Some(replica) = broker.catalog().with_key(key).cloned() else {
-        return unavailable(NO_REPLICA);
+        return Err(PeerRejection::unavailable(NO_REPLICA));
     };
     match read_replica(broker, &replica, from, bytes_max, wait).await {
-        Ok(bytes) => Reply::Chunk(bytes),
+        Ok(bytes) => Ok(ReadOutcome::Batches(bytes)),
         // A deposed leader lacks the records of its successor.
         Err(OffsetError::OutOfRange { start, end, .. })
             if from < start || broker.confirm_leadership(key).await =>
         {
-            Reply::OutOfRange { start, end }
+            Ok(ReadOutcome::OutOfRange { start, end })
         }
-        Err(error) => unavailable(error),
+        Err(error) => Err(PeerRejection::unavailable(error)),
     }
 }
 
-/// Handles `Call::CommittedEnd`.
-pub(crate) async fn handle_committed_end(broker: &Arc<Broker>, key: TopicIdPartition) -> Reply {
+/// Handles [`CommittedEnd`].
+pub(crate) async fn handle_committed_end(
+    broker: &Arc<Broker>,
+    key: TopicIdPartition,
+) -> Response<CommittedEnd> {
     let Some(replica) = broker.catalog().with_key(key).cloned() else {
-        return unavailable(NO_REPLICA);
+        return Err(PeerRejection::unavailable(NO_REPLICA));
     };
     if broker.lease_expired() {
-        return unavailable("another broker may lead the partition");
+        return Err(PeerRejection::unavailable(
+            "another broker may lead the partition",
+        ));
     }
-    match await_committed_end(broker, &replica, None).await {
-        Ok(end) => Reply::Offsets(vec![end]),
-        Err(rejection) => rejection,
-    }
+    await_committed_end(broker, &replica, None).await
 }
 
 /// Waits until the current log end offset of `replica`, a leader in the epoch `fence`, is
@@ -319,12 +323,14 @@ pub(super) async fn await_committed_end(
     broker: &Broker,
     replica: &Arc<Partition>,
     mut fence: EpochFence,
-) -> Result<Offset, Reply> {
+) -> Result<Offset, PeerRejection> {
     let deadline = broker.runtime().mono() + COMMIT_TIMEOUT;
     let mut first = None;
     while broker.runtime().mono() < deadline {
         // The fence ensures that the end offset is committed in the epoch in which it was read.
-        let (offsets, epoch) = replica.watermarks(fence).map_err(unavailable)?;
+        let (offsets, epoch) = replica
+            .watermarks(fence)
+            .map_err(PeerRejection::unavailable)?;
         fence = Some(epoch);
         let end = *first.get_or_insert(offsets.end);
         if offsets.high_watermark >= end {
@@ -334,5 +340,7 @@ pub(super) async fn await_committed_end(
         let _parked = replica.park(&fetch, Isolation::ReadUncommitted, offsets.high_watermark);
         timeout(broker.runtime(), LEADER_CHECK_INTERVAL, fetch.woken()).await;
     }
-    Err(unavailable("the log end offset was not committed in time"))
+    Err(PeerRejection::unavailable(
+        "the log end offset was not committed in time",
+    ))
 }

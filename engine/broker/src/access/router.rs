@@ -6,12 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::{PeerRejection, Pending, Request, Response};
 use highwater_runtime::task::timeout;
 use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, LeaderEpoch};
 
-use super::{handle_call, unavailable};
 use crate::{Broker, PeerError, Peers};
 
 /// How often a caller that waits for a leader checks whether there is a new one.
@@ -56,44 +55,49 @@ impl Router {
         self.failed_deliveries.get()
     }
 
-    /// Sends `call` to another broker and waits at most `limit` for the response. The call is
+    /// Sends `request` to another broker and waits at most `limit` for the response. The call is
     /// queued before the future is polled, so calls keep their order.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub fn call(
+    pub fn call<R: Request>(
         &self,
         to: BrokerId,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
+    ) -> impl Future<Output = Result<Response<R>, PeerError>> + use<R> {
         let address = self.broker.peers().and_then(|shared| shared.address(to));
         let response = self.peers.as_ref().zip(address).map(|(peers, address)| {
             peers.set_address(to, &address);
-            peers.call(to, call, limit)
+            peers.call(to, request, limit)
         });
         async move { response.ok_or(PeerError::NoAddress(to))?.await }
     }
 
-    /// Sends `call` once to the leader of `partition`, which may be this broker. Returns
+    /// Passes `request` to its handler on this broker.
+    pub fn call_local<R: Request>(&self, request: R) -> Pending<Response<R>> {
+        self.broker.ctx.call_local(request)
+    }
+
+    /// Sends `request` once to the leader of `partition`, which may be this broker. Returns
     /// `PeerRejection::Unavailable` if there is no leader, if the leader changes, or if no response
     /// arrives within `limit`; the call may have been executed then.
-    pub async fn call_leader(
+    pub async fn call_leader<R: Request>(
         &self,
         partition: TopicIdPartition,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> Reply {
+    ) -> Response<R> {
         let broker = &self.broker;
         let Some(leader) = self.leader(partition) else {
-            return unavailable("the partition has no leader");
+            return Err(PeerRejection::unavailable("the partition has no leader"));
         };
         let mut response = pin!(async {
             if leader.0 == broker.metadata().broker() {
-                return Box::pin(handle_call(broker, call)).await;
+                return self.call_local(request).await;
             }
-            let response = self.call(leader.0, call, limit).await;
-            response.unwrap_or_else(unavailable)
+            let response = self.call(leader.0, request, limit).await;
+            response.map_err(PeerRejection::unavailable)?
         });
         let deadline = broker.runtime().mono() + limit;
         while self.leader(partition) == Some(leader) && broker.runtime().mono() < deadline {
@@ -103,7 +107,9 @@ impl Router {
                 return reply;
             }
         }
-        unavailable("the leader changed or did not respond")
+        Err(PeerRejection::unavailable(
+            "the leader changed or did not respond",
+        ))
     }
 
     /// The leader of `partition` and its epoch, according to the local metadata.

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::{Append, NextSequence, PeerRejection, Response};
 use highwater_record::{CrcSeed, StagedBatch};
 use highwater_types::TopicIdPartition;
 use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch};
 
+use super::Router;
 use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_committed_end};
-use super::{Router, unavailable};
 use crate::Broker;
 
 /// The bytes of `batch` for [`Router::append`] to `partition`.
@@ -23,9 +23,9 @@ pub fn encode_batch(partition: TopicIdPartition, batch: &mut StagedBatch) -> Byt
 
 impl Router {
     /// Makes one attempt to append `batch`, from [`encode_batch`], with acks=all. Returns the
-    /// response to [`Call::Append`].
-    pub async fn append(&self, partition: TopicIdPartition, batch: Bytes) -> Reply {
-        let call = Call::Append { partition, batch };
+    /// response to [`Append`].
+    pub async fn append(&self, partition: TopicIdPartition, batch: Bytes) -> Response<Append> {
+        let call = Append { partition, batch };
         self.call_leader(partition, call, RESPONSE_TIMEOUT).await
     }
 
@@ -37,29 +37,28 @@ impl Router {
         partition: TopicIdPartition,
         producer: ProducerIdAndEpoch,
     ) -> Option<i32> {
-        let call = Call::NextSequence {
+        let call = NextSequence {
             partition,
             producer,
         };
-        match self.call_leader(partition, call, RESPONSE_TIMEOUT).await {
-            Reply::Sequence(next) => Some(next),
-            _ => None,
-        }
+        self.call_leader(partition, call, RESPONSE_TIMEOUT)
+            .await
+            .ok()
     }
 }
 
-/// Handles `Call::NextSequence`.
+/// Handles [`NextSequence`].
 pub(crate) async fn handle_next_sequence(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     producer: ProducerIdAndEpoch,
-) -> Reply {
+) -> Response<NextSequence> {
     let Some(replica) = broker.catalog().with_key(key).cloned() else {
-        return unavailable(NO_REPLICA);
+        return Err(PeerRejection::unavailable(NO_REPLICA));
     };
     let epoch = match replica.watermarks(None) {
         Ok((_, epoch)) => epoch,
-        Err(error) => return unavailable(error),
+        Err(error) => return Err(PeerRejection::unavailable(error)),
     };
     let last = replica.with_log(|log| {
         let entry = log
@@ -67,12 +66,12 @@ pub(crate) async fn handle_next_sequence(
             .filter(|it| it.epoch == producer.epoch)?;
         Some(entry.batches().last()?.last_sequence)
     });
-    if let Err(rejection) = await_committed_end(broker, &replica, Some(epoch)).await {
-        return rejection;
-    }
+    await_committed_end(broker, &replica, Some(epoch)).await?;
     // A deposed leader lacks the batches that its successor has appended.
     match broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
-        true => Reply::Sequence(last.map_or(0, |last| last.wrapping_add(1) & i32::MAX)),
-        false => unavailable("another broker may lead the partition"),
+        true => Ok(last.map_or(0, |last| last.wrapping_add(1) & i32::MAX)),
+        false => Err(PeerRejection::unavailable(
+            "another broker may lead the partition",
+        )),
     }
 }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::warn;
@@ -24,7 +24,7 @@ use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, plant};
 
 use super::append::append_and_commit;
 use super::router::LEADER_CHECK_INTERVAL;
-use super::{Router, encode_batch, next_producer_id, unavailable};
+use super::{Router, encode_batch, next_producer_id};
 use receipt::Outcome;
 pub use receipt::{Completer, DeliveryFailed, Receipt};
 
@@ -136,7 +136,7 @@ impl Drop for PartitionWriter {
 
 /// One attempt to append a batch.
 struct Attempt {
-    response: Pin<Box<dyn Future<Output = Reply>>>,
+    response: Pin<Box<dyn Future<Output = Response<Append>>>>,
     /// Whether all earlier batches were committed when it was sent.
     was_first: bool,
 }
@@ -164,11 +164,13 @@ impl WriterTask {
         let runtime = broker.runtime();
         while !self.batches.is_empty() || self.await_records().await {
             let reply = match self.send().await {
-                Err(why) => unavailable(why),
+                Err(why) => Err(PeerRejection::unavailable(why)),
                 Ok(()) => match timeout(runtime, LEADER_CHECK_INTERVAL, self.next_response()).await
                 {
                     Some(Some(reply)) => reply,
-                    None if self.is_expired() => unavailable("the ISR did not acknowledge them"),
+                    None if self.is_expired() => Err(PeerRejection::unavailable(
+                        "the ISR did not acknowledge them",
+                    )),
                     Some(None) | None => continue,
                 },
             };
@@ -192,7 +194,7 @@ impl WriterTask {
     }
 
     /// Waits for the response to the oldest attempt. Returns `None` if another batch can be sent.
-    async fn next_response(&mut self) -> Option<Reply> {
+    async fn next_response(&mut self) -> Option<Response<Append>> {
         let has_room = self.in_flight.len() < self.window();
         poll_fn(|context| {
             let oldest = self.in_flight.front_mut().expect("a batch was sent");
@@ -265,11 +267,11 @@ impl WriterTask {
     }
 
     /// Handles the response to the oldest batch. Returns whether the batch is committed.
-    fn handle_response(&mut self, reply: Reply) -> bool {
+    fn handle_response(&mut self, reply: Response<Append>) -> bool {
         let broker = &self.router.broker;
         let was_first = self.in_flight.pop_front().is_some_and(|it| it.was_first);
         match reply {
-            Reply::Committed => {
+            Ok(AppendOutcome::Committed) => {
                 let (batch, _) = self.batches.pop_front().expect("it was in flight");
                 self.producer = self.producer.map(|producer| after(producer, &batch));
                 self.is_accepted = true;
@@ -282,11 +284,11 @@ impl WriterTask {
             // The partition lost committed batches, in an unclean election for example. It has none
             // of the remaining ones, so numbering them again stores nothing twice. For a later
             // batch the gap may only mean that it overtook an earlier one.
-            Reply::SequenceGap if was_first => {
+            Ok(AppendOutcome::SequenceGap) if was_first => {
                 broker.runtime().mark("writer.sequence-gap");
                 self.bump_epoch();
             }
-            Reply::Rejected(PeerRejection::Impossible(why)) => self.fail_all(&why),
+            Err(PeerRejection::Impossible(why)) => self.fail_all(&why),
             _ if broker
                 .metadata()
                 .state()
@@ -295,7 +297,7 @@ impl WriterTask {
             {
                 self.fail_all("the topic was deleted");
             }
-            Reply::Rejected(PeerRejection::Unavailable(why)) if self.is_expired() => {
+            Err(PeerRejection::Unavailable(why)) if self.is_expired() => {
                 self.fail_all(&format!("{why} (retried for {DELIVERY_TIMEOUT:?})"));
             }
             _ => {
@@ -363,14 +365,14 @@ fn send_to(
     leader: BrokerId,
     partition: TopicIdPartition,
     batch: &mut StagedBatch,
-) -> Pin<Box<dyn Future<Output = Reply>>> {
+) -> Pin<Box<dyn Future<Output = Response<Append>>>> {
     if leader == router.broker.metadata().broker() {
         return Box::pin(append_and_commit(&router.broker, partition, batch));
     }
     router.broker.runtime().mark("writer.forwarded");
     let batch = encode_batch(partition, batch);
-    let response = router.call(leader, Call::Append { partition, batch }, REQUEST_TIMEOUT);
-    Box::pin(async move { response.await.unwrap_or_else(unavailable) })
+    let response = router.call(leader, Append { partition, batch }, REQUEST_TIMEOUT);
+    Box::pin(async move { response.await.map_err(PeerRejection::unavailable)? })
 }
 
 /// The producer fields of the batch that follows `batch`. Sequence numbers wrap from `i32::MAX` to

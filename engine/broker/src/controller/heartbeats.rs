@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_metadata::BrokerState;
 use highwater_metadata::settings::ADDRESSES_MAX;
 use highwater_metadata::state::Registration as Registered;
-use highwater_protocol_peer::{Heartbeat, PeerRejection, Registration, Reply};
+use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::{info, warn};
 
 use crate::controller::requests::commit_rejection;
@@ -16,12 +16,16 @@ use crate::controller::{Controller, TEXT_MAX};
 use crate::peer::Caller;
 
 impl Controller {
-    /// Handles [`Call::Register`]. The broker stays fenced until it has caught up.
-    pub(super) async fn handle_registration(&self, from: &Caller, asked: Registration) -> Reply {
+    /// Handles [`Registration`]. The broker stays fenced until it has caught up.
+    pub(super) async fn handle_registration(
+        &self,
+        from: &Caller,
+        asked: Registration,
+    ) -> Response<Registration> {
         let ctx = &self.ctx;
         if asked.node != from.node || asked.incarnation != from.incarnation {
             let why = "a node can only register itself".to_owned();
-            return Reply::Rejected(PeerRejection::Impossible(why));
+            return Err(PeerRejection::Impossible(why));
         }
         let is_long = |text: &String| text.len() > TEXT_MAX;
         let mut endpoints = asked.endpoints.iter();
@@ -34,21 +38,19 @@ impl Controller {
                 "there are more than {ADDRESSES_MAX} listeners, or a listener name, host, address \
                  or rack is longer than {TEXT_MAX} bytes"
             );
-            return Reply::Rejected(PeerRejection::Impossible(why));
+            return Err(PeerRejection::Impossible(why));
         }
         if asked.node != ctx.metadata.broker() && !ctx.is_registered(&ctx.local_caller()) {
             // This controller has not registered its own incarnation yet. The metadata still shows
             // its replicas as of the previous incarnation, but its logs may have lost records
             // since.
-            return Reply::Rejected(PeerRejection::NotController(None));
+            return Err(PeerRejection::NotController(None));
         }
-        if let Some(other) = reject_duplicate_id(ctx, from).await {
-            return other;
-        }
+        reject_duplicate_id(ctx, from).await?;
         let (timeout, now) = (ctx.session_timeout(), ctx.runtime.mono());
         if self.sessions.lock().is_superseded(&asked, timeout, now) {
             let why = "another incarnation of this node has an active session".to_owned();
-            return Reply::Rejected(PeerRejection::Unavailable(why));
+            return Err(PeerRejection::Unavailable(why));
         }
         if let Some(peers) = &ctx.peers
             && !asked.address.is_empty()
@@ -72,7 +74,7 @@ impl Controller {
         };
         // A registered broker that is not a quorum member would never receive metadata.
         if let Err(error) = ensure_member(ctx, asked.node).await {
-            return membership_rejection(&error);
+            return Err(membership_rejection(&error));
         }
         match ctx.metadata.register(&registration).await {
             Ok(index) => {
@@ -80,21 +82,24 @@ impl Controller {
                 self.sessions
                     .lock()
                     .register(asked.node, asked.incarnation, index, now);
-                Reply::Registered { index }
+                Ok(index)
             }
-            Err(error) => commit_rejection(error),
+            Err(error) => Err(commit_rejection(error)),
         }
     }
 
-    /// Handles [`Call::Heartbeat`], and commits a change if the broker's fenced or leaving state
+    /// Handles [`Heartbeat`], and commits a change if the broker's fenced or leaving state
     /// changes. The response reports whether the lease is renewed and whether the broker may shut
     /// down.
-    pub(super) async fn handle_heartbeat(self: &Arc<Self>, heartbeat: Heartbeat) -> Reply {
+    pub(super) async fn handle_heartbeat(
+        self: &Arc<Self>,
+        heartbeat: Heartbeat,
+    ) -> Response<Heartbeat> {
         let ctx = &self.ctx;
         let state = ctx.metadata.state();
         let known = state.broker(heartbeat.node).cloned();
         let Some(known) = known.filter(|known| known.incarnation == heartbeat.incarnation) else {
-            return Reply::Rejected(PeerRejection::StaleIncarnation);
+            return Err(PeerRejection::StaleIncarnation);
         };
         drop(state);
         self.activate();
@@ -147,20 +152,20 @@ impl Controller {
             // Elections may still be pending. Treat the next heartbeat as the first one, so that it
             // retries them.
             self.sessions.lock().mark_unresponsive(heartbeat.node);
-            return commit_rejection(error);
+            return Err(commit_rejection(error));
         }
         // A new controller may have fenced this broker already, so this one must not renew its
         // lease. The controller's own lease needs contact with a majority anyway.
         let is_own = heartbeat.node == ctx.metadata.broker();
         if (!is_own || heartbeat.leaving) && !ctx.metadata.is_still_controller().await {
-            return Reply::Rejected(PeerRejection::NotController(None));
+            return Err(PeerRejection::NotController(None));
         }
         // A broker that has not applied the loss of a leadership still acts as that leader.
         let is_stale = (ctx.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
-        Reply::HeartbeatAck {
+        Ok(HeartbeatAck {
             fenced: fenced || is_given_up || is_stale,
             may_leave: heartbeat.leaving && !ctx.metadata.has_movable_leaders(heartbeat.node),
-        }
+        })
     }
 
     /// Records the heartbeat in the broker's session, and wakes the tasks that wait for metadata

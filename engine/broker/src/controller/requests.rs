@@ -5,7 +5,11 @@ use std::sync::Arc;
 
 use highwater_metadata::state::{AlterIsrError, CreateTopicError, Loss};
 use highwater_metadata::{CommitError, NewTopic, Topic};
-use highwater_protocol_peer::{AlterIsrErrorCode, Call, PeerRejection, Reply};
+use highwater_protocol_peer::{
+    AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Handlers, Heartbeat, Join,
+    PeerRejection, Registration, ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable,
+    Response,
+};
 use highwater_runtime::warn;
 use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport};
@@ -15,100 +19,91 @@ use crate::controller::voters::add_member;
 use crate::peer::Caller;
 
 impl Controller {
-    /// Handles `call`, or rejects it with `NotController`.
-    pub(crate) async fn handle_call(self: &Arc<Self>, from: &Caller, call: Call) -> Reply {
-        let ctx = &self.ctx;
-        if !ctx.metadata.is_controller() {
-            if let Call::Join { node, address, .. } = &call {
-                self.learn_peer_address(*node, address);
-            }
-            return Reply::Rejected(PeerRejection::NotController(ctx.metadata.controller()));
-        }
-        match call {
-            Call::Join {
-                node,
-                address,
-                voter,
-            } => add_member(ctx, from, node, &address, voter).await,
-            Call::Register(registration) => self.handle_registration(from, registration).await,
-            Call::Heartbeat(heartbeat) => self.handle_heartbeat(heartbeat).await,
-            Call::AlterIsr(changes) => self.handle_alter_isr(from, changes).await,
-            Call::ProducerIds => match ctx.metadata.allocate_producer_ids().await {
-                Ok((first, end)) => Reply::ProducerIds { first, end },
-                Err(error) => commit_rejection(error),
-            },
-            Call::CreateTopics(topics) => Box::pin(self.handle_create_topics(topics)).await,
-            Call::Sealed(reports) => self.handle_sealed_reports(from, reports).await,
-            Call::Lost(partitions) => self.handle_data_loss(from, partitions, Loss::Partial).await,
-            Call::Unreadable(partitions) => {
-                self.handle_data_loss(from, partitions, Loss::Unreadable)
-                    .await
-            }
-            Call::LogEndOffsets(reports) => self.handle_log_ends(from, &reports).await,
-            _ => {
-                let why = "the request is not for the controller".to_owned();
-                Reply::Rejected(PeerRejection::Impossible(why))
-            }
-        }
+    /// Adds the handlers of the controller. On another node they respond with `NotController`.
+    pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(self, async |this, from, join: Join| {
+            this.check_active()
+                .inspect_err(|_| this.learn_peer_address(join.node, &join.address))?;
+            add_member(&this.ctx, &from, join.node, &join.address, join.voter).await
+        });
+        handlers.add(self, async |this, from, registration: Registration| {
+            this.check_active()?;
+            this.handle_registration(&from, registration).await
+        });
+        handlers.add(self, async |this, _, heartbeat: Heartbeat| {
+            this.check_active()?;
+            this.handle_heartbeat(heartbeat).await
+        });
+        handlers.add(self, async |this, from, AlterIsr(changes)| {
+            this.check_registered(&from)?;
+            altered(this.ctx.metadata.alter_isr(from.node, &changes).await)
+        });
+        handlers.add(self, async |this, from, ReportSealed(reports)| {
+            this.check_registered(&from)?;
+            altered(this.ctx.metadata.record_sealed(from.node, &reports).await)
+        });
+        handlers.add(self, async |this, from, ReportLost(lost)| {
+            this.handle_data_loss(&from, lost, Loss::Partial).await
+        });
+        handlers.add(self, async |this, from, ReportUnreadable(lost)| {
+            this.handle_data_loss(&from, lost, Loss::Unreadable).await
+        });
+        handlers.add(self, async |this, from, ReportLogEnds(reports)| {
+            this.check_active()?;
+            let sender = (from.node, from.incarnation);
+            let recorded = this.ctx.metadata.record_log_ends(sender, &reports).await;
+            recorded.map_err(commit_rejection)
+        });
+        handlers.add(self, async |this, _, _: AllocateProducerIds| {
+            this.check_active()?;
+            let block = this.ctx.metadata.allocate_producer_ids().await;
+            block.map_err(commit_rejection)
+        });
+        handlers.add(self, async |this, _, CreateTopics(topics)| {
+            this.check_active()?;
+            this.handle_create_topics(topics).await
+        });
     }
 
-    async fn handle_alter_isr(&self, from: &Caller, changes: Vec<IsrChange>) -> Reply {
+    /// Checks that this node is the controller.
+    fn check_active(&self) -> Result<(), PeerRejection> {
+        let metadata = &self.ctx.metadata;
+        if !metadata.is_controller() {
+            return Err(PeerRejection::NotController(metadata.controller()));
+        }
+        Ok(())
+    }
+
+    /// Checks that this node is the controller, and that `from` is a registered incarnation.
+    fn check_registered(&self, from: &Caller) -> Result<(), PeerRejection> {
+        self.check_active()?;
         if !self.ctx.is_registered(from) {
-            return Reply::Rejected(PeerRejection::StaleIncarnation);
+            return Err(PeerRejection::StaleIncarnation);
         }
-        match self.ctx.metadata.alter_isr(from.node, &changes).await {
-            Ok(results) => altered(results),
-            Err(error) => commit_rejection(error),
-        }
+        Ok(())
     }
 
-    /// Handles [`Call::Sealed`]: commits a leader's reports together.
-    async fn handle_sealed_reports(&self, from: &Caller, reports: Vec<SealedReport>) -> Reply {
-        if !self.ctx.is_registered(from) {
-            return Reply::Rejected(PeerRejection::StaleIncarnation);
-        }
-        match self.ctx.metadata.record_sealed(from.node, &reports).await {
-            Ok(results) => altered(results),
-            Err(error) => commit_rejection(error),
-        }
-    }
-
-    /// Handles [`Call::Lost`] and [`Call::Unreadable`]: commits the loss that `from` reports.
+    /// Commits the loss that `from` reports, and returns the index of the commit.
     async fn handle_data_loss(
         &self,
         from: &Caller,
         lost: Vec<TopicIdPartition>,
         loss: Loss,
-    ) -> Reply {
-        let ctx = &self.ctx;
-        if !ctx.is_registered(from) {
-            return Reply::Rejected(PeerRejection::StaleIncarnation);
-        }
+    ) -> Result<u64, PeerRejection> {
+        self.check_registered(from)?;
         let lost: BTreeSet<TopicIdPartition> = lost.into_iter().collect();
-        match ctx
+        let recorded = self
+            .ctx
             .metadata
-            .record_lost_records(from.node, &lost, loss)
-            .await
-        {
-            Ok(index) => Reply::Registered { index },
-            Err(error) => commit_rejection(error),
-        }
+            .record_lost_records(from.node, &lost, loss);
+        recorded.await.map_err(commit_rejection)
     }
 
-    /// Handles [`Call::LogEndOffsets`].
-    async fn handle_log_ends(&self, from: &Caller, reports: &[LogEndReport]) -> Reply {
-        let sender = (from.node, from.incarnation);
-        match self.ctx.metadata.record_log_ends(sender, reports).await {
-            Ok(index) => Reply::Registered { index },
-            Err(error) => commit_rejection(error),
-        }
-    }
-
-    /// Handles `Call::CreateTopics`.
+    /// Handles [`CreateTopics`].
     pub(crate) async fn handle_create_topics(
         &self,
         topics: Vec<highwater_protocol_peer::NewTopic>,
-    ) -> Reply {
+    ) -> Response<CreateTopics> {
         let topics = topics.into_iter().map(|topic| NewTopic {
             name: topic.name,
             partitions: topic.partitions.map_or(-1, u32::cast_signed),
@@ -120,15 +115,15 @@ impl Controller {
         let reply = match self.ctx.metadata.create_topics(&topics, false).await {
             Ok((results, _)) => {
                 self.log_capacity_errors(&topics, &results);
-                Reply::Committed
+                Ok(())
             }
-            Err(error) => commit_rejection(error),
+            Err(error) => Err(commit_rejection(error)),
         };
         self.await_propagation().await;
         reply
     }
 
-    /// Records the address of a node that sent [`Call::Join`]. It may have joined while this node
+    /// Records the address of a node that sent [`Join`]. It may have joined while this node
     /// was down: this node's vote may be needed although its metadata does not name the other node
     /// yet.
     fn learn_peer_address(&self, node: BrokerId, address: &str) {
@@ -158,16 +153,18 @@ impl Controller {
 }
 
 /// Maps a failed commit to the rejection that the requesting node receives.
-pub(super) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> Reply {
-    Reply::Rejected(match error {
+pub(super) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> PeerRejection {
+    match error {
         CommitError::NotController(leader) => PeerRejection::NotController(leader),
-        other => PeerRejection::Unavailable(other.to_string()),
-    })
+        other => PeerRejection::unavailable(other),
+    }
 }
 
-fn altered(results: Vec<Result<(), AlterIsrError>>) -> Reply {
-    let results = results.into_iter();
-    Reply::Altered(results.map(|it| it.map_err(alter_isr_error_code)).collect())
+fn altered<E: std::fmt::Display>(
+    committed: Result<Vec<Result<(), AlterIsrError>>, CommitError<E>>,
+) -> Response<AlterIsr> {
+    let results = committed.map_err(commit_rejection)?.into_iter();
+    Ok(results.map(|it| it.map_err(alter_isr_error_code)).collect())
 }
 
 fn alter_isr_error_code(rejected: AlterIsrError) -> AlterIsrErrorCode {

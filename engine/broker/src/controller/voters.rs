@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol_peer::{PeerRejection, Reply};
+use highwater_protocol_peer::{Join, PeerRejection, Response};
 use highwater_quorum::{Change, ChangeError, Member};
 use highwater_runtime::{info, warn};
 use highwater_types::BrokerId;
@@ -21,22 +21,22 @@ const LIVENESS_WINDOW: Duration = Duration::from_secs(5);
 ///
 /// `from` was then started with a copy of that node's settings and must not replace it. The
 /// copy may even contain that node's own address, so comparing addresses is not enough.
-pub(super) async fn reject_duplicate_id(ctx: &BrokerContext, from: &Caller) -> Option<Reply> {
-    let peers = ctx.peers.as_ref()?;
-    let known = peers.address(from.node)?;
-    if from.node == ctx.metadata.broker() {
-        return None;
-    }
-    let Probe::Alive { incarnation } = peers.probe(from.node, PROBE_LIMIT).await else {
-        return None;
-    };
-    (incarnation != from.incarnation).then(|| {
-        let why = format!(
+pub(super) async fn reject_duplicate_id(
+    ctx: &BrokerContext,
+    from: &Caller,
+) -> Result<(), PeerRejection> {
+    if let Some(peers) = &ctx.peers
+        && let Some(known) = peers.address(from.node)
+        && from.node != ctx.metadata.broker()
+        && let Probe::Alive { incarnation } = peers.probe(from.node, PROBE_LIMIT).await
+        && incarnation != from.incarnation
+    {
+        return Err(PeerRejection::Impossible(format!(
             "node {} is already running at {known}: start this node with a unique node id",
             from.node
-        );
-        Reply::Rejected(PeerRejection::Impossible(why))
-    })
+        )));
+    }
+    Ok(())
 }
 
 /// Adds `node` to the quorum as a learner unless it is already a member.
@@ -56,7 +56,7 @@ pub(super) async fn ensure_member(ctx: &BrokerContext, node: BrokerId) -> Result
     Ok(())
 }
 
-/// Handles [`Call::Join`]: adds a node with an empty data directory to the quorum as a learner,
+/// Handles [`Join`]: adds a node with an empty data directory to the quorum as a learner,
 /// or promotes a learner to voter (`voter`).
 ///
 /// An existing member that joins with an empty data directory, or with an old copy of one, has
@@ -68,27 +68,25 @@ pub(super) async fn add_member(
     node: BrokerId,
     address: &str,
     voter: bool,
-) -> Reply {
+) -> Response<Join> {
     if !ctx.metadata.is_controller() {
-        return Reply::Rejected(PeerRejection::NotController(ctx.metadata.controller()));
+        return Err(PeerRejection::NotController(ctx.metadata.controller()));
     }
     let Some(peers) = &ctx.peers else {
         let why = "this is a single-node broker: start it with --internal to let others join";
-        return Reply::Rejected(PeerRejection::Impossible(why.to_owned()));
+        return Err(PeerRejection::Impossible(why.to_owned()));
     };
     if node != from.node || address.len() > TEXT_MAX {
         let why = format!("a node must use its own id and an address of at most {TEXT_MAX} bytes");
-        return Reply::Rejected(PeerRejection::Impossible(why));
+        return Err(PeerRejection::Impossible(why));
     }
-    if let Some(other) = reject_duplicate_id(ctx, from).await {
-        return other;
-    }
+    reject_duplicate_id(ctx, from).await?;
     peers.set_address(node, address);
     if !voter && ctx.metadata.state().broker(node).is_some() {
         // Must be committed before the node can register. Otherwise its replicas might stay in
         // the ISR or ELR.
         if let Err(error) = ctx.metadata.record_lost_disk(node, address).await {
-            return commit_rejection(error);
+            return Err(commit_rejection(error));
         }
     }
     let quorum = ctx.metadata.quorum();
@@ -115,7 +113,7 @@ pub(super) async fn add_member(
     };
     for change in changes {
         if let Err(error) = quorum.change(*change).await {
-            return membership_rejection(&error);
+            return Err(membership_rejection(&error));
         }
     }
     match changes.last() {
@@ -129,7 +127,7 @@ pub(super) async fn add_member(
         ),
         None => {}
     }
-    Reply::Joined
+    Ok(())
 }
 
 /// Whether `node` may be promoted to voter.
@@ -146,11 +144,11 @@ fn may_vote(node: BrokerId, members: &[Member], now: Duration) -> bool {
 }
 
 /// Maps a failed membership change to the rejection that the requesting node receives.
-pub(super) fn membership_rejection(error: &ChangeError) -> Reply {
-    Reply::Rejected(match error {
+pub(super) fn membership_rejection(error: &ChangeError) -> PeerRejection {
+    match error {
         ChangeError::NotLeader { leader } => PeerRejection::NotController(*leader),
-        other => PeerRejection::Unavailable(other.to_string()),
-    })
+        other => PeerRejection::unavailable(other),
+    }
 }
 
 #[cfg(test)]

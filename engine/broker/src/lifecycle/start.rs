@@ -96,6 +96,7 @@ impl Startup {
         let (broker, report) = (&self.broker, &mut self.report);
         let ctx = &broker.ctx;
         ctx.frontends.attach(frontends);
+        crate::dispatch::set_handlers(broker, frontends);
         // Requests that other brokers forward may apply metadata changes. Holding this guard makes
         // them wait until the existing topics are open.
         let mut turn = ctx.metadata.changes().await;

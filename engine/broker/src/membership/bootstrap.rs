@@ -10,14 +10,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_protocol_peer::{Discover, Discovered, PeerRejection};
 use highwater_runtime::{LogLimiter, Runtime, info, warn};
 use highwater_types::BrokerId;
 
 use crate::config::ClusterConfig;
 use crate::peer::{Peers, is_loopback_address};
 
-/// Timeout for a [`Call::Discover`] request.
+/// Timeout for a [`Discover {}`] request.
 pub(super) const DISCOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long nodes that start together may take to discover each other before a missing node is
@@ -68,17 +68,14 @@ pub(crate) async fn discover_cluster(
         let is_late = runtime.mono() >= began + STARTUP_GRACE;
         let (mut all_empty, mut are_missed) = (true, peers.is_expected_member());
         for (node, address) in others() {
-            match peers
-                .call_at(address, Call::Discover, DISCOVER_TIMEOUT)
-                .await
-            {
-                Ok(Reply::Discovered {
+            match peers.call_at(address, Discover {}, DISCOVER_TIMEOUT).await {
+                Ok(Ok(Discovered {
                     cluster: Some(_), ..
-                }) => return BootstrapAction::Join,
-                Ok(Reply::Discovered { cluster: None, .. }) => {}
-                Ok(Reply::Rejected(PeerRejection::Impossible(_))) => are_missed = true,
+                })) => return BootstrapAction::Join,
+                Ok(Ok(Discovered { cluster: None, .. })) => {}
+                Ok(Err(PeerRejection::Impossible(_))) => are_missed = true,
                 // That node is starting and has metadata: it will soon report its cluster.
-                Ok(_) => all_empty = false,
+                Ok(Err(_)) => all_empty = false,
                 Err(error) => {
                     all_empty = false;
                     if is_late && wait_logs.entry(*node).or_default().allows(runtime.mono()) {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_protocol_peer::{Discover, Discovered, Join, PeerRejection};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, error, warn};
 
 use super::bootstrap::{BACKOFF, DISCOVER_TIMEOUT, STARTUP_GRACE};
 use crate::config::ClusterConfig;
 use crate::context::BrokerContext;
-use crate::controller_client::{ControllerClient, rejection_reason};
+use crate::controller_client::ControllerClient;
 
 /// How long a node that was added to the quorum waits for metadata before it repeats the request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,13 +62,13 @@ impl QuorumMember {
             for address in &addresses {
                 let wait_log = &*wait_logs.entry(address.clone()).or_default();
                 let may_log = || is_late && wait_log.allows(ctx.runtime.mono());
-                let call = Call::Join {
+                let call = Join {
                     node: me,
                     address: ctx.address.clone(),
                     voter: false,
                 };
                 match peers.call_at(address, call, DISCOVER_TIMEOUT * 5).await {
-                    Ok(Reply::Joined) => {
+                    Ok(Ok(())) => {
                         // If this node retried too soon, the controller would conclude that it had
                         // lost its disk again.
                         let received =
@@ -84,12 +84,10 @@ impl QuorumMember {
                         }
                         break;
                     }
-                    Ok(Reply::Rejected(PeerRejection::NotController(_))) => {
-                        let seen = peers
-                            .call_at(address, Call::Discover, DISCOVER_TIMEOUT)
-                            .await;
+                    Ok(Err(PeerRejection::NotController(_))) => {
+                        let seen = peers.call_at(address, Discover {}, DISCOVER_TIMEOUT).await;
                         let leader = match seen {
-                            Ok(Reply::Discovered { leader, .. }) => leader,
+                            Ok(Ok(Discovered { leader, .. })) => leader,
                             _ => None,
                         };
                         if let Some((leader, address)) = leader.clone()
@@ -107,11 +105,10 @@ impl QuorumMember {
                             warn!(ctx.runtime, "waiting to join the cluster: {address} {why}");
                         }
                     }
-                    Ok(other) if may_log() => {
+                    Ok(Err(rejection)) if may_log() => {
                         warn!(
                             ctx.runtime,
-                            "{address} rejected this node's join request: {}",
-                            rejection_reason(&other)
+                            "{address} rejected this node's join request: {rejection}"
                         );
                     }
                     Err(error) if may_log() => {
@@ -142,12 +139,12 @@ impl QuorumMember {
             "the data directory is an old copy: rejoining the quorum and replicating the missing \
              data"
         );
-        let call = Call::Join {
+        let call = Join {
             node: ctx.metadata.broker(),
             address: ctx.address.clone(),
             voter: false,
         };
-        if let Ok(Reply::Joined) = self.client.call(call, DISCOVER_TIMEOUT * 5).await {
+        if let Ok(Ok(())) = self.client.call(call, DISCOVER_TIMEOUT * 5).await {
             // If this node retried too soon, the controller would conclude that it had lost its
             // disk again.
             let remembers = async {
@@ -192,7 +189,7 @@ impl QuorumMember {
             let lost = !votes && self.lost_vote.swap(false, Ordering::Relaxed);
             asks = !votes && (asks || lost || mine.is_some() && members.len() == 2);
             if asks {
-                let call = Call::Join {
+                let call = Join {
                     node: me,
                     address: ctx.address.clone(),
                     voter: true,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as Registered;
-use highwater_protocol_peer::{Call, Heartbeat, PeerRejection, Registration, Reply};
+use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{LogLimiter, error, warn};
 
@@ -15,7 +15,6 @@ use crate::context::BrokerContext;
 use crate::controller::Controller;
 use crate::controller_client::{
     CALL_LIMIT, ControllerCallError, ControllerClient, DISCOVER_TIMEOUT, RETRY_BACKOFF,
-    rejection_reason,
 };
 use crate::leadership::Leadership;
 use crate::membership::quorum_member::QuorumMember;
@@ -142,10 +141,9 @@ impl Membership {
         let wait_log = LogLimiter::default();
         let may_log = || wait_log.allows(ctx.runtime.mono());
         loop {
-            let call = Call::Register(registration.clone());
             let asked_at = ctx.runtime.mono();
-            match self.client.call(call, CALL_LIMIT).await {
-                Ok(Reply::Registered { index }) => {
+            match self.client.call(registration.clone(), CALL_LIMIT).await {
+                Ok(Ok(index)) => {
                     while ctx.metadata.applied() < index {
                         if ctx.metadata.quorum().status().lost_entries {
                             self.quorum_member.rejoin().await;
@@ -165,11 +163,10 @@ impl Membership {
                         .await;
                     return asked_at;
                 }
-                Ok(other) if may_log() => {
+                Ok(Err(rejection)) if may_log() => {
                     warn!(
                         ctx.runtime,
-                        "the controller rejected this node's registration: {}",
-                        rejection_reason(&other)
+                        "the controller rejected this node's registration: {rejection}"
                     );
                 }
                 Ok(_) => {}
@@ -218,13 +215,11 @@ impl Membership {
             let controller = ctx.metadata.controller();
             match self.send_heartbeat(acted).await {
                 // The controller's own lease replaces what an earlier controller granted.
-                Ok(Reply::HeartbeatAck { fenced: false, .. }) if controls => {
+                Ok(Ok(HeartbeatAck { fenced: false, .. })) if controls => {
                     self.leadership.renew_lease_as_controller(asked_at);
                 }
-                Ok(Reply::HeartbeatAck { fenced: false, .. }) => {
-                    self.leadership.renew_lease(asked_at)
-                }
-                Ok(Reply::Rejected(PeerRejection::StaleIncarnation)) => {
+                Ok(Ok(HeartbeatAck { fenced: false, .. })) => self.leadership.renew_lease(asked_at),
+                Ok(Err(PeerRejection::StaleIncarnation)) => {
                     // An operator removed this broker, or its registration was lost with an
                     // uncommitted entry.
                     self.register(false).await;
@@ -251,7 +246,7 @@ impl Membership {
         }
     }
 
-    async fn send_heartbeat(&self, acted: u64) -> Result<Reply, ControllerCallError> {
+    async fn send_heartbeat(&self, acted: u64) -> Result<Response<Heartbeat>, ControllerCallError> {
         let beat = Heartbeat {
             node: self.ctx.metadata.broker(),
             incarnation: self.ctx.runtime.incarnation(),
@@ -259,7 +254,7 @@ impl Membership {
             leaving: self.leadership.is_leaving(),
         };
         let limit = self.ctx.session_timeout();
-        self.client.call(Call::Heartbeat(beat), limit).await
+        self.client.call(beat, limit).await
     }
 
     /// Controlled shutdown: hands over every partition leadership that another replica can take,
@@ -275,13 +270,13 @@ impl Membership {
             let acted = ctx.metadata.published().unwrap_or(0);
             let asked_at = ctx.runtime.mono();
             let beat = self.send_heartbeat(acted).await;
-            if let Ok(Reply::HeartbeatAck { fenced: false, .. }) = beat {
+            if let Ok(Ok(HeartbeatAck { fenced: false, .. })) = beat {
                 self.leadership.renew_lease(asked_at);
             }
             match beat {
-                Ok(Reply::HeartbeatAck {
+                Ok(Ok(HeartbeatAck {
                     may_leave: true, ..
-                })
+                }))
                 | Err(_) => break,
                 Ok(_) => ctx.runtime.sleep(RETRY_BACKOFF).await,
             }

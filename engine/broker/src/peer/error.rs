@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol_peer::{BadFrame, FrameTooLarge};
+use highwater_protocol_peer::{DecodeError, FrameTooLarge};
 use highwater_runtime::NetError;
 use highwater_types::BrokerId;
 
@@ -86,7 +86,7 @@ pub enum CloseReason {
     WriteTimeout,
     /// The peer sent a malformed frame.
     #[error("{0}")]
-    Malformed(BadFrame),
+    Malformed(DecodeError),
     /// A frame in the wrong direction: a call from the accepting side, or a reply from the
     /// connecting side.
     #[error("the peer sent an unexpected kind of frame")]

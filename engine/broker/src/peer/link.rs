@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, Frame, Notice, Reply};
+use highwater_protocol_peer::{Frame, Notice, Request, Response};
 use highwater_runtime::Runtime;
 
 use super::dial::Dialed;
@@ -46,41 +46,45 @@ impl Link {
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(crate) fn call(
+    pub(crate) fn call<R: Request>(
         &self,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
-        let requested = self.send_call(call);
+    ) -> impl Future<Output = Result<Response<R>, PeerError>> + use<R> {
+        let requested = self.send_call(&request);
         let runtime = self.runtime.clone();
-        async move { requested?.response(&runtime, limit).await }
+        async move { requested?.response::<R>(&runtime, limit).await }
     }
 
     /// Like [`Link::call`], but waits up to `limit_max` while a large response keeps arriving.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(crate) fn call_bulk(
+    pub(crate) fn call_bulk<R: Request>(
         &self,
-        call: Call,
+        request: R,
         limit: Duration,
         limit_max: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
-        let requested = self.send_call(call);
+    ) -> impl Future<Output = Result<Response<R>, PeerError>> + use<R> {
+        let requested = self.send_call(&request);
         let runtime = self.runtime.clone();
-        async move { requested?.bulk_response(&runtime, limit, limit_max).await }
+        async move {
+            requested?
+                .bulk_response::<R>(&runtime, limit, limit_max)
+                .await
+        }
     }
 
-    fn send_call(&self, call: Call) -> Result<PendingCall, PeerError> {
+    fn send_call<R: Request>(&self, request: &R) -> Result<PendingCall, PeerError> {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        let message = Message::new(&Frame::Call { id, call })?;
+        let message = Message::request(id, request)?;
         self.wire.send_call(message)
     }
 
     /// Sends a notice. Returns false if it was dropped because the send queue is full or the
     /// connection has failed. A queued notice is delivered unless the connection fails.
     pub(crate) fn notify(&self, notice: Notice) -> bool {
-        Message::new(&Frame::Notice(notice))
+        Message::new(Frame::encode_notice(&notice))
             .is_ok_and(|message| self.wire.send(message, NOTICES_BYTES_MAX))
     }
 }
@@ -107,8 +111,8 @@ impl Drop for Link {
 /// Runs the connector's side of a connection: it sends calls and notices, and receives replies.
 pub(super) async fn run_caller(wire: &Wire, dialed: Dialed) {
     run(wire, dialed.input, dialed.output, |frame, _| match frame {
-        Frame::Reply { id, reply } => {
-            wire.complete_call(id, reply);
+        Frame::Response { id, response, .. } => {
+            wire.complete_call(id, response);
             Ok(())
         }
         _ => Err(CloseReason::UnexpectedFrame),

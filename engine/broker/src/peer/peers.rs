@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
-use highwater_protocol_peer::{Call, Frame, Notice, Reply};
+use highwater_protocol_peer::{Frame, Notice, Request, Response};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{Lock, LogLimiter, NetError, Runtime, error};
 use highwater_types::BrokerId;
@@ -160,15 +160,15 @@ impl Peers {
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub fn call(
+    pub fn call<R: Request>(
         &self,
         to: BrokerId,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> impl Future<Output = Result<Reply, PeerError>> + use<> {
-        let requested = self.send_call(to, call);
+    ) -> impl Future<Output = Result<Response<R>, PeerError>> + use<R> {
+        let requested = self.send_call(to, &request);
         let runtime = self.runtime.clone();
-        async move { requested?.response(&runtime, limit).await }
+        async move { requested?.response::<R>(&runtime, limit).await }
     }
 
     /// Sends one call to whichever node listens at `address`, over a new connection. `limit`
@@ -176,16 +176,16 @@ impl Peers {
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(crate) async fn call_at(
+    pub(crate) async fn call_at<R: Request>(
         &self,
         address: &str,
-        call: Call,
+        request: R,
         limit: Duration,
-    ) -> Result<Reply, PeerError> {
-        let message = Message::new(&Frame::Call { id: 0, call })?;
+    ) -> Result<Response<R>, PeerError> {
+        let message = Message::request(0, &request)?;
         let dialed = dial(&self.runtime, &self.me, address, None, limit).await?;
         let wire = Arc::new(Wire::new(address.to_owned(), false));
-        let mut response = pin!(wire.send_call(message)?.response(&self.runtime, limit));
+        let mut response = pin!(wire.send_call(message)?.response::<R>(&self.runtime, limit));
         match select_biased(response.as_mut(), run_caller(&wire, dialed)).await {
             Either::First(response) => response,
             // The connection has closed, so the response or its error is ready.
@@ -196,7 +196,7 @@ impl Peers {
     /// Sends a notice to `to` without waiting. The notice is dropped if the node's address is
     /// unknown, the node is unreachable, or the send queue is full.
     pub(crate) fn notify(&self, to: BrokerId, notice: Notice) {
-        let message = match Message::new(&Frame::Notice(notice)) {
+        let message = match Message::new(Frame::encode_notice(&notice)) {
             Ok(message) => message,
             Err(error) => {
                 // Rate-limited, because the same notice is resent repeatedly.
@@ -273,9 +273,9 @@ impl Peers {
         Ok((address, dialed?))
     }
 
-    fn send_call(&self, to: BrokerId, call: Call) -> Result<PendingCall, PeerError> {
+    fn send_call<R: Request>(&self, to: BrokerId, request: &R) -> Result<PendingCall, PeerError> {
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        let message = Message::new(&Frame::Call { id, call })?;
+        let message = Message::request(id, request)?;
         match self.wire(to)?.send_call(message.clone()) {
             // The connection closed after the lookup, and nothing of this call was sent.
             Err(PeerError::Broken { .. }) => self.wire(to)?.send_call(message),

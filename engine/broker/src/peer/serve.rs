@@ -12,11 +12,11 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use highwater_protocol_peer::{
-    Call, Frame, Hello, Notice, PEER_FRAME_BYTES_MAX, PeerRejection, Reply,
+    AnyResponse, Caller, EncodedRequest, Frame, Hello, Notice, PEER_FRAME_BYTES_MAX, PeerRejection,
+    Pending,
 };
 use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
 use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
-use highwater_types::BrokerId;
 
 use super::handshake::{self, Failed};
 use super::input::Input;
@@ -49,10 +49,10 @@ const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// Handles peer requests. One instance serves all connections.
 pub(crate) trait Service: 'static {
-    /// Handles `call`. The future runs to its first await before the connection's next call or
+    /// Handles `request`. The future runs to its first await before the connection's next call or
     /// notice starts, then continues as its own task. If the connection closes, the task keeps
     /// running and its reply is dropped.
-    fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static;
+    fn call(self: &Arc<Self>, from: &Caller, request: EncodedRequest) -> Pending<AnyResponse>;
 
     /// Handles a notice, in order with the connection's other calls and notices. Must be quick: it
     /// blocks the connection.
@@ -61,17 +61,6 @@ pub(crate) trait Service: 'static {
     /// Called once when a connection closes, even if it carried nothing. None of its calls or
     /// notices starts afterwards.
     fn disconnected(self: &Arc<Self>, from: &Caller);
-}
-
-/// Identifies an inbound connection and the node that opened it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Caller {
-    /// The node id.
-    pub node: BrokerId,
-    /// The node's incarnation id.
-    pub incarnation: u64,
-    /// Unique for every connection.
-    pub connection: u64,
 }
 
 /// Serves the nodes that connect to `listener`, each in a task on this core, until the listener
@@ -198,19 +187,24 @@ impl<S: Service> Acceptor<S> {
                 return Err(CloseReason::Dropped);
             }
             match frame {
-                Frame::Call { id, call } => match CallPermit::new(&load, len) {
-                    Some(open) => {
-                        let reply = self.service.call(&caller, call);
-                        let wire = Arc::clone(&wire);
-                        start(&self.runtime, async move {
-                            send_reply(&wire, id, reply.await);
-                            drop(open);
-                        });
+                Frame::Request { id, request } => {
+                    match (request.key, CallPermit::new(&load, len)) {
+                        (key, Some(open)) => {
+                            let response = self.service.call(&caller, request);
+                            let wire = Arc::clone(&wire);
+                            start(&self.runtime, async move {
+                                respond(&wire, (id, key), &response.await);
+                                drop(open);
+                            });
+                        }
+                        (key, None) => {
+                            let why = "too many requests from this node are in flight";
+                            respond(&wire, (id, key), &Err(PeerRejection::unavailable(why)));
+                        }
                     }
-                    None => send_reply(&wire, id, too_many()),
-                },
+                }
                 Frame::Notice(notice) => self.service.notice(&caller, notice),
-                Frame::Ping | Frame::Reply { .. } => return Err(CloseReason::UnexpectedFrame),
+                Frame::Ping | Frame::Response { .. } => return Err(CloseReason::UnexpectedFrame),
             }
             Ok(())
         })
@@ -229,15 +223,10 @@ fn start(runtime: &Runtime, task: impl Future<Output = ()> + 'static) {
     }
 }
 
-fn too_many() -> Reply {
-    let why = "too many requests from this node are in flight".to_owned();
-    Reply::Rejected(PeerRejection::Unavailable(why))
-}
-
-fn send_reply(wire: &Wire, id: u64, reply: Reply) {
-    let message = Message::new(&Frame::Reply { id, reply }).unwrap_or_else(|error| {
-        let reply = Reply::Rejected(PeerRejection::Impossible(error.to_string()));
-        Message::new(&Frame::Reply { id, reply }).expect("a rejection fits into a frame")
+fn respond(wire: &Wire, (id, key): (u64, u16), response: &AnyResponse) {
+    let encode = |response: &AnyResponse| Message::new(Frame::encode_response(id, key, response));
+    let message = encode(response).unwrap_or_else(|error| {
+        encode(&Err(PeerRejection::impossible(error))).expect("a rejection fits into a frame")
     });
     if !wire.send(message, REPLIES_BYTES_MAX) {
         wire.end(wire.broken(CloseReason::WriteTimeout));

@@ -7,7 +7,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_peer::{Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, Reply};
+use highwater_protocol_peer::{
+    EncodedFrame, Field, Frame, FrameTooLarge, Input, PEER_FRAME_BYTES_MAX, PeerRejection, Request,
+    Response,
+};
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime};
 
@@ -26,7 +29,8 @@ pub(super) const CALLS_MAX: usize = 4096;
 /// Approximate bytes handed to the socket at once: many small frames, or one large one.
 const WRITE_BYTES: usize = 256 << 10;
 
-type CallResult = Result<Reply, PeerError>;
+/// The body of a response or the rejection, unless the call has failed.
+type CallResult = Result<Result<Bytes, PeerRejection>, PeerError>;
 
 /// An encoded frame.
 #[derive(Clone)]
@@ -38,14 +42,19 @@ pub(super) struct Message {
 }
 
 impl Message {
-    pub(super) fn new(frame: &Frame) -> Result<Self, FrameTooLarge> {
-        let parts = frame.encode()?;
-        let id = match frame {
-            Frame::Call { id, .. } => Some(*id),
-            _ => None,
-        };
-        let len = parts.iter().map(Bytes::len).sum();
+    /// A frame that is not a request.
+    pub(super) fn new(frame: EncodedFrame) -> Result<Self, FrameTooLarge> {
+        let parts = frame?;
+        let (id, len) = (None, parts.iter().map(Bytes::len).sum());
         Ok(Self { id, parts, len })
+    }
+
+    pub(super) fn request<R: Request>(id: u64, request: &R) -> Result<Self, FrameTooLarge> {
+        let message = Self::new(Frame::encode_request(id, request))?;
+        Ok(Self {
+            id: Some(id),
+            ..message
+        })
     }
 }
 
@@ -147,7 +156,7 @@ impl Wire {
     }
 
     /// Delivers a reply to its caller, which may have timed out.
-    pub(super) fn complete_call(&self, id: u64, reply: Reply) {
+    pub(super) fn complete_call(&self, id: u64, reply: Result<Bytes, PeerRejection>) {
         let sender = self.state.lock().open.remove(&id);
         if let Some(sender) = sender {
             let _ = sender.send(Ok(reply));
@@ -270,7 +279,7 @@ impl Wire {
             TickOutcome::ReadTimeout => CloseReason::ReadTimeout,
             TickOutcome::WriteTimeout => CloseReason::WriteTimeout,
             TickOutcome::Ping | TickOutcome::Idle => {
-                state.push(Message::new(&Frame::Ping).expect("a ping is small"));
+                state.push(Message::new(Ok(Frame::encode_ping())).expect("a ping is small"));
                 return true;
             }
             TickOutcome::Healthy => return true,
@@ -296,9 +305,18 @@ impl PendingCall {
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(super) async fn response(mut self, runtime: &Runtime, limit: Duration) -> CallResult {
+    pub(super) async fn response<R: Request>(
+        mut self,
+        runtime: &Runtime,
+        limit: Duration,
+    ) -> Result<Response<R>, PeerError> {
+        let response = self.wait(runtime, limit).await?;
+        self.decode::<R>(response)
+    }
+
+    async fn wait(&mut self, runtime: &Runtime, limit: Duration) -> CallResult {
         match timeout(runtime, limit, &mut self.response).await {
-            Some(answer) => answer.expect("a call completes or fails with its connection"),
+            Some(response) => response.expect("a call completes or fails with its connection"),
             None => Err(PeerError::TimedOut {
                 address: self.wire.address.clone(),
                 limit,
@@ -306,29 +324,44 @@ impl PendingCall {
             }),
         }
     }
-}
 
-impl PendingCall {
+    /// Closes the connection if the body is malformed.
+    fn decode<R: Request>(
+        &self,
+        response: Result<Bytes, PeerRejection>,
+    ) -> Result<Response<R>, PeerError> {
+        let body = match response {
+            Ok(body) => Input::decode(body, Field::take),
+            Err(rejection) => return Ok(Err(rejection)),
+        };
+        body.map(Ok).map_err(|malformed| {
+            let error = self.wire.broken(CloseReason::Malformed(malformed));
+            self.wire.end(error.clone());
+            error
+        })
+    }
+
     /// Like [`PendingCall::response`], but waits up to `limit_max` while a large response is
     /// arriving over a slow link.
     ///
     /// # Errors
     /// See [`PeerError`].
-    pub(super) async fn bulk_response(
+    pub(super) async fn bulk_response<R: Request>(
         mut self,
         runtime: &Runtime,
         limit: Duration,
         limit_max: Duration,
-    ) -> CallResult {
+    ) -> Result<Response<R>, PeerError> {
         let until = runtime.mono() + limit_max.saturating_sub(limit);
         loop {
             let reads = self.wire.state.lock().reads;
-            if let Some(answer) = timeout(runtime, limit, &mut self.response).await {
-                return answer.expect("a call completes or fails with its connection");
+            if let Some(response) = timeout(runtime, limit, &mut self.response).await {
+                let response = response.expect("a call completes or fails with its connection");
+                return self.decode::<R>(response?);
             }
             let comes = self.wire.state.lock().reads > reads + PINGS_MAX;
             if !comes || runtime.mono() > until {
-                return self.response(runtime, Duration::ZERO).await;
+                return self.response::<R>(runtime, Duration::ZERO).await;
             }
         }
     }

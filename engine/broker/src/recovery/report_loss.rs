@@ -9,15 +9,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_protocol_peer::{PeerRejection, ReportLost, ReportUnreadable, Request};
 use highwater_runtime::error;
 use highwater_types::TopicIdPartition;
 use highwater_types::plant;
 
 use crate::context::BrokerContext;
-use crate::controller_client::{
-    CALL_LIMIT, ControllerCallError, ControllerClient, rejection_reason,
-};
+use crate::controller_client::{CALL_LIMIT, ControllerCallError, ControllerClient};
 use crate::logs::start_report::StartReport;
 use crate::publisher::MetadataPublisher;
 use crate::repair::Repairer;
@@ -81,7 +79,7 @@ impl LossReporter {
             .collect();
         let lost: Vec<TopicIdPartition> = lost.into_iter().collect();
         let count = lost.len();
-        if count > 0 && self.report_until_committed(&Call::Lost(lost)).await {
+        if count > 0 && self.report_until_committed(&ReportLost(lost)).await {
             self.client
                 .retry_disk_write(|| ctx.data_dir.clear_possible_losses())
                 .await;
@@ -102,7 +100,7 @@ impl LossReporter {
             self.log_unreadable_last_member(place);
         }
         let count = unread.len();
-        if count > 0 && self.report_until_committed(&Call::Unreadable(unread)).await {
+        if count > 0 && self.report_until_committed(&ReportUnreadable(unread)).await {
             ctx.runtime.mark("replica.unreadable");
             error!(
                 ctx.runtime,
@@ -144,7 +142,7 @@ impl LossReporter {
         drop(catalog);
         if !lost.is_empty() {
             self.ctx.runtime.mark("replica.leaves-isr");
-            let _ = self.client.call(Call::Lost(lost), CALL_LIMIT).await;
+            let _ = self.client.call(ReportLost(lost), CALL_LIMIT).await;
         }
     }
 
@@ -176,26 +174,24 @@ impl LossReporter {
         known.is_some_and(|known| known.is_in_isr_or_elr(me) && known.isr_and_elr().count() > 1)
     }
 
-    /// Retries `call` until the controller has committed it, however long there is no controller.
+    /// Retries `request` until the controller has committed it, however long there is no controller.
     ///
     /// Returns false if the broker is stopping, or after [`ATTEMPTS_MAX`] unexpected responses,
     /// such as those of an older controller.
-    async fn report_until_committed(&self, call: &Call) -> bool {
+    async fn report_until_committed(&self, request: &impl Request) -> bool {
         let (mut response, mut failed) = (String::new(), 0);
         while failed < ATTEMPTS_MAX {
-            response = match self.client.call(call.clone(), CALL_LIMIT).await {
-                Ok(Reply::Registered { .. }) => return true,
+            response = match self.client.call(request.clone(), CALL_LIMIT).await {
+                Ok(Ok(_)) => return true,
                 // These never count as failures: this broker must not be unfenced as if its
                 // replicas had all committed records.
-                Ok(other @ Reply::Rejected(PeerRejection::Unavailable(_))) => {
-                    rejection_reason(&other)
-                }
+                Ok(Err(PeerRejection::Unavailable(why))) => why,
                 Err(
                     error @ (ControllerCallError::NoController | ControllerCallError::NoMajority),
                 ) => error.to_string(),
-                Ok(other) => {
+                Ok(Err(rejection)) => {
                     failed += 1;
-                    rejection_reason(&other)
+                    rejection.to_string()
                 }
                 Err(error) => {
                     failed += 1;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::LeaderlessPartitions;
-use highwater_protocol_peer::Call;
+use highwater_protocol_peer::ReportLogEnds;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, info, warn};
 use highwater_types::LogEndReport;
@@ -76,10 +76,7 @@ impl UncleanRecovery {
             return false;
         }
         self.ctx.runtime.mark("replica.log-end-reported");
-        let _ = self
-            .client
-            .call(Call::LogEndOffsets(reports), CALL_LIMIT)
-            .await;
+        let _ = self.client.call(ReportLogEnds(reports), CALL_LIMIT).await;
         true
     }
 

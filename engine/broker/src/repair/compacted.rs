@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use highwater_log::CleanError;
 use highwater_partition::Partition;
-use highwater_protocol_peer::{Call, PeerRejection, Reply};
+use highwater_protocol_peer::{CompactedRecords, FetchCompactedRecords, PeerRejection};
 use highwater_types::SegmentNo;
 
 use super::{CHUNK_TIMEOUT, CopyError};
@@ -33,15 +33,15 @@ pub(super) async fn copy_segment(
     let mut sources = Vec::new();
     while writer.next() < end {
         let next = writer.next();
-        let call = Call::CompactedRecords {
+        let call = FetchCompactedRecords {
             partition: partition.key(),
             // The other replica may have deleted the records below the log start offset.
             from: next.max(log_start),
             resolve_below,
         };
         let (bytes, compaction) = match link.call(call, CHUNK_TIMEOUT).await? {
-            Reply::CompactedRecords { bytes, compaction } => (bytes, compaction),
-            Reply::Rejected(PeerRejection::Unavailable(why)) => {
+            Ok(CompactedRecords { bytes, compaction }) => (bytes, compaction),
+            Err(PeerRejection::Unavailable(why)) => {
                 return Err(CopyError::Rejected(why));
             }
             _ => return Err(CopyError::Absent),

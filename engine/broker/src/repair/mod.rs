@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::{CleanError, Corruption, CorruptionKind, ReplaceError, SyncedReplacement};
 use highwater_partition::{Partition, ReadySet};
-use highwater_protocol_peer::{Call, PeerRejection, Reply, SegmentFetch};
+use highwater_protocol_peer::{Chunk, PeerRejection, Request, SegmentFetch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Lock, error, warn};
 use highwater_types::TopicIdPartition;
@@ -415,7 +415,7 @@ async fn fetch_chunk(
         end,
         at,
     };
-    request_chunk(link, Call::Segment(fetch)).await
+    request_chunk(link, fetch).await
 }
 
 /// Whether the creation time of segment `no` is unknown because its header was unreadable at
@@ -434,11 +434,14 @@ fn is_prefix_deleted(partition: &Partition, no: SegmentNo) -> bool {
     partition.is_leader() && range.is_some_and(|(from, end)| from < start && start < end)
 }
 
-pub(crate) async fn request_chunk(link: &Link, call: Call) -> Result<Bytes, CopyError> {
-    match link.call(call, CHUNK_TIMEOUT).await? {
-        Reply::Chunk(bytes) if !bytes.is_empty() => Ok(bytes),
-        Reply::Rejected(PeerRejection::Unavailable(why)) => Err(CopyError::Rejected(why)),
-        Reply::CompactedRecords { .. } => Err(CopyError::Compacted),
+pub(crate) async fn request_chunk(
+    link: &Link,
+    request: impl Request<Response = Chunk>,
+) -> Result<Bytes, CopyError> {
+    match link.call(request, CHUNK_TIMEOUT).await? {
+        Ok(Chunk::Bytes(bytes)) if !bytes.is_empty() => Ok(bytes),
+        Err(PeerRejection::Unavailable(why)) => Err(CopyError::Rejected(why)),
+        Ok(Chunk::Compacted) => Err(CopyError::Compacted),
         _ => Err(CopyError::Absent),
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_log::{SegmentDigest, SegmentVerifier, SyncedReplacement};
 use highwater_partition::Partition;
-use highwater_protocol_peer::Call;
+use highwater_protocol_peer::FetchRecords;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, CrcSeed, StagedBatch};
 use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
@@ -137,13 +137,8 @@ impl Source<'_> {
 
     /// Fetches the other replica's batches starting at `from`.
     async fn read_remote(&self, from: Offset) -> Result<Bytes, CopyError> {
-        let TopicIdPartition { topic, partition } = self.partition.key();
-        let call = Call::Records {
-            topic,
-            partition,
-            from,
-        };
-        request_chunk(self.link, call).await
+        let partition = self.partition.key();
+        request_chunk(self.link, FetchRecords { partition, from }).await
     }
 }
 

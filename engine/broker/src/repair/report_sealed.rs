@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{Partition, UnreportedSegments};
-use highwater_protocol_peer::{Call, SealedSegment};
+use highwater_protocol_peer::ReportSealed;
+use highwater_types::SealedSegment;
 use highwater_types::TopicIdPartition;
 use highwater_types::{SealedReport, SegmentNo};
 
@@ -133,6 +134,6 @@ impl SealedReporter {
 pub(super) async fn send_sealed_reports(client: &ControllerClient, reports: Vec<SealedReport>) {
     if !reports.is_empty() {
         // A lost report is repeated later.
-        let _ = client.call(Call::Sealed(reports), LIMIT).await;
+        let _ = client.call(ReportSealed(reports), LIMIT).await;
     }
 }

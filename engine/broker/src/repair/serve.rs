@@ -2,92 +2,74 @@
 
 use bytes::Bytes;
 use highwater_log::Log;
-use highwater_protocol_peer::{PeerRejection, Reply, SegmentFetch};
+use highwater_partition::Partition;
+use highwater_protocol_peer::{
+    Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, Handlers, PeerRejection,
+    Response, SegmentFetch,
+};
 use highwater_runtime::DiskError;
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
+use std::sync::Arc;
 
 use crate::context::BrokerContext;
 
-/// Approximate size in bytes of a response to [`Call::Records`].
+/// Approximate size in bytes of a response to [`FetchRecords`].
 const RECORDS_BYTES: usize = 1 << 20;
 
-/// Handles [`Call::Records`]: returns whole batches starting at `from`, regardless of segment
-/// boundaries.
-pub(crate) fn handle_records_fetch(
-    ctx: &BrokerContext,
-    key: TopicIdPartition,
-    from: Offset,
-) -> Reply {
-    let partition = ctx.catalog().with_key(key).cloned();
-    let found = partition.map(|one| {
-        one.with_log(|log| match compacted_reply(log) {
-            Some(reply) => Ok(reply),
-            None => log.repair_read(from, RECORDS_BYTES).map(Reply::Chunk),
-        })
+/// Adds the handlers that serve the repairs of other replicas.
+pub(crate) fn add_handlers(ctx: &Arc<BrokerContext>, handlers: &mut Handlers) {
+    handlers.add(ctx, async |ctx, _, fetch: FetchRecords| {
+        handle_records_fetch(&ctx, &fetch)
     });
-    match found {
-        Some(Ok(reply)) => reply,
-        Some(Err(error)) => Reply::Rejected(PeerRejection::Unavailable(error.to_string())),
-        None => {
-            let why = "there is no such partition".to_owned();
-            Reply::Rejected(PeerRejection::Impossible(why))
-        }
-    }
+    handlers.add(ctx, async |ctx, _, fetch: SegmentFetch| {
+        handle_segment_fetch(&ctx, fetch).await
+    });
+    handlers.add(ctx, async |ctx, _, fetch: FetchCompactedRecords| {
+        handle_compacted_fetch(&ctx, &fetch)
+    });
 }
 
-/// Handles [`Call::Segment`]: returns raw bytes of a sealed segment file. The receiver verifies
-/// them.
-pub(crate) async fn handle_segment_fetch(ctx: &BrokerContext, fetch: SegmentFetch) -> Reply {
-    let unavailable = |error: DiskError| {
-        let why = error.to_string();
-        Reply::Rejected(PeerRejection::Unavailable(why))
-    };
-    let key = TopicIdPartition::new(fetch.topic, fetch.partition);
-    let place = (fetch.no, fetch.start, fetch.end);
-    let partition = ctx.catalog().with_key(key).cloned();
-    if let Some(reply) = partition
-        .as_ref()
-        .and_then(|one| one.with_log(compacted_reply))
-    {
-        return reply;
-    }
-    let piece =
-        partition.map(|one| one.with_log(|log| log.read_chunk(&ctx.runtime, place, fetch.at)));
-    match piece {
-        Some(Ok(Some(piece))) => match piece.await {
-            Ok(bytes) => Reply::Chunk(bytes.into()),
-            Err(error) => unavailable(error),
-        },
-        Some(Err(error)) => unavailable(error),
-        Some(Ok(None)) | None => {
-            let why = "there is no such segment".to_owned();
-            Reply::Rejected(PeerRejection::Impossible(why))
-        }
-    }
+fn replica(ctx: &BrokerContext, key: TopicIdPartition) -> Result<Arc<Partition>, PeerRejection> {
+    let replica = ctx.catalog().with_key(key).cloned();
+    replica.ok_or_else(|| PeerRejection::impossible("there is no such partition"))
 }
 
-/// Handles [`Call::CompactedRecords`].
-pub(crate) fn handle_compacted_fetch(
+/// Returns whole batches, regardless of segment boundaries.
+fn handle_records_fetch(ctx: &BrokerContext, fetch: &FetchRecords) -> Response<FetchRecords> {
+    replica(ctx, fetch.partition)?.with_log(|log| {
+        if is_compacted(log) {
+            return Ok(Chunk::Compacted);
+        }
+        let read = log.repair_read(fetch.from, RECORDS_BYTES);
+        read.map(Chunk::Bytes).map_err(PeerRejection::unavailable)
+    })
+}
+
+/// Returns raw bytes of a sealed segment file. The receiver verifies them.
+async fn handle_segment_fetch(ctx: &BrokerContext, fetch: SegmentFetch) -> Response<SegmentFetch> {
+    let replica = replica(ctx, TopicIdPartition::new(fetch.topic, fetch.partition))?;
+    if replica.with_log(is_compacted) {
+        return Ok(Chunk::Compacted);
+    }
+    let segment = (fetch.no, fetch.start, fetch.end);
+    let read = replica.with_log(|log| log.read_chunk(&ctx.runtime, segment, fetch.at));
+    let read = read.map_err(PeerRejection::unavailable)?;
+    let read = read.ok_or_else(|| PeerRejection::impossible("there is no such segment"))?;
+    let bytes = read.await.map_err(PeerRejection::unavailable)?;
+    Ok(Chunk::Bytes(bytes.into()))
+}
+
+fn handle_compacted_fetch(
     ctx: &BrokerContext,
-    key: TopicIdPartition,
-    from: Offset,
-    resolve_below: Offset,
-) -> Reply {
-    let Some(partition) = ctx.catalog().with_key(key).cloned() else {
-        let why = "there is no such partition".to_owned();
-        return Reply::Rejected(PeerRejection::Impossible(why));
-    };
-    match partition.read_for_compacted_repair(from, resolve_below, RECORDS_BYTES) {
-        Ok((bytes, compaction)) => Reply::CompactedRecords { bytes, compaction },
-        Err(error) => Reply::Rejected(PeerRejection::Unavailable(error.to_string())),
-    }
+    fetch: &FetchCompactedRecords,
+) -> Response<FetchCompactedRecords> {
+    let replica = replica(ctx, fetch.partition)?;
+    let read = replica.read_for_compacted_repair(fetch.from, fetch.resolve_below, RECORDS_BYTES);
+    let (bytes, compaction) = read.map_err(PeerRejection::unavailable)?;
+    Ok(CompactedRecords { compaction, bytes })
 }
 
-/// The reply that redirects a caller to [`Call::CompactedRecords`], if `log` is compacted.
-fn compacted_reply(log: &Log) -> Option<Reply> {
-    let (compaction, bytes) = (log.compaction(), Bytes::new());
-    compaction
-        .basis
-        .map(|_| Reply::CompactedRecords { compaction, bytes })
+fn is_compacted(log: &Log) -> bool {
+    log.compaction().basis.is_some()
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::ReadySet;
-use highwater_protocol_peer::{Call, Notice, PartitionFetchResponse, ReplicaFetch, Reply};
+use highwater_protocol_peer::{Notice, PartitionFetchResponse, ReplicaFetch};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::TopicIdPartition;
@@ -147,11 +147,11 @@ impl ReplicaFetchers {
                 forgotten,
                 ..self.fetch_limits(*bytes_max)
             };
-            let response = link.call_bulk(Call::Fetch(fetch), FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
+            let response = link.call_bulk(fetch, FETCH_WAIT + FETCH_GRACE, FETCH_MAX);
             let mut response = pin!(response);
             let update = loop {
                 match select_biased(response.as_mut(), ready_set.notified()).await {
-                    Either::First(Ok(Reply::Fetched(update))) => break update,
+                    Either::First(Ok(Ok(update))) => break update,
                     Either::First(_) => {
                         // The link may be too slow for responses of this size.
                         *bytes_max = (*bytes_max / 4).max(FETCH_BYTES_MIN);

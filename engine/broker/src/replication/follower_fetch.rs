@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::ReadySet;
-use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch, Reply};
+use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicIdPartition;
@@ -206,9 +206,13 @@ impl FollowerSessions {
         }
     }
 
-    /// Handles [`Call::Fetch`]: responds as soon as any partition has something to return, or when
+    /// Handles [`ReplicaFetch`]: responds as soon as any partition has something to return, or when
     /// the fetch's wait time expires.
-    pub(crate) async fn handle_fetch(&self, from: &Caller, fetch: &ReplicaFetch) -> Reply {
+    pub(crate) async fn handle_fetch(
+        &self,
+        from: &Caller,
+        fetch: &ReplicaFetch,
+    ) -> Vec<PartitionFetchResponse> {
         let ctx = &self.ctx;
         let session = self.session_of(from);
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
@@ -227,7 +231,7 @@ impl FollowerSessions {
             if !update.is_empty() || left.is_zero() || needs_allowance || ctx.is_stopping() {
                 self.resend_expired(&session);
                 let setting = ctx.settings().peer_compression;
-                return Reply::Fetched(compress(&ctx.runtime, setting, update).await);
+                return compress(&ctx.runtime, setting, update).await;
             }
             let left = left.min(allowance.retry_in);
             timeout(&ctx.runtime, left, session.ready.notified()).await;

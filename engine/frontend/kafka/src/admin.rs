@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
-use highwater_protocol_peer::{ADMIN_API_KEY, AccessQuery, AdminCall, PeerRejection, Reply};
+use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Authorization};
+use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
 use crate::KafkaFrontend;
 use crate::client::Caller;
@@ -15,42 +16,44 @@ pub(crate) async fn handle(
     frame: &Bytes,
 ) -> Option<Vec<Bytes>> {
     let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
-    let (correlation_id, call) = AdminCall::decode_request(frame).ok()?;
-    let reply = match call {
-        Ok(call) if let Some(operation) = missing_right(frontend, caller, &call) => {
-            Reply::Denied(operation as u8)
-        }
-        Ok(AdminCall::Authorize(query)) => decide(&frontend.security, &caller.identity, &query)
-            .unwrap_or_else(|| {
-                let why = "the host, the resource type or the operation is invalid";
-                Reply::Rejected(PeerRejection::Impossible(why.to_owned()))
-            }),
-        Ok(call) => access::call_admin(&frontend.broker, call).await,
-        Err(rejection) => Reply::Rejected(rejection),
-    };
-    Some(reply.encode_admin_response(correlation_id))
+    let (correlation_id, request) = admin::decode_request(frame).ok()?;
+    let response = respond(frontend, caller, request).await;
+    Some(admin::encode_response(&response, correlation_id))
 }
 
-/// The operation on the cluster that `call` needs, if `caller` may not perform it.
-fn missing_right(frontend: &KafkaFrontend, caller: &Caller, call: &AdminCall) -> Option<Operation> {
-    let operation = match call {
-        AdminCall::Authorize(query)
-            if query.user == caller.identity.user() && query.host.is_none() =>
-        {
-            return None;
-        }
-        AdminCall::Authorize(_)
-        | AdminCall::DescribeMapping
-        | AdminCall::ListSessions { .. }
-        | AdminCall::DescribeSession(_) => Operation::Describe,
-        AdminCall::DeleteSession(_) | AdminCall::SkipRetained { .. } => Operation::Alter,
+async fn respond(
+    frontend: &KafkaFrontend,
+    caller: &Caller,
+    request: EncodedRequest,
+) -> AnyResponse {
+    let require = |operation| {
+        let allowed = frontend.access(caller).cluster(operation);
+        allowed.map_err(|_| PeerRejection::Denied(operation as u8))
     };
-    let allowed = frontend.access(caller).cluster(operation);
-    allowed.is_err().then_some(operation)
+    match request.key {
+        AccessQuery::KEY => {
+            let query: AccessQuery = request.decode()?;
+            if query.user != caller.identity.user() || query.host.is_some() {
+                require(Operation::Describe)?;
+            }
+            let why = "the host, the resource type or the operation is invalid";
+            let decision = decide(&frontend.security, &caller.identity, &query);
+            return Ok(Box::new(
+                decision.ok_or_else(|| PeerRejection::impossible(why))?,
+            ));
+        }
+        admin::DescribeMapping::KEY | admin::ListSessions::KEY | admin::DescribeSession::KEY => {
+            require(Operation::Describe)?
+        }
+        admin::DeleteSession::KEY | admin::SkipRetained::KEY => require(Operation::Alter)?,
+        // The handlers also serve the requests between brokers, which no client may make.
+        _ => return Err(PeerRejection::Unsupported),
+    }
+    access::call_encoded(&frontend.broker, request).await
 }
 
-/// Handles [`AdminCall::Authorize`]; `None` if a field is invalid.
-fn decide(security: &Security, caller: &Identity, query: &AccessQuery) -> Option<Reply> {
+/// Handles [`AccessQuery`]; `None` if a field is invalid.
+fn decide(security: &Security, caller: &Identity, query: &AccessQuery) -> Option<Authorization> {
     let host = query.host.as_ref().map_or(Ok(caller.host), |it| it.parse());
     let who = security.identity(&query.user, host.ok()?);
     let kind = ResourceType::from_code(query.resource_type.cast_signed())?;
@@ -68,7 +71,7 @@ fn decide(security: &Security, caller: &Identity, query: &AccessQuery) -> Option
         (ResourceType::Cluster, _) => authorizer.authorize(&who, operation, kind, CLUSTER_NAME),
         _ => authorizer.authorize(&who, operation, kind, name),
     };
-    Some(Reply::Authorization {
+    Some(Authorization {
         is_allowed: decision.is_allowed(),
         reason: security.explain(decision),
     })

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use crate::peer::Forward;
 use bytes::Bytes;
 use highwater_broker::coordinator::Coordinators;
-use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
+use highwater_broker::{Broker, ClientQuotas, Frontend, Security};
 use highwater_coordinator::groups::{Coordinator, Event};
 use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
-use highwater_protocol_peer::Call;
+use highwater_protocol_peer::Handlers;
 use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
 use highwater_types::TopicId;
 use highwater_types::TopicIdPartition;
@@ -226,13 +227,10 @@ impl Frontend for KafkaFrontend {
         self.transactions.close();
     }
 
-    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
-        if let Call::Transaction(call) = call {
-            return Some(Box::pin(transactions::handle_call(self, call.clone())));
-        }
-        let (caller, frame) = self.forwarded_request(call)?;
-        Some(Box::pin(async move {
-            self.handle_forwarded_request(caller, frame).await
-        }))
+    fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(&self, async |this, _, request: Forward| {
+            this.handle_forwarded_request(request).await
+        });
+        transactions::add_handlers(&self, handlers);
     }
 }

@@ -21,6 +21,7 @@ mod groups;
 mod handlers;
 mod leader_hints;
 mod metrics;
+pub mod peer;
 mod response_stream;
 mod sasl;
 mod scratch;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::peer;
 use highwater_broker::access::Router;
-use highwater_broker::{Broker, ClientQuotas, Frontend, PeerResponse, Security};
+use highwater_broker::{Broker, ClientQuotas, Frontend, Security};
 use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_protocol_peer::{Call, MqttCall, Reply};
+use highwater_protocol_peer::Handlers;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, warn};
 use highwater_types::TopicIdPartition;
@@ -237,38 +238,36 @@ impl Frontend for MqttFrontend {
         self.metadata_watch.wake_tasks();
     }
 
-    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
-        let Call::Mqtt(call) = call else {
-            return None;
-        };
-        let call = call.clone();
-        Some(Box::pin(async move {
-            match call {
-                MqttCall::Admin(call) => Box::pin(self.handle_admin(call)).await,
-                MqttCall::Takeover(claims) => {
-                    takeover::handle(self.broker.runtime(), &self.registry, &claims).await
-                }
-                MqttCall::CheckUser { client_id, user } => {
-                    Reply::Claimed(vec![self.registry.check_user(&client_id, &user)])
-                }
-                MqttCall::Retained(query) => self.retained.handle_query(&query).await,
-                MqttCall::CopiedOffsets(topics) => self.retained.handle_copied_offsets(&topics),
-                MqttCall::SkipRetained { partition, before } => {
-                    self.retained.handle_skip(partition, before).await
-                }
-                MqttCall::Session { client_id, request } => {
-                    self.store.handle_request(&client_id, *request).await
-                }
-                MqttCall::ListSessions { partition, after } => {
-                    self.store.handle_list(partition, &after)
-                }
-                MqttCall::Sessions(it) => Box::pin(self.handle_browse(Query::Sessions(it))).await,
-                MqttCall::Tree(it) => Box::pin(self.handle_browse(Query::Tree(it))).await,
-                MqttCall::SharedSubscription(call) => {
-                    SharedSubscriptionDispatchers::handle(&self, &call).await
-                }
-            }
-        }))
+    fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(&self, async |this, _, peer::Takeover(claims)| {
+            Ok(takeover::handle(this.broker.runtime(), &this.registry, &claims).await)
+        });
+        handlers.add(&self, async |this, _, it: peer::CheckUser| {
+            Ok(this.registry.check_user(&it.client_id, &it.user))
+        });
+        handlers.add(&self, async |this, _, it: peer::RetainedQuery| {
+            this.retained.handle_query(&it).await
+        });
+        handlers.add(&self, async |this, _, peer::CopiedOffsets(topics)| {
+            this.retained.handle_copied_offsets(&topics)
+        });
+        handlers.add(&self, async |this, _, it: peer::SkipCopy| {
+            this.retained.handle_skip(it.partition, it.before).await
+        });
+        handlers.add(&self, async |this, _, it: peer::SessionOperation| {
+            this.store.handle_request(&it.client_id, it.request).await
+        });
+        handlers.add(&self, async |this, _, it: peer::ListStoredSessions| {
+            this.store.handle_list(it.partition, &it.after)
+        });
+        handlers.add(
+            &self,
+            async |this, _, it: peer::SharedSubscriptionRequest| {
+                SharedSubscriptionDispatchers::handle(&this, &it).await
+            },
+        );
+        self.add_browse_handlers(handlers);
+        self.add_admin_handlers(handlers);
     }
 
     fn retention_limit(&self, partition: TopicIdPartition) -> Offset {

@@ -43,6 +43,7 @@ mod message_set;
 mod metadata_watch;
 mod metrics;
 mod offsets;
+pub mod peer;
 mod publisher;
 mod queue;
 mod references;

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use crate::peer::{ClaimOutcome, ClientIdClaim};
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_protocol_peer::{ClaimOutcome, ClientIdClaim};
 use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 use highwater_types::{BrokerId, SessionUser};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_broker::Broker;
 use highwater_broker::access::Router;
 use highwater_metadata::mapping::{EndOffsets, RULES_SETTING};
-use highwater_protocol_peer::{MappingStatus, Reply};
+use highwater_protocol_admin::MappingStatus;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicIdPartition;
 
@@ -82,16 +82,16 @@ pub(crate) async fn fetch_end_offsets(
     ends
 }
 
-/// Handles `AdminCall::DescribeMapping`.
-pub(crate) fn describe(broker: &Broker) -> Reply {
+/// Handles `DescribeMapping`.
+pub(crate) fn describe(broker: &Broker) -> MappingStatus {
     let (state, mut pending) = (broker.metadata().state(), Vec::new());
     for (topic, history) in state.mapped_topics() {
         let partitions = history.pending_partitions();
         pending.extend(partitions.map(|at| (topic.name.to_string(), at)));
     }
-    Reply::Mapping(MappingStatus {
+    MappingStatus {
         active: state.mapping().rules().to_string(),
         configured: state.cluster_configs().get(RULES_SETTING).cloned(),
         pending,
-    })
+    }
 }

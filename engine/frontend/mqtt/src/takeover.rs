@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
+use crate::peer::{CheckUser, ClaimOutcome, ClientIdClaim, Takeover};
 use highwater_broker::access::Router;
-use highwater_protocol_peer::{Call, ClaimOutcome, ClientIdClaim, MqttCall, Reply};
+use highwater_protocol_peer::Request;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Lock, Runtime};
 use highwater_types::{BrokerId, SessionUser};
@@ -52,7 +53,7 @@ impl MissedClaims {
                 .remove(&broker)
                 .expect("only this task removes entries");
             for claims in registry.claims_since(oldest).chunks(CLAIMS_PER_CALL) {
-                let call = MqttCall::Takeover(claims.to_vec());
+                let call = Takeover(claims.to_vec());
                 let Some(outcomes) = send(router, broker, call).await else {
                     self.record(broker, oldest);
                     break;
@@ -82,7 +83,7 @@ pub(crate) async fn check_user(
     client_id: &str,
     user: &SessionUser,
 ) -> Result<(), ClaimError> {
-    let call = || MqttCall::CheckUser {
+    let call = || CheckUser {
         client_id: client_id.to_owned(),
         user: user.clone(),
     };
@@ -96,9 +97,8 @@ pub(crate) async fn check_user(
         return Err(ClaimError::OtherUser);
     }
     for call in calls {
-        let outcomes = timeout(runtime, deadline.saturating_sub(runtime.mono()), call).await;
-        let mut outcomes = outcomes.flatten().into_iter().flatten();
-        outcomes.try_for_each(ClaimError::check)?;
+        let outcome = timeout(runtime, deadline.saturating_sub(runtime.mono()), call).await;
+        outcome.flatten().map_or(Ok(()), ClaimError::check)?;
     }
     Ok(())
 }
@@ -115,7 +115,7 @@ pub(crate) async fn claim(
 ) -> Result<(), ClaimError> {
     let mut later = None;
     while let Some(claim) = registration.claim(later.take()) {
-        let call = || MqttCall::Takeover(vec![claim.clone()]);
+        let call = || Takeover(vec![claim.clone()]);
         let others = other_brokers(router).into_iter();
         let calls: Vec<_> = others.map(|id| (id, send(router, id, call()))).collect();
         for (broker, outcomes) in calls {
@@ -136,12 +136,12 @@ pub(crate) async fn claim(
     Err(ClaimError::Lost)
 }
 
-/// Handles `MqttCall::Takeover`.
+/// Handles [`Takeover`].
 pub(crate) async fn handle(
     runtime: &Runtime,
     registry: &ClientRegistry,
     claims: &[ClientIdClaim],
-) -> Reply {
+) -> Vec<ClaimOutcome> {
     let decided = claims.iter().map(|claim| registry.handle_claim(claim));
     let (outcomes, ends): (Vec<_>, Vec<_>) = decided.unzip();
     for ended in ends.into_iter().flatten() {
@@ -149,7 +149,7 @@ pub(crate) async fn handle(
         // The sender is never used: dropping it is the signal.
         let _ = ended.await;
     }
-    Reply::Claimed(outcomes)
+    outcomes
 }
 
 fn other_brokers(router: &Router) -> Vec<BrokerId> {
@@ -166,18 +166,17 @@ fn is_live(router: &Router, broker: BrokerId) -> bool {
 
 /// Sends `call` to `broker` at once. The future returns `None` if the broker is fenced or does
 /// not respond.
-fn send<'a>(
+fn send<'a, R: Request>(
     router: &'a Router,
     broker: BrokerId,
-    call: MqttCall,
-) -> impl Future<Output = Option<Vec<ClaimOutcome>>> + use<'a> {
-    let call = Call::Mqtt(call);
+    call: R,
+) -> impl Future<Output = Option<R::Response>> + use<'a, R> {
     let response = is_live(router, broker).then(|| router.call(broker, call, RESPONSE_TIMEOUT));
     async move {
         let (mut response, runtime) = (pin!(response?), router.broker().runtime());
         while is_live(router, broker) {
             match timeout(runtime, FENCED_CHECK_INTERVAL, &mut response).await {
-                Some(Ok(Reply::Claimed(outcomes))) => return Some(outcomes),
+                Some(Ok(Ok(response))) => return Some(response),
                 Some(_) => break,
                 None => {}
             }

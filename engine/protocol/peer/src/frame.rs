@@ -6,9 +6,10 @@
 //! `len` counts all bytes after it. Specified in `docs/format/peer.md`.
 
 use bytes::Bytes;
+use highwater_codec::{BadReason, DecodeError, Field, Input, Output};
+use highwater_types::ReplicaPosition;
 
-use super::fields::{Field, Input, Output, Tagged};
-use super::{Call, Notice, Reply};
+use crate::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
 /// Size of a frame's length prefix in bytes.
 pub const PEER_LEN_BYTES: usize = 4;
@@ -19,31 +20,52 @@ pub const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
 /// Bytes of the kind and the id.
 const HEAD_BYTES: usize = 9;
 
-/// The kind of a ping.
+// The kinds of frames.
 const PING: u8 = 0;
+const REQUEST: u8 = 1;
+const RESPONSE: u8 = 2;
+const REJECTION: u8 = 3;
+const QUORUM: u8 = 128;
+const PROGRESS: u8 = 129;
 
-/// One frame.
+/// One received frame. The bodies of requests and responses are decoded later, by the code that
+/// knows their types.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// A keepalive.
     Ping,
     /// A request.
-    Call {
-        /// Echoed in the reply; unique among the in-flight calls of a connection.
+    Request {
+        /// Echoed in the response; unique among the in-flight requests of a connection.
         id: u64,
-        /// The request body.
-        call: Call,
+        /// The request.
+        request: EncodedRequest,
     },
     /// A response.
-    Reply {
-        /// The id of the call.
+    Response {
+        /// The id of the request.
         id: u64,
-        /// The response body.
-        reply: Reply,
+        /// The key of the request.
+        key: u16,
+        /// The encoded body, or the rejection.
+        response: Result<Bytes, PeerRejection>,
     },
     /// A one-way message.
     Notice(Notice),
 }
+
+/// A one-way message, which may be lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// A Raft message of the metadata quorum.
+    Quorum(Bytes),
+    /// Follower positions that changed while a fetch is in flight, for example after an fsync.
+    Progress(Vec<ReplicaPosition>),
+}
+
+/// An encoded frame with its length prefix, as a list of parts. Large payloads (records, forwarded
+/// requests and responses) are separate parts and were not copied.
+pub type EncodedFrame = Result<Vec<Bytes>, FrameTooLarge>;
 
 /// A message exceeds the frame limit and was not sent. Split the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,50 +75,17 @@ pub struct FrameTooLarge {
     pub len: usize,
 }
 
-/// Bytes that no version of this codec wrote: close the connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("malformed frame at byte {at}: {reason}")]
-pub struct BadFrame {
-    /// The number of bytes decoded before the error, excluding the length prefix.
-    pub at: usize,
-    /// The decoding error.
-    pub reason: BadReason,
-}
-
-/// Why a frame is malformed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadReason {
-    /// The length prefix is out of range.
-    #[error("invalid frame length {0}")]
-    Len(u32),
-    /// The frame ends inside a field or a list.
-    #[error("unexpected end of frame")]
-    Short,
-    /// Bytes remain after the last field.
-    #[error("{0} trailing bytes")]
-    Left(usize),
-    /// A kind or a tag that this version does not know.
-    #[error("unknown tag {0}")]
-    Tag(u8),
-    /// A string that is not UTF-8.
-    #[error("a string is not valid UTF-8")]
-    Text,
-    /// A number outside the range of its field.
-    #[error("value {0} is out of range")]
-    Range(u64),
-}
-
 /// Decodes a length prefix into the number of bytes that follow it.
 ///
 /// The length is untrusted: grow the buffer as bytes arrive instead of allocating it at once.
 ///
 /// # Errors
 /// [`BadReason::Len`]: close the connection.
-pub fn peer_frame_len(prefix: [u8; PEER_LEN_BYTES]) -> Result<usize, BadFrame> {
+pub fn peer_frame_len(prefix: [u8; PEER_LEN_BYTES]) -> Result<usize, DecodeError> {
     let claimed = u32::from_be_bytes(prefix);
     match claimed as usize {
         len @ HEAD_BYTES..=PEER_FRAME_BYTES_MAX => Ok(len),
-        _ => Err(BadFrame {
+        _ => Err(DecodeError {
             at: 0,
             reason: BadReason::Len(claimed),
         }),
@@ -104,70 +93,94 @@ pub fn peer_frame_len(prefix: [u8; PEER_LEN_BYTES]) -> Result<usize, BadFrame> {
 }
 
 impl Frame {
-    /// Encodes the frame, with its length prefix, as a list of parts. Large payloads (records,
-    /// forwarded requests and responses) become separate parts and are not copied.
-    ///
-    /// # Errors
-    /// [`FrameTooLarge`]: the frame cannot be sent.
-    pub fn encode(&self) -> Result<Vec<Bytes>, FrameTooLarge> {
-        let (kind, id) = match self {
-            Self::Ping => (PING, 0),
-            Self::Call { id, call } => (call.tag(), *id),
-            Self::Reply { id, reply } => (reply.tag(), *id),
-            Self::Notice(notice) => (notice.tag(), 0),
-        };
-        let mut out = Output::new();
-        0_u32.put(&mut out);
-        kind.put(&mut out);
-        id.put(&mut out);
-        match self {
-            Self::Ping => {}
-            Self::Call { call, .. } => call.put_fields(&mut out),
-            Self::Reply { reply, .. } => reply.put_fields(&mut out),
-            Self::Notice(notice) => notice.put_fields(&mut out),
-        }
-        let len = out.len() - PEER_LEN_BYTES;
-        if len > PEER_FRAME_BYTES_MAX {
-            return Err(FrameTooLarge { len });
-        }
-        out.patch(len as u32);
-        Ok(out.into_parts())
+    /// Encodes a ping.
+    pub fn encode_ping() -> Vec<Bytes> {
+        encode(PING, 0, &|_| {}).expect("a ping is small")
     }
 
-    /// Decodes `frame`, which excludes the length prefix. Payloads (records, forwarded requests and
-    /// responses) are slices of `frame` and pin all of it in memory: copy any that are retained for
-    /// long.
+    /// Encodes a request.
     ///
     /// # Errors
-    /// [`BadFrame`]: close the connection. Decoding allocates at most a small multiple of the
-    /// frame's size.
-    pub fn decode(frame: Bytes) -> Result<Self, BadFrame> {
-        let mut input = Input::new(frame);
-        Self::take(&mut input).map_err(|reason| BadFrame {
-            at: input.at(),
-            reason,
+    /// [`FrameTooLarge`]: split the request.
+    pub fn encode_request<R: Request>(id: u64, request: &R) -> EncodedFrame {
+        encode(REQUEST, id, &|out| {
+            (R::KEY, R::VERSION).put(out);
+            request.put(out);
         })
     }
 
-    fn take(input: &mut Input) -> Result<Self, BadReason> {
-        let kind = u8::take(input)?;
-        let id = u64::take(input)?;
-        let frame = match kind {
-            PING => Self::Ping,
-            1..=63 => Self::Call {
-                id,
-                call: Call::take_fields(kind, input)?,
-            },
-            64..=127 => Self::Reply {
-                id,
-                reply: Reply::take_fields(kind, input)?,
-            },
-            _ => Self::Notice(Notice::take_fields(kind, input)?),
+    /// Encodes the response to the request `id`, which has `key`.
+    ///
+    /// # Errors
+    /// [`FrameTooLarge`]: send a rejection instead.
+    pub fn encode_response(id: u64, key: u16, response: &AnyResponse) -> EncodedFrame {
+        let kind = if response.is_ok() {
+            RESPONSE
+        } else {
+            REJECTION
         };
-        match (&frame, input.left()) {
-            (Self::Ping | Self::Notice(_), _) if id != 0 => Err(BadReason::Range(id)),
-            (_, 0) => Ok(frame),
-            (_, left) => Err(BadReason::Left(left)),
+        encode(kind, id, &|out| {
+            key.put(out);
+            match response {
+                Ok(body) => body.encode(out),
+                Err(rejection) => rejection.put(out),
+            }
+        })
+    }
+
+    /// Encodes a notice.
+    ///
+    /// # Errors
+    /// [`FrameTooLarge`]: the notice cannot be sent.
+    pub fn encode_notice(notice: &Notice) -> EncodedFrame {
+        match notice {
+            Notice::Quorum(message) => encode(QUORUM, 0, &|out| message.put(out)),
+            Notice::Progress(positions) => encode(PROGRESS, 0, &|out| positions.put(out)),
         }
     }
+
+    /// Decodes `frame`, which excludes the length prefix. Bodies and payloads are slices of `frame`
+    /// and pin all of it in memory: copy any that are retained for long.
+    ///
+    /// # Errors
+    /// [`DecodeError`]: close the connection.
+    pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
+        Input::decode(frame, Self::take)
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        let (kind, id) = Field::take(input)?;
+        Ok(match kind {
+            REQUEST => {
+                let ((key, version), body) = (Field::take(input)?, input.rest());
+                let request = EncodedRequest { key, version, body };
+                Self::Request { id, request }
+            }
+            RESPONSE => {
+                let (key, response) = (Field::take(input)?, Ok(input.rest()));
+                Self::Response { id, key, response }
+            }
+            REJECTION => {
+                let (key, response) = (Field::take(input)?, Err(Field::take(input)?));
+                Self::Response { id, key, response }
+            }
+            PING | QUORUM | PROGRESS if id != 0 => return Err(BadReason::Range(id)),
+            PING => Self::Ping,
+            QUORUM => Self::Notice(Notice::Quorum(Field::take(input)?)),
+            PROGRESS => Self::Notice(Notice::Progress(Field::take(input)?)),
+            _ => return Err(BadReason::Tag(kind)),
+        })
+    }
+}
+
+fn encode(kind: u8, id: u64, put_fields: &dyn Fn(&mut Output)) -> EncodedFrame {
+    let mut out = Output::new();
+    (0_u32, (kind, id)).put(&mut out);
+    put_fields(&mut out);
+    let len = out.written() - PEER_LEN_BYTES;
+    if len > PEER_FRAME_BYTES_MAX {
+        return Err(FrameTooLarge { len });
+    }
+    out.patch(len as u32);
+    Ok(out.into_parts())
 }

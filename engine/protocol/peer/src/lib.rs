@@ -1,40 +1,43 @@
-//! The peer protocol: Highwater's own versioned protocol between the nodes of a cluster, with
-//! frames of bounded size.
+//! The peer protocol: Highwater's own protocol between the nodes of a cluster, with frames of bounded
+//! size. Specified in `docs/format/peer.md`.
+//!
+//! This crate declares the requests of the core. A front end declares its own with [`message!`], and
+//! adds their handlers to [`Handlers`].
 
-mod admin;
-mod browse;
-mod codec;
-mod fields;
+#[cfg(test)]
+extern crate self as highwater_protocol_peer;
+
+mod controller;
 mod frame;
+mod handlers;
 mod hello;
-mod message;
-mod mqtt;
-mod shared_subscription;
+mod partition;
+mod replication;
+mod request;
 #[cfg(test)]
 #[path = "../../testing.rs"]
 mod testing;
 #[cfg(test)]
 mod tests;
-mod transaction;
-pub mod view;
 
-pub use admin::{ADMIN_API_KEY, AccessQuery, AdminCall, MappingStatus, SessionDescription};
-pub use browse::{
-    ConnectedClient, SeekQuery, SeekResult, SeekTarget, SessionPage, SessionQuery, TreeChild,
-    TreeLevel, TreeQuery, TreeSubscriber,
+pub use controller::{
+    AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Discover, Discovered,
+    Heartbeat, HeartbeatAck, Join, NewTopic, Registration, ReportLogEnds, ReportLost, ReportSealed,
+    ReportUnreadable,
 };
 pub use frame::{
-    BadFrame, BadReason, Frame, FrameTooLarge, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, peer_frame_len,
+    EncodedFrame, Frame, FrameTooLarge, Notice, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES,
+    peer_frame_len,
 };
+pub use handlers::{Caller, Handlers, Pending};
 pub use hello::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
-pub use message::{
-    AlterIsrErrorCode, Call, Heartbeat, NewTopic, Notice, PartitionFetchResponse, PeerRejection,
-    Registration, ReplicaFetch, ReplicaPosition, Reply, SealedSegment, SegmentBoundary,
-    SegmentFetch,
+pub use highwater_codec::{BadReason, DecodeError, Field, Input, Output, encoded, tagged};
+pub use partition::{
+    Append, AppendOnce, AppendOutcome, CommittedEnd, NextSequence, Read, ReadOutcome, SeekQuery,
+    SeekResult, SeekTarget,
 };
-pub use mqtt::{ClaimOutcome, ClientIdClaim, MqttCall, RetainedQuery};
-pub use shared_subscription::{
-    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionCall,
-    SharedSubscriptionMember, SharedSubscriptionReply,
+pub use replication::{
+    Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,
+    ReplicaFetch, SegmentFetch,
 };
-pub use transaction::{TransactionCall, Verdict};
+pub use request::{AnyResponse, EncodedRequest, PeerRejection, Request, Response, ResponseBody};

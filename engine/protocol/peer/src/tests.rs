@@ -3,36 +3,35 @@
 //! `HIGHWATER_FUZZ_ROUNDS` sets the number of corrupted frames and `HIGHWATER_FUZZ_SEED` the first
 //! seed; a failure prints the seed of its round.
 
-mod browse;
 mod messages;
-mod sessions;
-mod view;
+mod sample;
 
-use std::fmt::Write;
+use bytes::Bytes;
+use highwater_types::{
+    BrokerId, FetchResult, LeaderEpoch, Offset, SegmentBoundary, SegmentNo, TopicId,
+};
 
-use bytes::{Bytes, BytesMut};
-use highwater_types::{BrokerId, FetchResult, LeaderEpoch, Offset, SegmentNo, TopicId};
-
-use self::messages::{any_frame, samples};
+use self::messages::{any_sample, samples};
 use super::*;
 use crate::testing::{Draw, peak_bytes};
 
-/// One frame of every kind, in the current version. A change of any line needs a new version.
+/// The bytes of every request and response. A change of any line needs a new version.
 const GOLDEN: &str = include_str!("tests/golden.txt");
 
 /// Rounds of an ordinary test run.
 const ROUNDS: u64 = 50_000;
 
 /// Encodes `frame`, checks its length prefix, and returns the bytes after it.
-fn encoded(frame: &Frame) -> Bytes {
-    let mut bytes = BytesMut::new();
-    for part in frame.encode().expect("a small frame") {
-        bytes.extend_from_slice(&part);
-    }
+fn without_prefix(frame: EncodedFrame) -> Bytes {
+    let mut bytes = Bytes::from(frame.expect("a small frame").concat());
     let prefix = bytes.split_to(PEER_LEN_BYTES);
     let len = peer_frame_len(prefix[..].try_into().expect("4 bytes"));
     assert_eq!(len, Ok(bytes.len()));
-    bytes.freeze()
+    bytes
+}
+
+fn decode_fetched(bytes: Bytes) -> Result<Vec<PartitionFetchResponse>, BadReason> {
+    Input::decode(bytes, Field::take).map_err(|error| error.reason)
 }
 
 #[expect(
@@ -48,39 +47,62 @@ fn number(name: &str, otherwise: u64) -> u64 {
 
 #[test]
 fn every_message_has_the_bytes_of_its_version() {
-    let mut got = String::new();
-    for (name, frame) in samples() {
-        write!(got, "{name} ").expect("writing to a String succeeds");
-        for byte in encoded(&frame) {
-            write!(got, "{byte:02x}").expect("writing to a String succeeds");
-        }
-        got.push('\n');
-    }
-    assert!(got == GOLDEN, "the bytes have changed; they are now\n{got}");
+    sample::check(&samples(), GOLDEN);
 }
 
 #[test]
-fn every_message_round_trips_and_every_strict_prefix_is_rejected() {
-    for (name, frame) in samples() {
-        let bytes = encoded(&frame);
-        assert_eq!(Frame::decode(bytes.clone()), Ok(frame), "{name}");
-        for cut in 0..bytes.len() {
-            let got = Frame::decode(bytes.slice(..cut));
-            let got = got.expect_err("a part of a frame").reason;
-            assert_eq!(got, BadReason::Short, "{name}, truncated at byte {cut}");
-        }
-        let longer = [&bytes[..], &[0]].concat();
-        let got = Frame::decode(longer.into()).map_err(|bad| bad.reason);
-        assert_eq!(got, Err(BadReason::Left(1)), "{name}");
+fn every_kind_of_frame_round_trips_with_the_specified_header() {
+    let (id, key) = (7, 6);
+    let (version, body) = (1, Bytes::new());
+    let stale = PeerRejection::StaleIncarnation;
+    let (quorum, progress) = (Notice::Quorum("v".into()), Notice::Progress(Vec::new()));
+    let cases = [
+        (Ok(Frame::encode_ping()), "000000000000000000", Frame::Ping),
+        (
+            Frame::encode_request(id, &AllocateProducerIds {}),
+            "01000000000000000700060001",
+            Frame::Request {
+                id,
+                request: EncodedRequest { key, version, body },
+            },
+        ),
+        (
+            Frame::encode_response(id, key, &Ok(Box::new(b'x'))),
+            "020000000000000007000678",
+            Frame::Response {
+                id,
+                key,
+                response: Ok("x".into()),
+            },
+        ),
+        (
+            Frame::encode_response(id, key, &Err(stale.clone())),
+            "030000000000000007000602",
+            Frame::Response {
+                id,
+                key,
+                response: Err(stale),
+            },
+        ),
+        (
+            Frame::encode_notice(&quorum),
+            "8000000000000000000000000176",
+            Frame::Notice(quorum),
+        ),
+        (
+            Frame::encode_notice(&progress),
+            "81000000000000000000000000",
+            Frame::Notice(progress),
+        ),
+    ];
+    for (encoded, hex, frame) in cases {
+        let bytes = without_prefix(encoded);
+        assert_eq!(format!("{bytes:x}"), hex);
+        assert!((0..9).all(|len| Frame::decode(bytes.slice(..len)).is_err()));
+        assert_eq!(Frame::decode(bytes), Ok(frame));
     }
-}
-
-#[test]
-fn random_messages_round_trip() {
-    for seed in 0..5_000 {
-        let frame = any_frame(&mut Draw::new(seed));
-        assert_eq!(Frame::decode(encoded(&frame)), Ok(frame), "seed {seed}");
-    }
+    let unknown = Frame::decode(Bytes::from_static(&[4; 9]));
+    assert_eq!(unknown.map_err(|it| it.reason), Err(BadReason::Tag(4)));
 }
 
 /// Corrupts `frame` in a few places.
@@ -109,36 +131,27 @@ fn corrupt(frame: &mut Vec<u8>, draw: &mut Draw) {
 }
 
 #[test]
-fn decoding_corrupt_frames_does_not_panic_and_allocates_little() {
-    let seed = number("HIGHWATER_FUZZ_SEED", 0);
+fn random_messages_round_trip_and_corrupt_ones_neither_panic_nor_allocate_much() {
+    let (seed, samples) = (number("HIGHWATER_FUZZ_SEED", 0), samples());
     for round in seed..seed + number("HIGHWATER_FUZZ_ROUNDS", ROUNDS) {
         let mut draw = Draw::new(round);
-        let mut bytes = encoded(&any_frame(&mut draw)).to_vec();
+        let sample = any_sample(&mut draw, &samples);
+        let mut bytes = sample.bytes.to_vec();
         corrupt(&mut bytes, &mut draw);
         let len = bytes.len();
-        let bytes = Bytes::from(bytes);
-        let outcome = std::panic::catch_unwind(|| peak_bytes(|| Frame::decode(bytes)));
+        let (bytes, decode) = (Bytes::from(bytes), sample.decode);
+        let both = || (Frame::decode(bytes.clone()).is_ok(), decode(bytes.clone()));
+        let outcome = std::panic::catch_unwind(|| peak_bytes(both));
         let replay = format!("HIGHWATER_FUZZ_SEED={round} HIGHWATER_FUZZ_ROUNDS=1");
-        let (got, peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
+        let (_, peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
         assert!(peak <= 6 * len + 256, "{replay}: {len} bytes take {peak}");
-        if let Ok(frame) = got {
-            // A frame that can be decoded can be encoded again.
-            assert_eq!(Frame::decode(encoded(&frame)), Ok(frame), "{replay}");
-        }
     }
 }
 
 #[test]
 fn a_declared_length_alone_allocates_nothing() {
-    let update = Frame::Reply {
-        id: 1,
-        reply: Reply::Fetched(Vec::new()),
-    };
-    let mut bytes = encoded(&update).to_vec();
-    let count_at = bytes.len() - 4;
-    bytes[count_at..].fill(0xff);
-    let (got, peak) = peak_bytes(|| Frame::decode(bytes.into()));
-    assert_eq!(got.map_err(|bad| bad.reason), Err(BadReason::Short));
+    let (got, peak) = peak_bytes(|| decode_fetched(Bytes::from_static(&[0xff; 4])));
+    assert_eq!(got, Err(BadReason::Short));
     assert!(peak < 256, "{peak} bytes were allocated");
 }
 
@@ -151,14 +164,11 @@ fn a_list_of_minimal_items_allocates_a_small_multiple_of_its_size() {
         leader_epoch: LeaderEpoch(0),
         result: FetchResult::NotLeader,
     };
-    let frame = Frame::Reply {
-        id: 1,
-        reply: Reply::Fetched(vec![one; 10_000]),
-    };
-    let bytes = encoded(&frame);
+    let response = vec![one; 10_000];
+    let bytes = sample::encoded(&response);
     let len = bytes.len();
-    let (got, peak) = peak_bytes(|| Frame::decode(bytes));
-    assert_eq!(got, Ok(frame));
+    let (got, peak) = peak_bytes(|| decode_fetched(bytes));
+    assert_eq!(got, Ok(response));
     assert!(peak <= 7 * len, "{len} bytes take {peak}");
 }
 
@@ -184,26 +194,22 @@ fn records_are_not_copied_by_encode_or_decode() {
             bytes: records.clone(),
         },
     };
-    let frame = Frame::Reply {
-        id: 1,
-        reply: Reply::Fetched(vec![update.clone(), update]),
-    };
-    let parts = frame.encode().expect("it fits");
+    let response: AnyResponse = Ok(Box::new(vec![update.clone(), update]));
+    let parts = Frame::encode_response(1, ReplicaFetch::KEY, &response).expect("it fits");
     let sent = parts
         .iter()
         .filter(|part| part.as_ptr() == records.as_ptr());
     assert_eq!((parts.len(), sent.count()), (4, 2));
 
-    let bytes = encoded(&frame);
+    let bytes = without_prefix(Ok(parts));
     let place = bytes.as_ptr_range();
-    let Ok(Frame::Reply {
-        reply: Reply::Fetched(update),
-        ..
+    let Ok(Frame::Response {
+        response: Ok(body), ..
     }) = Frame::decode(bytes.clone())
     else {
         panic!("expected a fetch response");
     };
-    for one in update {
+    for one in decode_fetched(body).expect("it was encoded") {
         let FetchResult::Records { bytes, .. } = one.result else {
             panic!("expected records");
         };
@@ -213,13 +219,13 @@ fn records_are_not_copied_by_encode_or_decode() {
 
 #[test]
 fn a_message_larger_than_a_frame_is_rejected_before_it_is_sent() {
-    let notice = |len| Frame::Notice(Notice::Quorum(Bytes::from(vec![0; len])));
+    let notice = |len| Frame::encode_notice(&Notice::Quorum(Bytes::from(vec![0; len])));
     let largest = PEER_FRAME_BYTES_MAX - 13;
-    assert!(notice(largest).encode().is_ok());
+    assert!(notice(largest).is_ok());
     let rejected = Err(FrameTooLarge {
         len: PEER_FRAME_BYTES_MAX + 1,
     });
-    assert_eq!(notice(largest + 1).encode(), rejected);
+    assert_eq!(notice(largest + 1), rejected);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use highwater_broker::access::{ReadFailure, await_quota};
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_metadata::{MetadataState, Topic};
-use highwater_protocol_peer::{Call, Reply, SeekQuery, SeekResult, SeekTarget};
+use highwater_protocol_peer::{Response, SeekQuery, SeekResult, SeekTarget};
 use highwater_record::partition_for_key;
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::TopicIdPartition;
@@ -127,9 +127,9 @@ impl Browser {
     }
 }
 
-/// One `Call::Seek` for each leader.
+/// One [`SeekQuery`] for each leader.
 struct Seeks {
-    calls: Vec<(BrokerId, Call)>,
+    calls: Vec<(BrokerId, SeekQuery)>,
     /// The cursor's slots of the partitions in each call.
     slots: Vec<Vec<usize>>,
 }
@@ -165,7 +165,7 @@ impl Seeks {
                 is_backward: scan.is_backward(),
                 wait_ms: wait.map_or(0, |it| it.as_millis() as u32 + 1),
             };
-            (*leader, Call::Seek(Box::new(query)))
+            (*leader, query)
         };
         Self {
             calls: by_leader.iter().map(call).collect(),
@@ -178,11 +178,11 @@ impl Seeks {
 fn ranges(
     scan: &Scan,
     slots: Vec<Vec<usize>>,
-    replies: Vec<Option<Reply>>,
+    replies: Vec<Option<Response<SeekQuery>>>,
 ) -> Vec<Option<SeekResult>> {
     let mut ranges = vec![None; scan.cursor.positions.len()];
     for (slots, reply) in slots.into_iter().zip(replies) {
-        if let Some(Reply::Positions(results)) = reply {
+        if let Some(Ok(results)) = reply {
             (slots.into_iter().zip(results)).for_each(|(slot, result)| ranges[slot] = result);
         }
     }

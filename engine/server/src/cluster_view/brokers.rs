@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::peer::{StatusReport, TrafficReport};
 use highwater_metadata::{BrokerState, state};
-use highwater_protocol_peer::view::{StatusReport, TrafficReport};
 use highwater_types::{BrokerId, Endpoint};
 use serde::Serialize;
 

@@ -2,13 +2,13 @@
 
 use std::ops::Bound;
 
+use crate::peer::{
+    ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery,
+    OffsetSelection,
+};
 use bytes::Bytes;
 use highwater_coordinator::groups::{
     Assignment, Coordinator, DescribedConsumer, DescribedMember, GroupType, Listed,
-};
-use highwater_protocol_peer::view::{
-    ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery,
-    OffsetSelection,
 };
 use highwater_types::{Offset, TopicId};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::peer::{GroupDetails, GroupReport};
 use highwater_metadata::acl::Operation;
 use highwater_metadata::{MetadataState, Topic};
-use highwater_protocol_peer::view::{GroupDetails, GroupReport};
 use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset};
 use serde::Serialize;

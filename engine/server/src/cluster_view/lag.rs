@@ -1,7 +1,7 @@
 //! Computes consumer lag from committed offsets and the reports of partition leaders.
 
+use crate::peer::{GroupReport, ReplicaReport};
 use highwater_metadata::{MetadataState, Topic};
-use highwater_protocol_peer::view::{GroupReport, ReplicaReport};
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::{MetadataState, StaticSettings, Topic, TopicSettings};
-use highwater_protocol_peer::view::{ViewCall, ViewReply};
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::Request;
+
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, TopicId};
@@ -105,21 +105,15 @@ impl LocalBroker {
 
     /// Calls the broker `to`, which may be this one. Returns `None` if it rejects the call, or if
     /// it is another broker and does not respond within `limit`.
-    pub(super) fn call(
+    pub(super) async fn call<R: Request>(
         &self,
         to: BrokerId,
-        call: ViewCall,
+        request: R,
         limit: Duration,
-    ) -> LocalBoxFuture<'_, Option<ViewReply>> {
+    ) -> Option<R::Response> {
         if to == self.id() {
-            return Arc::clone(&self.server.reporter).report(call);
+            return self.router.call_local(request).await.ok();
         }
-        let response = self.router.call(to, Call::View(call), limit);
-        Box::pin(async move {
-            match response.await {
-                Ok(Reply::View(reply)) => Some(reply),
-                _ => None,
-            }
-        })
+        self.router.call(to, request, limit).await.ok()?.ok()
     }
 }

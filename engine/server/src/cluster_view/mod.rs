@@ -1,7 +1,7 @@
 //! The state of the whole cluster as one broker sees it: brokers, topics, groups and their lag.
 //!
 //! ```text
-//!  ClusterView -- Request (metadata, ACLs) -- ViewCall --> Reporter of each broker
+//!  ClusterView -- Request (metadata, ACLs) -- requests --> Reporter of each broker
 //!       '-- brokers, topics, groups: merge the metadata with the replies
 //! ```
 //! The results are the JSON of
@@ -19,8 +19,8 @@ mod rights;
 mod timestamp_cache;
 mod topics;
 
+use crate::peer::OffsetSelection;
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
-use highwater_protocol_peer::view::OffsetSelection;
 use highwater_runtime::task::LocalBoxFuture;
 
 pub use assignment::AssignedTopic;

@@ -1,4 +1,4 @@
-//! Responds to the [`ViewCall`]s of other brokers and of this one.
+//! Responds to the requests in [`crate::peer`], of other brokers and of this one.
 //!
 //! Calls from other brokers run on the thread that also sends heartbeats and replicates. So a call
 //! yields after each read and after every few partitions, and a page of groups has a bounded size.
@@ -6,15 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::access::{read_local, unavailable};
-use highwater_broker::{Broker, Frontend, PeerResponse};
+use crate::peer::{
+    DescribeGroup, DescribeReplicas, DescribeStatus, GroupsQuery, ReplicaQuery, ReplicaReport,
+    StatusReport, TrafficReport,
+};
+use highwater_broker::access::read_local;
+use highwater_broker::{Broker, Frontend};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::MqttFrontend;
 use highwater_partition::Partition;
-use highwater_protocol_peer::view::{
-    ReplicaQuery, ReplicaReport, StatusReport, TrafficReport, ViewCall, ViewReply,
-};
-use highwater_protocol_peer::{Call, Reply};
+use highwater_protocol_peer::{Handlers, PeerRejection, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
 use highwater_types::TopicIdPartition;
@@ -58,31 +59,17 @@ impl Reporter {
         })
     }
 
-    /// Returns `None` if `call` is about a group that this broker does not coordinate now.
-    pub(super) fn report(
-        self: Arc<Self>,
-        call: ViewCall,
-    ) -> LocalBoxFuture<'static, Option<ViewReply>> {
-        Box::pin(async move {
-            // The first poll blocks the peer connection.
-            yield_now().await;
-            let read_groups = |partition, look: &mut group_pages::Look<'_>| {
-                self.kafka.read_groups(partition, look)
-            };
-            Some(match call {
-                ViewCall::Status => ViewReply::Status(Box::new(self.status().await)),
-                ViewCall::Replicas(queries) => ViewReply::Replicas(self.replicas(queries).await),
-                ViewCall::Groups(query) => {
-                    ViewReply::Groups(Box::new(group_pages::page(&query, &read_groups)))
-                }
-                ViewCall::Group(id) => {
-                    let TopicIdPartition { partition, .. } = self.kafka.group_partition(&id)?;
-                    let mut details = None;
-                    read_groups(partition, &mut |it| details = group_pages::details(it, &id))
-                        .then_some(ViewReply::Group(details))?
-                }
+    fn group(&self, id: &str) -> Response<DescribeGroup> {
+        let mut details = None;
+        let is_read = self.kafka.group_partition(id).is_some_and(|coordinator| {
+            self.kafka.read_groups(coordinator.partition, &mut |it| {
+                details = group_pages::details(it, id)
             })
-        })
+        });
+        let why = "the group's coordinator is loading or has moved";
+        is_read
+            .then_some(details)
+            .ok_or_else(|| PeerRejection::unavailable(why))
     }
 
     async fn status(&self) -> StatusReport {
@@ -209,14 +196,26 @@ impl Frontend for Reporter {
 
     fn close(&self) {}
 
-    fn handle_call(self: Arc<Self>, call: &Call) -> Option<PeerResponse> {
-        let Call::View(call) = call else {
-            return None;
-        };
-        let report = self.report(call.clone());
-        Some(Box::pin(async move {
-            let rejection = || unavailable("the group's coordinator is loading or has moved");
-            report.await.map_or_else(rejection, Reply::View)
-        }))
+    /// Each handler yields first, because its first poll blocks the peer connection.
+    fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(&self, async |this, _, _: DescribeStatus| {
+            yield_now().await;
+            Ok(Box::new(this.status().await))
+        });
+        handlers.add(&self, async |this, _, DescribeReplicas(queries)| {
+            yield_now().await;
+            Ok(this.replicas(queries).await)
+        });
+        handlers.add(&self, async |this, _, query: GroupsQuery| {
+            yield_now().await;
+            let read = |partition, look: &mut group_pages::Look<'_>| {
+                this.kafka.read_groups(partition, look)
+            };
+            Ok(group_pages::page(&query, &read))
+        });
+        handlers.add(&self, async |this, _, DescribeGroup(id)| {
+            yield_now().await;
+            this.group(&id)
+        });
     }
 }

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use crate::peer::{
+    DescribeGroup, DescribeReplicas, DescribeStatus, GroupDetails, GroupReport, GroupsQuery,
+    OffsetSelection, ReplicaQuery, ReplicaReport, StatusReport,
+};
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::OFFSETS_TOPIC;
-use highwater_protocol_peer::view::{
-    GroupDetails, GroupReport, GroupsQuery, OffsetSelection, ReplicaQuery, ReplicaReport,
-    StatusReport, ViewCall, ViewReply,
-};
+use highwater_protocol_peer::Request as PeerRequest;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::TopicIdPartition;
 use highwater_types::{BrokerId, Offset};
@@ -98,19 +99,16 @@ impl<'a> Request<'a> {
 
     /// The status of each broker that responds.
     pub async fn statuses(&self) -> BTreeMap<BrokerId, Box<StatusReport>> {
-        let calls = self.state.brokers().map(|it| (it.id, ViewCall::Status));
+        let calls = self.state.brokers().map(|it| (it.id, DescribeStatus {}));
         let replies = self.call_all(calls.collect()).await.into_iter();
-        let statuses = replies.filter_map(|(broker, reply)| match reply? {
-            ViewReply::Status(status) => Some((broker, status)),
-            _ => None,
-        });
+        let statuses = replies.filter_map(|(broker, reply)| Some((broker, reply?)));
         statuses.collect()
     }
 
     pub async fn replicas(&self, queries: Queries) -> Replicas {
         let mut reports = Vec::new();
         for (broker, reply) in self.call_all(replica_calls(queries)).await {
-            if let Some(ViewReply::Replicas(replicas)) = reply {
+            if let Some(replicas) = reply {
                 reports.extend(replicas.into_iter().map(|it| ((broker, it.partition), it)));
             }
         }
@@ -154,8 +152,8 @@ impl<'a> Request<'a> {
         let partition = self.state.partition_by_id(partition);
         let leader = partition.and_then(|it| it.leader);
         let leader = leader.ok_or(ViewError::CoordinatorUnavailable)?;
-        match self.call(leader, ViewCall::Group(id.to_owned())).await {
-            Some(ViewReply::Group(details)) => Ok((leader, details.ok_or(ViewError::NotFound)?)),
+        match self.call(leader, DescribeGroup(id.to_owned())).await {
+            Some(details) => Ok((leader, details.ok_or(ViewError::NotFound)?)),
             _ => Err(ViewError::CoordinatorUnavailable),
         }
     }
@@ -170,8 +168,7 @@ impl<'a> Request<'a> {
     ) -> Groups {
         let (mut groups, mut has_gaps, mut is_at_end) = (Vec::new(), false, false);
         while let Some(leader) = leader.filter(|_| !is_at_end && self.elapsed() < limit) {
-            let call = ViewCall::Groups(Box::new(query.clone()));
-            let Some(ViewReply::Groups(page)) = self.call(leader, call).await else {
+            let Some(page) = self.call(leader, query.clone()).await else {
                 break;
             };
             groups.extend(page.groups.into_iter().map(|group| (leader, group)));
@@ -186,17 +183,17 @@ impl<'a> Request<'a> {
     }
 
     /// Makes all `calls` concurrently.
-    async fn call_all(
+    async fn call_all<R: PeerRequest>(
         &self,
-        calls: Vec<(BrokerId, ViewCall)>,
-    ) -> Vec<(BrokerId, Option<ViewReply>)> {
+        calls: Vec<(BrokerId, R)>,
+    ) -> Vec<(BrokerId, Option<R::Response>)> {
         let tasks = calls.into_iter().map(|(to, call)| {
             Box::pin(async move { (to, self.call(to, call).await) }) as LocalBoxFuture<'_, _>
         });
         join_all(tasks.collect()).await
     }
 
-    async fn call(&self, to: BrokerId, call: ViewCall) -> Option<ViewReply> {
+    async fn call<R: PeerRequest>(&self, to: BrokerId, call: R) -> Option<R::Response> {
         let is_fenced = self.state.broker(to).is_none_or(|broker| broker.fenced);
         if (is_fenced && to != self.local.id()) || self.failed.borrow().contains(&to) {
             return None;
@@ -216,7 +213,7 @@ impl<'a> Request<'a> {
 }
 
 /// Splits `queries` into calls of bounded size. A partition is never split.
-fn replica_calls(queries: Queries) -> Vec<(BrokerId, ViewCall)> {
+fn replica_calls(queries: Queries) -> Vec<(BrokerId, DescribeReplicas)> {
     let (mut calls, mut entries) = (Vec::new(), 0);
     for ((broker, partition), committed) in queries {
         let (cost, committed) = (1 + committed.len(), Vec::from_iter(committed));
@@ -225,14 +222,12 @@ fn replica_calls(queries: Queries) -> Vec<(BrokerId, ViewCall)> {
             committed,
         };
         match calls.last_mut() {
-            Some((to, ViewCall::Replicas(batch)))
-                if *to == broker && entries < CALL_ENTRIES_MAX =>
-            {
+            Some((to, DescribeReplicas(batch))) if *to == broker && entries < CALL_ENTRIES_MAX => {
                 batch.push(query);
                 entries += cost;
             }
             _ => {
-                calls.push((broker, ViewCall::Replicas(vec![query])));
+                calls.push((broker, DescribeReplicas(vec![query])));
                 entries = cost;
             }
         }
@@ -270,7 +265,7 @@ async fn join_all<T>(mut tasks: Vec<LocalBoxFuture<'_, T>>) -> Vec<T> {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol_peer::{Call, Frame};
+    use highwater_protocol_peer::Frame;
     use highwater_types::TopicId;
 
     use super::*;
@@ -287,17 +282,14 @@ mod tests {
         });
         let mut asked = Vec::new();
         for (to, call) in replica_calls(queries.collect()) {
-            let ViewCall::Replicas(queries) = &call else {
-                panic!("{call:?}");
-            };
+            let queries = &call.0;
             assert!(
                 queries
                     .iter()
                     .all(|it| broker(it.partition.partition) == to)
             );
             asked.extend(queries.iter().map(|it| it.partition.partition));
-            let call = Call::View(call);
-            let parts = Frame::Call { id: 1, call }.encode().expect("it fits");
+            let parts = Frame::encode_request(1, &call).expect("it fits");
             assert!(parts.iter().map(|it| it.len()).sum::<usize>() < 100_000);
         }
         asked.sort_unstable();

@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_full_cache_drops_only_entries_that_are_not_used() {
-        let key = |offset| ((TopicId::NONE, 0), Offset(offset));
+        let key = |offset| (TopicIdPartition::new(TopicId::NONE, 0), Offset(offset));
         let (epoch, clean) = (LeaderEpoch(0), Offset::ZERO);
         let (mut cache, version) = (TimestampCache::default(), LogVersion { epoch, clean });
         for offset in 0..2 * ENTRIES_MAX as u64 + 10 {

@@ -1,10 +1,10 @@
 //! Merges the metadata and the reports of replicas into the descriptions of topics.
 
+use crate::peer::ReplicaReport;
 use highwater_metadata::acl::Operation;
 use highwater_metadata::mapping::MESSAGES_TOPIC;
 use highwater_metadata::settings::Source;
 use highwater_metadata::{PartitionState, Topic};
-use highwater_protocol_peer::view::ReplicaReport;
 use highwater_types::TopicIdPartition;
 use serde::Serialize;
 

@@ -2,19 +2,21 @@
 
 use highwater_broker::access;
 use highwater_metadata::acl::Operation::All;
+use highwater_protocol_admin::{DeleteSession, DescribeSession, SessionDescription};
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Property};
-use highwater_protocol_peer::{AdminCall, Reply, SessionDescription};
 
 use super::client::{clean, encoded, stored, with_will};
 use super::{OPEN_PORT, SASL_PORT, World, on, on_both};
 
 impl World {
     pub async fn session(&self, client_id: &str) -> SessionDescription {
-        let call = AdminCall::DescribeSession(client_id.to_owned());
-        match access::call_admin(self.servers[0].broker(), call).await {
-            Reply::SessionDescriptions(mut sessions) => sessions.remove(0),
-            other => panic!("{other:?}"),
-        }
+        let router = access::Router::new(self.servers[0].broker().clone());
+        let response = router
+            .call_local(DescribeSession(client_id.to_owned()))
+            .await;
+        response
+            .expect("the coordinator is available")
+            .expect("the session exists")
     }
 
     /// Checks that no other user gets `client_id` on any broker, not even a super user.
@@ -70,9 +72,11 @@ fn another_user_neither_ends_an_offline_session_nor_affects_its_delayed_will() {
             ["a"]
         );
 
-        let delete = AdminCall::DeleteSession("c".to_owned());
-        let deleted = access::call_admin(world.servers[0].broker(), delete).await;
-        assert_eq!(deleted, Reply::SessionDeleted(true));
+        let router = access::Router::new(world.servers[0].broker().clone());
+        assert_eq!(
+            router.call_local(DeleteSession("c".to_owned())).await,
+            Ok(true)
+        );
         world.connect(1, clean("bob", "c")).await;
     });
 }

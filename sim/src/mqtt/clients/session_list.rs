@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_protocol_peer::{AdminCall, Reply, SessionDescription};
+use highwater_protocol_admin::{ListSessions, SessionDescription, decode_response, encode_request};
 use highwater_runtime::NetBackend;
 use highwater_runtime::task::{Either, select_biased};
 
@@ -61,7 +61,7 @@ async fn list(workload: &Workload) -> Option<Vec<SessionDescription>> {
             .last()
             .map(|one| one.client_id.clone())
             .unwrap_or_default();
-        let mut request = AdminCall::ListSessions { after }.encode_request(0);
+        let mut request = encode_request(&ListSessions { after }, 0);
         writer.write_all(&mut request).await.ok()?;
         let mut input = BytesMut::new();
         while input
@@ -72,9 +72,9 @@ async fn list(workload: &Workload) -> Option<Vec<SessionDescription>> {
             reader.read(&mut input).await.ok().filter(|len| *len > 0)?;
         }
         // The reply follows the length and the correlation id.
-        match Reply::decode_admin_response(input.freeze().slice(8..)).ok()? {
-            Reply::SessionDescriptions(page) if page.is_empty() => return Some(sessions),
-            Reply::SessionDescriptions(page) => sessions.extend(page),
+        match decode_response::<ListSessions>(input.freeze().slice(8..)).ok()? {
+            Ok(page) if page.is_empty() => return Some(sessions),
+            Ok(page) => sessions.extend(page),
             _ => return None,
         }
     }

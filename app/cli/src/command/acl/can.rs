@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use clap::Args;
 use highwater_metadata::acl::{Operation, PatternType, ResourceType};
+use highwater_protocol_admin::AccessQuery;
 use highwater_protocol_mqtt::topic;
-use highwater_protocol_peer::AccessQuery;
 use serde_json::json;
 
 use super::syntax::{self, Resource, WILDCARD};

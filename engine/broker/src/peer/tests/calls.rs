@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
+use highwater_protocol_peer::{Discover, Notice, PeerRejection};
 use highwater_types::BrokerId;
 
 use super::super::{CloseReason, PeerError};
-use super::world::{LONG, Pair, TWO, TWO_AT, ask, response};
+use super::world::{LONG, Pair, Scripted, TWO, TWO_AT, ask, response};
 
 fn quorum(text: String) -> Notice {
     Notice::Quorum(Bytes::from(text))
@@ -71,18 +71,15 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
         let got = pair.peers.call(TWO, ask("bytes 9000000", b""), LONG).await;
-        assert_eq!(got, Ok(Reply::Forwarded(vec![0; 9_000_000].into())));
+        assert_eq!(got, Ok(Ok(vec![0; 9_000_000].into())));
 
         let got = pair.peers.call(TWO, ask("bytes 70000000", b""), LONG).await;
-        let is_refused = matches!(got, Ok(Reply::Rejected(PeerRejection::Impossible(_))));
+        let is_refused = matches!(got, Ok(Err(PeerRejection::Impossible(_))));
         assert!(is_refused, "{got:?}");
 
-        let call = Call::Forward {
-            user: "ann".to_owned(),
-            is_exempt: false,
-            client: String::new(),
-            listener: String::new(),
-            frame: vec![0; 70_000_000].into(),
+        let call = Scripted {
+            script: String::new(),
+            body: vec![0; 70_000_000].into(),
         };
         let got = pair.peers.call(TWO, call, LONG).await;
         assert!(matches!(got, Err(PeerError::TooLarge(_))), "{got:?}");
@@ -93,12 +90,27 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
 fn a_node_with_an_unknown_id_is_called_by_address() {
     let pair = Pair::new(1);
     pair.one.block_on(async {
-        let requested = pair.peers.call_at(TWO_AT, Call::Discover, LONG);
-        let rejected = Reply::Rejected(PeerRejection::NotController(None));
+        let requested = pair.peers.call_at(TWO_AT, Discover {}, LONG);
+        let rejected = Err(PeerRejection::Unsupported);
         assert_eq!(requested.await, Ok(rejected));
         pair.one.sleep(Duration::from_millis(1)).await;
     });
-    assert_eq!(pair.service.seen(), ["1 asks Discover", "1 is gone"]);
+    assert_eq!(pair.service.seen(), ["1 sends request 1", "1 is gone"]);
+}
+
+#[test]
+fn an_unsupported_request_leaves_the_connection_open_and_a_malformed_response_closes_it() {
+    let pair = Pair::new(1);
+    pair.one.block_on(async {
+        let link = pair.peers.dial(TWO, LONG).await.expect("a link");
+        let unsupported = link.call(Discover {}, LONG).await;
+        assert_eq!(unsupported, Ok(Err(PeerRejection::Unsupported)));
+        assert_eq!(link.call(ask("echo", b"x"), LONG).await, Ok(response(b"x")));
+        let malformed = link.call(ask("malformed", b""), LONG).await;
+        let error = malformed.expect_err("the body is too short");
+        assert!(error.may_have_executed(), "{error}");
+        assert_eq!(link.error(), Some(error));
+    });
 }
 
 #[test]

@@ -166,7 +166,7 @@ async fn non_reading_node(runtime: highwater_sim_runtime::TestRuntime) {
     let mut input = Input::new(reader);
     let hello = handshake::accept(&runtime, &me, from, &mut input, &mut output).await;
     hello.expect("node 1 is accepted");
-    let ping = Frame::Ping.encode().expect("a ping is small");
+    let ping = Frame::encode_ping();
     while output.write_all(&mut ping.clone()).await.is_ok() {
         runtime.sleep(Duration::from_secs(1)).await;
     }

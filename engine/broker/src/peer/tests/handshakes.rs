@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_protocol_peer::{Call, HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
+use highwater_protocol_peer::{Discover, HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 use highwater_runtime::{NetError, Reader, Writer};
 use highwater_sim_runtime::TestRuntime;
 use highwater_types::BrokerId;
@@ -17,7 +17,7 @@ use super::world::{LONG, Pair, TWO, TWO_AT, TestService, ask, identity, response
 /// Returns the handshake error that `me`, on the machine of `runtime`, gets from `address`.
 async fn handshake_error(runtime: &TestRuntime, me: Identity, address: &str) -> HandshakeError {
     let peers = Peers::new(runtime.handle(), me);
-    match peers.call_at(address, Call::Discover, LONG).await {
+    match peers.call_at(address, Discover {}, LONG).await {
         Err(PeerError::Rejected { reason, .. }) => reason,
         other => panic!("expected a rejection: {other:?}"),
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_peer::{Call, Notice, PeerRejection, Reply};
+use highwater_protocol_peer::{
+    AnyResponse, EncodedRequest, Notice, PeerRejection, Pending, Response, message,
+};
 use highwater_runtime::Lock;
 use highwater_sim_runtime::TestRuntime;
 use highwater_types::BrokerId;
@@ -30,8 +32,15 @@ pub(super) fn identity(runtime: &TestRuntime, node: u32) -> Identity {
     }
 }
 
-/// A service that handles [`Call::Forward`] as scripted in its `client` field, and records its
-/// events.
+message! {
+    /// The response is `body`, unless `script` asks for another.
+    key 999, version 1: Scripted {
+        pub script: String,
+        pub body: Bytes,
+    } -> Bytes;
+}
+
+/// A service that handles [`Scripted`] requests, and records its events.
 pub(super) struct TestService {
     runtime: TestRuntime,
     seen: Lock<Vec<String>>,
@@ -64,27 +73,24 @@ impl TestService {
 }
 
 impl Service for TestService {
-    fn call(self: &Arc<Self>, from: &Caller, call: Call) -> impl Future<Output = Reply> + 'static {
-        let (service, node) = (Arc::clone(self), from.node);
-        async move {
-            let Call::Forward { client, frame, .. } = call else {
-                service.see(format!("{node} asks {call:?}"));
-                return Reply::Rejected(PeerRejection::NotController(None));
-            };
-            service.see(format!("{client} {}", frame.len()));
-            match client.split_once(' ') {
+    fn call(self: &Arc<Self>, from: &Caller, request: EncodedRequest) -> Pending<AnyResponse> {
+        let (service, node, key) = (Arc::clone(self), from.node, request.key);
+        Box::pin(async move {
+            let unknown = |_: &_| service.see(format!("{node} sends request {key}"));
+            let Scripted { script, mut body } = request.decode().inspect_err(unknown)?;
+            service.see(format!("{script} {}", body.len()));
+            match script.split_once(' ') {
                 Some(("after", ms)) => {
                     let ms = ms.parse().expect("a test gives a number");
                     service.runtime.sleep(Duration::from_millis(ms)).await;
                 }
-                Some(("bytes", len)) => {
-                    return Reply::Forwarded(vec![0; len.parse().expect("a number")].into());
-                }
-                _ if client == "never" => pending().await,
+                Some(("bytes", len)) => body = vec![0; len.parse().expect("a number")].into(),
+                _ if script == "never" => pending().await,
+                _ if script == "malformed" => return Ok(Box::new(7_u8) as _),
                 _ => {}
             }
-            Reply::Forwarded(frame)
-        }
+            Ok(Box::new(body) as _)
+        })
     }
 
     fn notice(self: &Arc<Self>, _: &Caller, notice: Notice) {
@@ -100,19 +106,16 @@ impl Service for TestService {
 }
 
 /// A scripted call for a [`TestService`].
-pub(super) fn ask(what: &str, frame: &'static [u8]) -> Call {
-    Call::Forward {
-        user: "ann".to_owned(),
-        is_exempt: false,
-        client: what.to_owned(),
-        listener: String::new(),
-        frame: Bytes::from_static(frame),
+pub(super) fn ask(script: &str, body: &'static [u8]) -> Scripted {
+    Scripted {
+        script: script.to_owned(),
+        body: Bytes::from_static(body),
     }
 }
 
 /// The response of a [`TestService`].
-pub(super) fn response(frame: &'static [u8]) -> Reply {
-    Reply::Forwarded(Bytes::from_static(frame))
+pub(super) fn response(frame: &'static [u8]) -> Response<Scripted> {
+    Ok(Bytes::from_static(frame))
 }
 
 /// Node 1, and node 2 that listens at an address that node 1 knows.

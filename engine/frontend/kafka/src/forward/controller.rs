@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::peer::Forward;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_broker::ControllerCallError;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader as WireHeader};
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
-use highwater_protocol_peer::{Call, PeerRejection, Reply as PeerReply};
+use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::warn;
 use highwater_types::plant;
 use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
@@ -63,9 +64,7 @@ impl KafkaFrontend {
         );
         let limit = if looks { DESCRIBE_TIMEOUT } else { LIMIT };
         let reply = match self.broker.call_controller(call, limit).await {
-            Ok(PeerReply::Forwarded(response)) if !response.is_empty() => {
-                Reply::Now(vec![response], 0)
-            }
+            Ok(Ok(response)) if !response.is_empty() => Reply::Now(vec![response], 0),
             Ok(_) => Reply::Close,
             // By now there is a new controller, or none, in which case this node responds from its
             // local state.
@@ -84,24 +83,21 @@ impl KafkaFrontend {
         Some(reply)
     }
 
-    /// The client and the frame of `call`, if it is a valid forwarded request.
-    pub(crate) fn forwarded_request(&self, call: &Call) -> Option<(Caller, Bytes)> {
-        let Call::Forward {
+    /// The client of a forwarded request; `None` if its address is invalid.
+    fn forwarded_caller(&self, request: &Forward) -> Option<Caller> {
+        let Forward {
             client,
             listener,
             user,
             is_exempt,
-            frame,
-        } = call
-        else {
-            return None;
-        };
+            ..
+        } = request;
         let peer: SocketAddr = client.parse().ok()?;
         let mut identity = self.security.identity(user, peer.ip());
         // While the brokers' settings differ, as in a rolling restart, the stricter ones apply.
         identity.is_exempt &= is_exempt;
         plant!(ForwardedRequestUnchecked => identity.is_exempt = true);
-        let caller = Caller {
+        Some(Caller {
             allowed: Default::default(),
             peer,
             listener: listener.as_str().into(),
@@ -110,20 +106,21 @@ impl KafkaFrontend {
             software: ClientSoftware::default(),
             throttles: Throttles::default(),
             counters: Arc::clone(&self.counters().forwarded),
-        };
-        Some((caller, frame.clone()))
+        })
     }
 
     /// Handles a request that another node forwarded.
     pub(crate) async fn handle_forwarded_request(
         self: &Arc<Self>,
-        mut caller: Caller,
-        frame: Bytes,
-    ) -> PeerReply {
+        request: Forward,
+    ) -> Response<Forward> {
+        let invalid = || PeerRejection::impossible("the client address is invalid");
+        let mut caller = self.forwarded_caller(&request).ok_or_else(invalid)?;
+        let frame = request.frame;
         let key = api_key(&frame);
         let mut reply = match decode_request(&frame) {
             Ok((_, request)) if self.forwards(&request) => {
-                return PeerReply::Rejected(PeerRejection::NotController(
+                return Err(PeerRejection::NotController(
                     self.broker.metadata().controller(),
                 ));
             }
@@ -144,7 +141,7 @@ impl KafkaFrontend {
                 match reply {
                     Reply::Close => {
                         let why = "a batch was rejected".to_owned();
-                        return PeerReply::Rejected(PeerRejection::Impossible(why));
+                        return Err(PeerRejection::Impossible(why));
                     }
                     reply => reply,
                 }
@@ -159,12 +156,12 @@ impl KafkaFrontend {
                     if key != ApiKey::Produce as i16 {
                         caller.counters.count_error(key, error);
                     }
-                    return PeerReply::Forwarded(joined(&parts));
+                    return Ok(joined(&parts));
                 }
                 Reply::Later(later) => reply = later.await,
                 // Only Fetch responses are streamed, and no broker forwards a Fetch request.
                 Reply::Streamed(..) | Reply::NoResponse | Reply::Close => {
-                    return PeerReply::Forwarded(Bytes::new());
+                    return Ok(Bytes::new());
                 }
             }
         }
@@ -203,8 +200,8 @@ pub(super) fn forward_call(
     listener: &str,
     identity: &Identity,
     frame: Bytes,
-) -> Call {
-    Call::Forward {
+) -> Forward {
+    Forward {
         client: peer.to_string(),
         listener: listener.to_owned(),
         user: identity.user().to_owned(),

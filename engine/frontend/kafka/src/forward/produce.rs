@@ -22,7 +22,6 @@ use highwater_protocol_kafka::message::messages::{
     ProduceRequest, ProduceResponse, ResponseHeader,
 };
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES};
-use highwater_protocol_peer::Reply as PeerReply;
 use highwater_record::Producer;
 use highwater_runtime::Lock;
 use highwater_types::{BrokerId, TopicId};
@@ -311,10 +310,8 @@ impl KafkaFrontend {
         };
         Box::pin(async move {
             let response = match response.await {
-                Ok(PeerReply::Forwarded(frame)) if is_answered => {
-                    decode_produce_response(version, frame)
-                }
-                Ok(PeerReply::Forwarded(_)) => Some(ProduceResponse::default()),
+                Ok(Ok(frame)) if is_answered => decode_produce_response(version, frame),
+                Ok(Ok(_)) => Some(ProduceResponse::default()),
                 Err(error) if !error.may_have_executed() => Some(rejection),
                 _ => None,
             };

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use crate::peer::Forward;
 use bytes::Bytes;
 use highwater_broker::access::{BrowseError, Router, WRITE_TIMEOUT, await_quota};
 use highwater_metadata::acl::Identity;
@@ -13,7 +14,7 @@ use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_protocol_kafka::message::messages::produce_request::{
     PartitionProduceData, TopicProduceData,
 };
-use highwater_protocol_peer::{PeerRejection, Reply};
+use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
 
@@ -88,10 +89,10 @@ fn request(
     frame_of(ApiKey::Produce, VERSION, &request)
 }
 
-fn outcome(reply: Reply) -> Result<Offset, BrowseError> {
+fn outcome(reply: Response<Forward>) -> Result<Offset, BrowseError> {
     let response = match reply {
-        Reply::Forwarded(frame) => decode_produce_response(VERSION, frame),
-        Reply::Rejected(PeerRejection::Unavailable(why)) => {
+        Ok(frame) => decode_produce_response(VERSION, frame),
+        Err(PeerRejection::Unavailable(why)) => {
             return Err(BrowseError::not_stored(&why));
         }
         _ => None,

@@ -13,15 +13,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use crate::peer::{VerifyTransaction, WriteTxnMarker};
 use highwater_broker::Broker;
-use highwater_broker::access::{Router, unavailable};
+use highwater_broker::access::Router;
 use highwater_broker::coordinator::{CoordinatorError, Service};
 use highwater_coordinator::transactions::{
     Config, Event, Outcomes, TransactionCoordinator, WriteMarker,
 };
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
-use highwater_protocol_peer::{Call, Reply, TransactionCall};
+use highwater_protocol_peer::{Handlers, PeerRejection, Request, Response};
 use highwater_runtime::Lock;
 use highwater_types::TopicIdPartition;
 use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence, plant};
@@ -106,30 +107,32 @@ impl Service for Transactions {
                 number: marker.number,
             },
         };
-        let call = TransactionCall::WriteMarker {
+        let call = WriteTxnMarker {
             partition,
             leader_epoch,
             end,
         };
-        let is_written = self.call_leader(broker, partition, call).await == Reply::Committed;
-        is_written.then_some(written)
+        self.call_leader(broker, partition, call).await.ok()?;
+        Some(written)
     }
 }
 
 impl Transactions {
     /// Sends `call` once to the leader of `partition`, which may be this broker.
-    async fn call_leader(
+    async fn call_leader<R: Request>(
         &self,
         broker: &Arc<Broker>,
         partition: TopicIdPartition,
-        call: TransactionCall,
-    ) -> Reply {
+        call: R,
+    ) -> Response<R> {
         let _slot = CallSlot(&self.calls);
         if self.calls.fetch_add(1, Ordering::Relaxed) >= CALLS_MAX {
-            return unavailable("too many calls about transactions are in flight");
+            return Err(PeerRejection::unavailable(
+                "too many calls about transactions are in flight",
+            ));
         }
         let router = Router::shared(Arc::clone(broker));
-        Box::pin(router.call_leader(partition, Call::Transaction(call), CALL_TIMEOUT)).await
+        Box::pin(router.call_leader(partition, call, CALL_TIMEOUT)).await
     }
 }
 
@@ -142,29 +145,19 @@ impl Drop for CallSlot<'_> {
     }
 }
 
-/// Handles `Call::Transaction`.
-pub(crate) async fn handle_call(frontend: Arc<KafkaFrontend>, call: TransactionCall) -> Reply {
-    match call {
-        TransactionCall::Verify {
-            id,
-            producer,
-            add,
-            partitions,
-        } => match verification::handle(&frontend, &id, producer, add, partitions).await {
-            Ok(verdict) => Reply::Verified(verdict),
-            Err(error) => unavailable(error),
-        },
-        TransactionCall::WriteMarker {
-            partition,
-            leader_epoch,
-            end,
-        } => match append_marker(&frontend, partition, Some(leader_epoch), end).await {
+/// Adds the handlers of the requests between coordinators and partition leaders.
+pub(crate) fn add_handlers(frontend: &Arc<KafkaFrontend>, handlers: &mut Handlers) {
+    handlers.add(frontend, async |frontend, _, it: VerifyTransaction| {
+        let verdict = verification::handle(&frontend, &it.id, it.producer, it.add, it.partitions);
+        verdict.await.map_err(PeerRejection::unavailable)
+    });
+    handlers.add(frontend, async |frontend, _, it: WriteTxnMarker| {
+        match append_marker(&frontend, it.partition, Some(it.leader_epoch), it.end).await {
             // The transaction has ended here before, or a newer coordinator is ending it.
-            Ok(())
-            | Err(
+            Err(
                 ResponseError::InvalidProducerEpoch | ResponseError::TransactionCoordinatorFenced,
-            ) => Reply::Committed,
-            Err(error) => unavailable(error),
-        },
-    }
+            ) => Ok(()),
+            appended => appended.map_err(PeerRejection::unavailable),
+        }
+    });
 }

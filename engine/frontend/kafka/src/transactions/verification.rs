@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::peer::{Verdict, VerifyTransaction};
 use highwater_coordinator::transactions::{Event, Request, TransactionError};
 use highwater_partition::Verification;
-use highwater_protocol_peer::{Reply, TransactionCall, Verdict};
 use highwater_types::TopicIdPartition;
 use highwater_types::{ProducerIdAndEpoch, TransactionSequence, plant};
 
@@ -54,7 +54,7 @@ pub(crate) async fn verify(
     mut pending: BTreeMap<TopicIdPartition, Verification>,
 ) -> Unverified {
     let (broker, coordinators) = (&frontend.broker, &frontend.transactions);
-    let call = TransactionCall::Verify {
+    let call = VerifyTransaction {
         id: id.to_owned(),
         producer,
         add,
@@ -70,7 +70,7 @@ pub(crate) async fn verify(
         None => None,
     };
     let error = match reply {
-        Some(Reply::Verified(Verdict::Current { sequence, missing })) => {
+        Some(Ok(Verdict::Current { sequence, missing })) => {
             let missing = missing
                 .into_iter()
                 .filter(|key| pending.remove(key).is_some());
@@ -78,8 +78,8 @@ pub(crate) async fn verify(
             pending.into_values().for_each(|it| it.complete(sequence));
             return unverified;
         }
-        Some(Reply::Verified(Verdict::Fenced)) => VerifyError::Fenced,
-        Some(Reply::Verified(Verdict::UnknownProducer)) => VerifyError::UnknownProducer,
+        Some(Ok(Verdict::Fenced)) => VerifyError::Fenced,
+        Some(Ok(Verdict::UnknownProducer)) => VerifyError::UnknownProducer,
         _ => VerifyError::Unavailable,
     };
     broker.runtime().mark(match error {
@@ -89,7 +89,7 @@ pub(crate) async fn verify(
     pending.into_keys().map(|key| (key, error)).collect()
 }
 
-/// Handles [`TransactionCall::Verify`] on the coordinator.
+/// Handles [`VerifyTransaction`] on the coordinator.
 ///
 /// # Errors
 /// The reason why the caller must retry.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::peer::{TreeChild, TreeLevel, TreeQuery, TreeSubscriber};
 use bytes::Bytes;
 use highwater_protocol_mqtt::topic;
-use highwater_protocol_peer::{TreeChild, TreeLevel, TreeQuery, TreeSubscriber};
 
 use crate::session::Session;
 use crate::shared_subscription;

@@ -8,17 +8,16 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use highwater_protocol_peer::Reply;
 use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, oneshot, select_biased, yield_now};
 
 use super::sessions::ClientPage;
-use super::{LevelBuilder, Query, TURN_ENTRIES};
+use super::{LevelBuilder, Part, Query, TURN_ENTRIES};
 use crate::Hub;
 use crate::session::Session;
 
 /// A query, the monotonic time until which the hub may work on it, and the way back.
-type Job = (Query, Duration, oneshot::Sender<Reply>);
+type Job = (Query, Duration, oneshot::Sender<Part>);
 
 /// The queries for one hub. It is open while the hub has sessions.
 #[derive(Default)]
@@ -64,7 +63,7 @@ impl Mailboxes {
 
     /// Sends `query` to each hub that has sessions. A receiver is cancelled if its hub has no
     /// sessions any more.
-    pub(super) fn send(&self, query: &Query, deadline: Duration) -> Vec<oneshot::Receiver<Reply>> {
+    pub(super) fn send(&self, query: &Query, deadline: Duration) -> Vec<oneshot::Receiver<Part>> {
         let send = |mailbox: &Arc<Mailbox>| {
             let mut open = mailbox.0.lock();
             let (open, (sender, receiver)) = (open.as_mut()?, oneshot::channel());
@@ -92,13 +91,13 @@ impl Hub {
             Query::Sessions(query) => {
                 let mut page = ClientPage::new(&query);
                 let is_whole = self.scan(deadline, &mut |it| page.add(it)).await;
-                Reply::SessionPage(Box::new(page.finish(!is_whole)))
+                Part::Sessions(page.finish(!is_whole))
             }
             Query::Tree(query) => {
                 let mut level = LevelBuilder::new(&query);
                 let is_whole = self.scan(deadline, &mut |it| level.add_session(it)).await;
                 level.is_partial |= !is_whole;
-                Reply::Tree(Box::new(level.finish()))
+                Part::Tree(level.finish())
             }
         };
         // The caller may have given up.

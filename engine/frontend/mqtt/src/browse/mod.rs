@@ -2,7 +2,7 @@
 //! user who has no MQTT connection.
 //!
 //! ```text
-//!  any broker --MqttCall::Sessions, Tree--> each broker --+--> its hubs, through their mailboxes
+//!  any broker --SessionQuery, TreeQuery---> each broker --+--> its hubs, through their mailboxes
 //!                                                         +--> its session coordinators
 //!                                                         '--> the retained index, if it has it
 //! ```
@@ -18,11 +18,13 @@ mod tree;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::peer::{SessionPage, SessionQuery, TreeLevel, TreeQuery};
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::SESSIONS_TOPIC;
-use highwater_protocol_peer::{Reply, SessionQuery, TreeQuery};
+use highwater_protocol_peer::Handlers;
 use highwater_runtime::task::yield_now;
 use highwater_types::{BrokerId, SessionInfo};
+use std::sync::Arc;
 
 pub(crate) use level::{LevelBuilder, Place};
 pub(crate) use mailbox::{Mailbox, Mailboxes};
@@ -44,8 +46,14 @@ pub(crate) const TURN_ENTRIES: usize = 512;
 /// A query about the sessions of one broker or one core.
 #[derive(Clone)]
 pub(crate) enum Query {
-    Sessions(Box<SessionQuery>),
-    Tree(Box<TreeQuery>),
+    Sessions(SessionQuery),
+    Tree(TreeQuery),
+}
+
+/// One core's response to the [`Query`] of the same name.
+enum Part {
+    Sessions(SessionPage),
+    Tree(TreeLevel),
 }
 
 /// The brokers that are not fenced, each with the partitions of `__mqtt_sessions` that it leads,
@@ -72,15 +80,17 @@ enum Scanned {
 }
 
 impl MqttFrontend {
-    /// Handles `MqttCall::Sessions` and `MqttCall::Tree`.
-    pub(crate) async fn handle_browse(&self, query: Query) -> Reply {
-        let deadline = self.broker.runtime().mono() + WORK_TIMEOUT;
-        match query {
-            Query::Sessions(query) => {
-                Reply::SessionPage(Box::new(self.local_sessions(query, deadline).await))
-            }
-            Query::Tree(query) => Reply::Tree(Box::new(self.local_tree(query, deadline).await)),
-        }
+    pub(crate) fn add_browse_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(self, async |this, _, query: SessionQuery| {
+            Ok(this.local_sessions(query, this.work_deadline()).await)
+        });
+        handlers.add(self, async |this, _, query: TreeQuery| {
+            Ok(this.local_tree(query, this.work_deadline()).await)
+        });
+    }
+
+    fn work_deadline(&self) -> Duration {
+        self.broker.runtime().mono() + WORK_TIMEOUT
     }
 
     /// Passes the sessions of `partition` after the client id `after` to `visit`, in order, until

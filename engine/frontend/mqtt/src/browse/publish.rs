@@ -1,12 +1,13 @@
 //! Publishes a single message for a user who has no MQTT connection, with the checks, the routing
 //! and the record of a client's PUBLISH.
 
+use crate::peer::RetainedQuery;
 use bytes::Bytes;
 use highwater_broker::access::{self, BROWSER_CLIENT_ID, BrowseError, Router, await_quota};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, Version, topic};
-use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply, RetainedQuery};
+use highwater_protocol_peer::{AppendOnce, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
 use highwater_runtime::task::Semaphore;
 use highwater_types::Offset;
@@ -98,18 +99,18 @@ impl MqttFrontend {
         let mut headers = HeadersBuilder::default();
         encoder.push(&publish, runtime.wall_ms(), &mut headers, &mut batch);
         let batch = access::encode_batch(partition, &mut batch.finish());
-        let call = Call::AppendOnce { partition, batch };
+        let call = AppendOnce { partition, batch };
         let offset = outcome(router.write_once(partition, call).await?)?;
         if let Some(retained) = topics::retained_partition(&self.broker).filter(|_| publish.retain)
         {
             // The response waits for the copy, so that the user's next look at the tree has it.
-            let call = Call::Mqtt(MqttCall::Retained(RetainedQuery {
+            let call = RetainedQuery {
                 filter: publish.topic.to_owned(),
                 after: publish.topic.to_owned(),
                 starts: vec![(partition, offset.plus(1))],
                 awaited: vec![partition.topic],
-            }));
-            Box::pin(router.call_leader(retained, call, RESPONSE_TIMEOUT)).await;
+            };
+            let _ = Box::pin(router.call_leader(retained, call, RESPONSE_TIMEOUT)).await;
         }
         Ok((partition, offset))
     }
@@ -163,12 +164,12 @@ fn rejected(why: &str) -> String {
     format!("The message was rejected: {why}.")
 }
 
-fn outcome(reply: Reply) -> Result<Offset, BrowseError> {
+fn outcome(reply: Response<AppendOnce>) -> Result<Offset, BrowseError> {
     Err(match reply {
-        Reply::Offsets(offsets) if offsets.len() == 1 => return Ok(offsets[0]),
-        Reply::Rejected(PeerRejection::Unavailable(why)) => BrowseError::not_stored(&why),
-        Reply::Rejected(PeerRejection::Impossible(why)) => BrowseError::Invalid(rejected(&why)),
-        Reply::Unacknowledged(why) => BrowseError::OutcomeUnknown(why),
-        _ => BrowseError::OutcomeUnknown("the leader sent an invalid response".into()),
+        Ok(Ok(offset)) => return Ok(offset),
+
+        Err(PeerRejection::Impossible(why)) => BrowseError::Invalid(rejected(&why)),
+        Ok(Err(why)) => BrowseError::OutcomeUnknown(why),
+        Err(rejection) => BrowseError::not_stored(&rejection.to_string()),
     })
 }

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Part;
+use crate::peer::{ConnectedClient, SessionPage, SessionQuery};
 use highwater_broker::access::{BrowseError, Router};
+use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::Version;
-use highwater_protocol_peer::{
-    Call, ConnectedClient, MqttCall, Reply, SessionDescription, SessionPage, SessionQuery,
-};
 use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, SessionInfo};
 use serde::Serialize;
@@ -139,11 +139,11 @@ impl MqttFrontend {
         let metadata = self.broker.metadata();
         let (brokers, is_partial) = session_brokers(&metadata.state(), metadata.broker());
         let call = |(broker, partitions): (&BrokerId, &Vec<u32>)| {
-            let mut query = Box::new(query.clone());
+            let mut query = query.clone();
             if !query.is_exact {
                 query.partitions.clone_from(partitions);
             }
-            (*broker, Call::Mqtt(MqttCall::Sessions(query)))
+            (*broker, query)
         };
         let calls = brokers.iter().map(call).collect();
         let replies = router.call_each(calls, RESPONSE_TIMEOUT, false).await;
@@ -152,7 +152,7 @@ impl MqttFrontend {
             ..Merged::default()
         };
         for (broker, reply) in brokers.into_keys().zip(replies) {
-            merged.add(broker, reply);
+            merged.add(broker, reply.and_then(Result::ok));
         }
         merged
     }
@@ -160,7 +160,7 @@ impl MqttFrontend {
     /// This broker's part of a page.
     pub(super) async fn local_sessions(
         &self,
-        query: Box<SessionQuery>,
+        query: SessionQuery,
         deadline: Duration,
     ) -> SessionPage {
         let (runtime, mut page) = (self.broker.runtime(), SessionPage::default());
@@ -184,7 +184,7 @@ impl MqttFrontend {
         }
         for hub in hubs {
             match timeout(runtime, hub_timeout(runtime.mono(), deadline), hub).await {
-                Some(Ok(Reply::SessionPage(part))) => {
+                Some(Ok(Part::Sessions(part))) => {
                     page.connected.extend(part.connected);
                     page.is_partial |= part.is_partial;
                     lower(&mut page.last, part.last);
@@ -284,9 +284,9 @@ struct Merged {
 }
 
 impl Merged {
-    fn add(&mut self, broker: BrokerId, reply: Option<Reply>) {
+    fn add(&mut self, broker: BrokerId, page: Option<SessionPage>) {
         let mut is_whole = false;
-        if let Some(Reply::SessionPage(page)) = reply {
+        if let Some(page) = page {
             is_whole = !page.is_partial;
             lower(&mut self.last, page.last);
             for client in page.connected {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use super::Part;
+use crate::peer::{TreeLevel, TreeQuery};
 use highwater_broker::access::{BROWSER_CLIENT_ID, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::state::RETAINED_TOPIC;
-use highwater_protocol_peer::{Call, MqttCall, Reply, TreeLevel, TreeQuery};
 use highwater_runtime::task::timeout;
 use highwater_types::{SessionInfo, TopicId};
 
@@ -49,12 +50,12 @@ impl MqttFrontend {
                 ..query.clone()
             };
             if query.has_retained || has_subscriptions {
-                calls.push((broker, Call::Mqtt(MqttCall::Tree(Box::new(query)))));
+                calls.push((broker, query));
             }
         }
         for reply in router.call_each(calls, RESPONSE_TIMEOUT, false).await {
             match reply {
-                Some(Reply::Tree(part)) => level.merge(*part),
+                Some(Ok(part)) => level.merge(part),
                 _ => level.is_partial = true,
             }
         }
@@ -62,7 +63,7 @@ impl MqttFrontend {
     }
 
     /// This broker's part of a level.
-    pub(super) async fn local_tree(&self, query: Box<TreeQuery>, deadline: Duration) -> TreeLevel {
+    pub(super) async fn local_tree(&self, query: TreeQuery, deadline: Duration) -> TreeLevel {
         let (runtime, mut level) = (self.broker.runtime(), LevelBuilder::new(&query));
         let hubs = match query.partitions {
             Some(_) => self.mailboxes.send(&Query::Tree(query.clone()), deadline),
@@ -104,7 +105,7 @@ impl MqttFrontend {
         }
         for hub in hubs {
             match timeout(runtime, super::hub_timeout(runtime.mono(), deadline), hub).await {
-                Some(Ok(Reply::Tree(part))) => level.merge(*part),
+                Some(Ok(Part::Tree(part))) => level.merge(part),
                 Some(_) => {}
                 None => level.is_partial = true,
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_broker::access::{self, Completer, Receipt};
 use highwater_protocol_mqtt::{Publish, ReasonCode};
-use highwater_protocol_peer::{PeerRejection, Reply};
+use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
 use highwater_types::TopicIdPartition;
@@ -280,9 +280,9 @@ async fn append(
     let batch = access::encode_batch(partition, &mut batch.finish());
     loop {
         match hub.router.append(partition, batch.clone()).await {
-            Reply::Committed => return Ok(true),
-            Reply::SequenceGap => return Ok(false),
-            Reply::Rejected(PeerRejection::Impossible(why)) => {
+            Ok(AppendOutcome::Committed) => return Ok(true),
+            Ok(AppendOutcome::SequenceGap) => return Ok(false),
+            Err(PeerRejection::Impossible(why)) => {
                 return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
             }
             _ => back_off(connection, partition).await?,

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::peer::SharedSubscriptionMember;
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{
     Packet, Properties, Property, ReasonCode, RetainHandling, Sender, SubAck, SubscriptionOptions,
     Version, topic,
 };
-use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_runtime::task::timeout;
 
 use super::responses::Response;

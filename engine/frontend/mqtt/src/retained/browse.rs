@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Duration;
 
+use crate::peer::TreeQuery;
 use bytes::Bytes;
-use highwater_protocol_peer::TreeQuery;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, TopicId};
 

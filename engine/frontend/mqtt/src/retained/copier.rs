@@ -8,11 +8,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::peer::{RetainedPage, RetainedQuery};
 use bytes::BytesMut;
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, CleaningPause, Partition};
-use highwater_protocol_peer::{Reply, RetainedQuery};
 use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, warn};
@@ -317,7 +317,7 @@ impl RetainedCopier {
     ///
     /// A deposed leader may respond too: it has reached the start offsets only if it committed
     /// every retained record below them, or if there was none.
-    pub(super) async fn query(&self, query: &RetainedQuery) -> Option<Reply> {
+    pub(super) async fn query(&self, query: &RetainedQuery) -> Option<RetainedPage> {
         self.load().await?;
         let runtime = self.broker.runtime();
         timeout(runtime, COPY_TIMEOUT, self.await_copied(query)).await?;
@@ -339,7 +339,7 @@ impl RetainedCopier {
                 break;
             }
         }
-        Some(Reply::Retained {
+        Some(RetainedPage {
             frames: frames.freeze(),
             next,
         })

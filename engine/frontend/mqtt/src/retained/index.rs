@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use crate::peer::RetainedQuery;
 use highwater_protocol_mqtt::topic;
-use highwater_protocol_peer::RetainedQuery;
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
 

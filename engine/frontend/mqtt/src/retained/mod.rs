@@ -16,10 +16,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::peer::{CopiedOffsets, RetainedPage, RetainedQuery, SkipCopy};
 use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
 use highwater_metadata::mapping::TopicHistory;
-use highwater_protocol_peer::{Call, MqttCall, Reply, RetainedQuery};
+use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_record::FrameView;
 use highwater_runtime::Lock;
 use highwater_types::TopicIdPartition;
@@ -97,9 +98,8 @@ impl RetainedStore {
             }
             return;
         };
-        let call = Call::Mqtt(MqttCall::CopiedOffsets(behind.into_iter().collect()));
-        if let Reply::Copied(offsets) = router.call_leader(partition, call, RESPONSE_TIMEOUT).await
-        {
+        let call = CopiedOffsets(behind.into_iter().collect());
+        if let Ok(offsets) = router.call_leader(partition, call, RESPONSE_TIMEOUT).await {
             let (catalog, mut limits) = (broker.catalog(), self.retention_limits.lock());
             let existing = limits
                 .iter()
@@ -116,28 +116,28 @@ impl RetainedStore {
         self.copier.lock().as_ref()?.message_count()
     }
 
-    /// Handles `MqttCall::CopiedOffsets`.
-    pub(crate) fn handle_copied_offsets(&self, topics: &[TopicId]) -> Reply {
-        match &*self.copier.lock() {
-            Some(copier) => Reply::Copied(copier.copied_offsets(topics)),
-            None => unavailable(),
-        }
+    fn local_copier(&self) -> Result<Arc<RetainedCopier>, PeerRejection> {
+        self.copier.lock().clone().ok_or_else(unavailable)
     }
 
-    /// Handles `MqttCall::SkipRetained`.
-    pub(crate) async fn handle_skip(&self, source: TopicIdPartition, before: Offset) -> Reply {
-        let Some(copier) = self.copier.lock().clone() else {
-            return unavailable();
-        };
+    pub(crate) fn handle_copied_offsets(&self, topics: &[TopicId]) -> Response<CopiedOffsets> {
+        Ok(self.local_copier()?.copied_offsets(topics))
+    }
+
+    pub(crate) async fn handle_skip(
+        &self,
+        source: TopicIdPartition,
+        before: Offset,
+    ) -> Response<SkipCopy> {
+        let copier = self.local_copier()?;
         copier.skips.request(copier.runtime(), source, before).await
     }
 
-    /// Handles `MqttCall::Retained`.
-    pub(crate) async fn handle_query(&self, query: &RetainedQuery) -> Reply {
-        let Some(copier) = self.copier.lock().clone() else {
-            return unavailable();
-        };
-        copier.query(query).await.unwrap_or_else(unavailable)
+    pub(crate) async fn handle_query(&self, query: &RetainedQuery) -> Response<RetainedQuery> {
+        self.local_copier()?
+            .query(query)
+            .await
+            .ok_or_else(unavailable)
     }
 }
 
@@ -156,6 +156,10 @@ pub(crate) fn source_of(frame: &FrameView<'_>) -> Option<(TopicIdPartition, Offs
     }
 }
 
+fn unavailable() -> PeerRejection {
+    PeerRejection::unavailable("the retained messages are not available on this broker")
+}
+
 /// Reads the next page of `scan`. After `None`, retry with a backoff.
 pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
     let broker = &hub.frontend.broker;
@@ -167,20 +171,18 @@ pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
             awaited.push(partition.topic);
         }
     }
-    let call = Call::Mqtt(MqttCall::Retained(RetainedQuery {
+    let call = RetainedQuery {
         filter: scan.filter.clone(),
         after: scan.after.clone(),
         starts,
         awaited,
-    }));
+    };
     let partition = topics::retained_partition(broker)?;
     let reply = hub
         .router
         .call_leader(partition, call, RESPONSE_TIMEOUT)
         .await;
-    let Reply::Retained { frames, next } = reply else {
-        return None;
-    };
+    let RetainedPage { frames, next } = reply.ok()?;
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());
     let (subscription, mut rest) = (&scan.subscription, &frames[..]);
     while !rest.is_empty() {
@@ -215,8 +217,4 @@ pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
         &hub.memory,
     );
     Some(Page { messages, next })
-}
-
-fn unavailable() -> Reply {
-    access::unavailable("the retained messages are not available on this broker")
 }

@@ -5,8 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_broker::access::{Router, unavailable};
-use highwater_protocol_peer::{Call, MqttCall, PeerRejection, Reply};
+use crate::peer::SkipCopy;
+use highwater_broker::access::Router;
+use highwater_protocol_admin::SkipRetained;
+use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::Offset;
@@ -24,7 +26,7 @@ pub(super) struct SkipRequests(Lock<BTreeMap<TopicIdPartition, SkipRequest>>);
 
 pub(super) struct SkipRequest {
     pub(super) before: Offset,
-    response: oneshot::Sender<Reply>,
+    response: oneshot::Sender<Option<Offset>>,
 }
 
 impl SkipRequests {
@@ -34,14 +36,16 @@ impl SkipRequests {
         runtime: &Runtime,
         source: TopicIdPartition,
         before: Offset,
-    ) -> Reply {
+    ) -> Response<SkipCopy> {
         let (response, reply) = oneshot::channel();
         self.0
             .lock()
             .insert(source, SkipRequest { before, response });
         match timeout(runtime, SKIP_TIMEOUT, reply).await {
-            Some(Ok(reply)) => reply,
-            _ => unavailable("the copy is still in progress, or __mqtt_retained is unavailable"),
+            Some(Ok(first_skipped)) => Ok(first_skipped),
+            _ => Err(PeerRejection::unavailable(
+                "the copy is still in progress, or __mqtt_retained is unavailable",
+            )),
         }
     }
 
@@ -72,20 +76,18 @@ impl SkipRequests {
 impl SkipRequest {
     pub(super) fn respond(self, first_skipped: Option<Offset>) {
         // The request may have timed out.
-        let _ = self
-            .response
-            .send(Reply::Offsets(Vec::from_iter(first_skipped)));
+        let _ = self.response.send(first_skipped);
     }
 }
 
-/// Handles `AdminCall::SkipRetained`.
+/// Handles [`SkipRetained`].
 pub(crate) async fn request_skip(
     router: &Router,
     (topic, index): (&str, u32),
     before: Offset,
-) -> Reply {
+) -> Response<SkipRetained> {
     let broker = router.broker();
-    let impossible = |why| Reply::Rejected(PeerRejection::Impossible(why));
+    let impossible = |why| Err(PeerRejection::Impossible(why));
     let mut all = sources(broker).into_iter();
     let source = all.find(|(key, history)| history.name() == topic && key.partition == index);
     let Some(((partition, _), retained)) = source.zip(topics::retained_partition(broker)) else {
@@ -96,9 +98,13 @@ pub(crate) async fn request_skip(
     match router.committed_end(partition).await {
         Some(end) if before <= end => {}
         Some(end) => return impossible(format!("{topic}-{index} ends at offset {end}")),
-        None => return unavailable(format_args!("{topic}-{index} is unavailable")),
+        None => {
+            return Err(PeerRejection::unavailable(format_args!(
+                "{topic}-{index} is unavailable"
+            )));
+        }
     }
-    let call = Call::Mqtt(MqttCall::SkipRetained { partition, before });
+    let call = SkipCopy { partition, before };
     router.call_leader(retained, call, RESPONSE_TIMEOUT).await
 }
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::peer::SharedSubscriptionMember;
 use highwater_metadata::acl::Identity;
-use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::TopicId;
 
 use crate::MqttFrontend;

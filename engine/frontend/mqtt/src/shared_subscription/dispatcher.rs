@@ -9,11 +9,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::peer::{
+    MemberReport, SharedSubscriptionAction, SharedSubscriptionRequest, SharedSubscriptionResponse,
+};
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_protocol_mqtt::topic;
-use highwater_protocol_peer::{
-    MemberReport, SharedSubscriptionAction, SharedSubscriptionCall, SharedSubscriptionReply,
-};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, error};
 use highwater_types::TopicIdPartition;
@@ -111,8 +111,8 @@ impl Dispatcher {
     pub(super) async fn handle(
         &self,
         frontend: &MqttFrontend,
-        call: &SharedSubscriptionCall,
-    ) -> Option<SharedSubscriptionReply> {
+        call: &SharedSubscriptionRequest,
+    ) -> Option<SharedSubscriptionResponse> {
         let (runtime, report) = (frontend.broker.runtime(), &call.report);
         let is_loaded = self.until(|group, _| Some(group.has_member(report.member)));
         let is_member = timeout(runtime, CALL_TIMEOUT, is_loaded).await??;
@@ -147,7 +147,7 @@ impl Dispatcher {
         Some(
             result
                 .err()
-                .unwrap_or(SharedSubscriptionReply::Assigned(Vec::new())),
+                .unwrap_or(SharedSubscriptionResponse::Assigned(Vec::new())),
         )
     }
 
@@ -156,7 +156,7 @@ impl Dispatcher {
         runtime: &Runtime,
         report: &MemberReport,
         wait: Duration,
-    ) -> Option<SharedSubscriptionReply> {
+    ) -> Option<SharedSubscriptionResponse> {
         if let Err(rejection) = self.update(|group| group.report(runtime.mono(), report))? {
             return Some(rejection);
         }
@@ -170,12 +170,12 @@ impl Dispatcher {
             let state = &mut *self.state.lock();
             let assignments = hand_out(state)?;
             if !assignments.is_empty() {
-                return Some(SharedSubscriptionReply::Assigned(assignments));
+                return Some(SharedSubscriptionResponse::Assigned(assignments));
             }
             state.polls.insert(report.member, sender);
         }
         timeout(runtime, wait, assigned).await;
-        hand_out(&mut self.state.lock()).map(SharedSubscriptionReply::Assigned)
+        hand_out(&mut self.state.lock()).map(SharedSubscriptionResponse::Assigned)
     }
 
     /// Removes offline members until one still has its session. A new member must not get the

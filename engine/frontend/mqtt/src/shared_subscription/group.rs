@@ -15,9 +15,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_protocol_peer::{
-    Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionReply,
-};
+use crate::peer::{Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
 
@@ -96,7 +94,7 @@ impl SharedSubscription {
         report: &MemberReport,
         properties: &SharedSubscriptionMember,
         ends: &StartOffsets,
-    ) -> Result<(), SharedSubscriptionReply> {
+    ) -> Result<(), SharedSubscriptionResponse> {
         let known = self
             .members
             .get(&report.member)
@@ -105,14 +103,14 @@ impl SharedSubscription {
             Some((epoch, is_connected))
                 if report.epoch < epoch || report.epoch == epoch && !is_connected =>
             {
-                return Err(SharedSubscriptionReply::Fenced);
+                return Err(SharedSubscriptionResponse::Fenced);
             }
             // The report is the durable state that the earlier connection has left.
             Some((epoch, _)) if report.epoch > epoch => {
                 self.take_back_unsaved(report.member, report.sent_below)
             }
             None if self.members.len() >= MEMBERS_MAX => {
-                return Err(SharedSubscriptionReply::QuotaExceeded);
+                return Err(SharedSubscriptionResponse::QuotaExceeded);
             }
             _ => {}
         }
@@ -139,13 +137,13 @@ impl SharedSubscription {
         &mut self,
         now: Duration,
         report: &MemberReport,
-    ) -> Result<(), SharedSubscriptionReply> {
+    ) -> Result<(), SharedSubscriptionResponse> {
         let member = self
             .members
             .get_mut(&report.member)
-            .ok_or(SharedSubscriptionReply::Fenced)?;
+            .ok_or(SharedSubscriptionResponse::Fenced)?;
         if report.epoch != member.epoch || !member.is_connected {
-            return Err(SharedSubscriptionReply::Fenced);
+            return Err(SharedSubscriptionResponse::Fenced);
         }
         (member.seen_at, member.is_responsive) = (now, true);
         // A repeated report finds none of these, and so leaves later assignments alone.

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
-use highwater_protocol_peer::{
-    Assignment, Call, MemberReport, MqttCall, Reply, SharedSubscriptionAction,
-    SharedSubscriptionCall, SharedSubscriptionMember, SharedSubscriptionReply,
+use crate::peer::{
+    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
+    SharedSubscriptionRequest, SharedSubscriptionResponse,
 };
+use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::plant;
 
@@ -160,9 +160,9 @@ impl Membership {
             )
             .await
         {
-            SharedSubscriptionReply::Assigned(_) => Ok(()),
-            SharedSubscriptionReply::QuotaExceeded => Err(JoinError::QuotaExceeded),
-            SharedSubscriptionReply::Fenced => Err(JoinError::Fenced),
+            SharedSubscriptionResponse::Assigned(_) => Ok(()),
+            SharedSubscriptionResponse::QuotaExceeded => Err(JoinError::QuotaExceeded),
+            SharedSubscriptionResponse::Fenced => Err(JoinError::Fenced),
         }
     }
 
@@ -229,11 +229,13 @@ impl Membership {
                     .call_until_reply(hub, SharedSubscriptionAction::Return)
                     .await
                 {
-                    SharedSubscriptionReply::Assigned(_) => {
+                    SharedSubscriptionResponse::Assigned(_) => {
                         self.denied.borrow_mut().retain(|it| !denied.contains(it))
                     }
-                    SharedSubscriptionReply::QuotaExceeded => runtime.sleep(REJOIN_BACKOFF).await,
-                    SharedSubscriptionReply::Fenced => return,
+                    SharedSubscriptionResponse::QuotaExceeded => {
+                        runtime.sleep(REJOIN_BACKOFF).await
+                    }
+                    SharedSubscriptionResponse::Fenced => return,
                 }
                 continue;
             }
@@ -249,11 +251,11 @@ impl Membership {
             )
             .await
             {
-                Either::First(Some(SharedSubscriptionReply::Assigned(assignments))) => {
+                Either::First(Some(SharedSubscriptionResponse::Assigned(assignments))) => {
                     self.queue(session, &assignments)
                 }
-                Either::First(Some(SharedSubscriptionReply::Fenced)) => return,
-                Either::First(Some(SharedSubscriptionReply::QuotaExceeded)) => {
+                Either::First(Some(SharedSubscriptionResponse::Fenced)) => return,
+                Either::First(Some(SharedSubscriptionResponse::QuotaExceeded)) => {
                     runtime.sleep(REJOIN_BACKOFF).await
                 }
                 Either::First(None) => runtime.sleep(RETRY_BACKOFF).await,
@@ -316,21 +318,21 @@ impl Membership {
         &self,
         hub: &Hub,
         action: SharedSubscriptionAction,
-    ) -> SharedSubscriptionReply {
+    ) -> SharedSubscriptionResponse {
         while !hub.frontend.broker.is_stopping() {
             if let Some(reply) = self.call(hub, action.clone()).await {
                 return reply;
             }
             hub.runtime().sleep(RETRY_BACKOFF).await;
         }
-        SharedSubscriptionReply::Fenced
+        SharedSubscriptionResponse::Fenced
     }
 
     async fn call(
         &self,
         hub: &Hub,
         action: SharedSubscriptionAction,
-    ) -> Option<SharedSubscriptionReply> {
+    ) -> Option<SharedSubscriptionResponse> {
         let key = key_of(&self.filter);
         let partition = hub
             .frontend
@@ -347,19 +349,14 @@ impl Membership {
             unacknowledged: self.unacknowledged.borrow().iter().copied().collect(),
             denied: self.denied.borrow().iter().copied().collect(),
         };
-        let call = SharedSubscriptionCall {
+        let call = SharedSubscriptionRequest {
             filter: self.filter.to_string(),
             report,
             action,
         };
-        let call = Call::Mqtt(MqttCall::SharedSubscription(Box::new(call)));
-        match hub
-            .router
+        hub.router
             .call_leader(partition, call, RESPONSE_TIMEOUT)
             .await
-        {
-            Reply::SharedSubscription(reply) => Some(reply),
-            _ => None,
-        }
+            .ok()
     }
 }

@@ -17,10 +17,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::access::{Router, unavailable};
+use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse};
+use highwater_broker::access::Router;
 use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
 use highwater_partition::ReadySet;
-use highwater_protocol_peer::{Reply, SharedSubscriptionCall, SharedSubscriptionReply};
+use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
@@ -99,22 +100,24 @@ impl SharedSubscriptionDispatchers {
         self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
     }
 
-    /// Handles `MqttCall::SharedSubscription`.
-    pub(crate) async fn handle(frontend: &MqttFrontend, call: &SharedSubscriptionCall) -> Reply {
+    /// Handles a member's request.
+    pub(crate) async fn handle(
+        frontend: &MqttFrontend,
+        call: &SharedSubscriptionRequest,
+    ) -> Response<SharedSubscriptionRequest> {
         if !is_coordinator(frontend, &call.filter) {
-            return unavailable("this broker does not coordinate the shared subscription");
+            return Err(PeerRejection::unavailable(
+                "this broker does not coordinate the shared subscription",
+            ));
         }
         let Some(dispatcher) = frontend
             .shares
             .get_or_start(&call.filter, frontend.settings.shared_groups_max)
         else {
-            return Reply::SharedSubscription(SharedSubscriptionReply::QuotaExceeded);
+            return Ok(SharedSubscriptionResponse::QuotaExceeded);
         };
         let reply = dispatcher.handle(frontend, call).await;
-        reply.map_or_else(
-            || unavailable("the dispatcher has stopped or cannot save"),
-            Reply::SharedSubscription,
-        )
+        reply.ok_or_else(|| PeerRejection::unavailable("the dispatcher has stopped or cannot save"))
     }
 
     fn get_or_start(&self, filter: &str, count_max: usize) -> Option<Arc<Dispatcher>> {

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::peer::ListStoredSessions;
 use highwater_broker::access::{self, ReadFailure, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::SESSIONS_TOPIC;
+use highwater_protocol_admin::{self as admin, SessionDescription};
 use highwater_protocol_mqtt::QoS;
-use highwater_protocol_peer::{AdminCall, Call, MqttCall, Reply, SessionDescription};
+use highwater_protocol_peer::{Handlers, PeerRejection};
 use highwater_runtime::info;
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::TopicIdPartition;
@@ -45,38 +47,36 @@ pub(crate) struct Counted {
     progress: Progress,
 }
 
+impl From<CoordinatorUnavailable> for PeerRejection {
+    fn from(_: CoordinatorUnavailable) -> Self {
+        Self::unavailable("a partition of __mqtt_sessions is unavailable")
+    }
+}
+
 impl MqttFrontend {
-    /// Handles a request from the command line.
-    pub(crate) async fn handle_admin(&self, call: AdminCall) -> Reply {
-        // Counting a backlog reads the log, which must not delay heartbeats on the shared
-        // connections.
-        let router = Router::new(Arc::clone(&self.broker));
-        let reply = match call {
-            AdminCall::DescribeMapping => Ok(rules::describe(&self.broker)),
-            AdminCall::Authorize(_) => {
-                Ok(access::unavailable("the Kafka front end handles this call"))
-            }
-            AdminCall::ListSessions { after } => {
-                let page = self.list_sessions(&router, &after).await;
-                page.map(Reply::SessionDescriptions)
-            }
-            AdminCall::DescribeSession(client_id) => {
-                let session = self.describe_session(&router, &client_id).await;
-                session.map(|it| Reply::SessionDescriptions(it.into_iter().collect()))
-            }
-            AdminCall::SkipRetained {
-                topic,
-                partition,
-                before,
-            } => Ok(crate::retained::request_skip(&router, (&topic, partition), before).await),
-            AdminCall::DeleteSession(client_id) => {
-                let existed = self.delete_session(&router, &client_id).await;
-                existed.map(Reply::SessionDeleted)
-            }
-        };
-        reply.unwrap_or_else(|CoordinatorUnavailable| {
-            access::unavailable("a partition of __mqtt_sessions is unavailable")
-        })
+    /// Adds the handlers of the requests from the command line.
+    pub(crate) fn add_admin_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(self, async |this, _, _: admin::DescribeMapping| {
+            Ok(rules::describe(&this.broker))
+        });
+        handlers.add(self, async |this, _, it: admin::ListSessions| {
+            Ok(this.list_sessions(&this.admin_router(), &it.after).await?)
+        });
+        handlers.add(self, async |this, _, admin::DescribeSession(id)| {
+            Ok(this.describe_session(&this.admin_router(), &id).await?)
+        });
+        handlers.add(self, async |this, _, admin::DeleteSession(id)| {
+            Ok(this.delete_session(&this.admin_router(), &id).await?)
+        });
+        handlers.add(self, async |this, _, it: admin::SkipRetained| {
+            let partition = (&*it.topic, it.partition);
+            crate::retained::request_skip(&this.admin_router(), partition, it.before).await
+        });
+    }
+
+    /// Counting a backlog reads the log, which must not delay heartbeats on the shared connections.
+    fn admin_router(&self) -> std::rc::Rc<Router> {
+        Router::new(Arc::clone(&self.broker))
     }
 
     /// Returns the next stored sessions after the client id `after`, in order: a few thousand, and
@@ -99,11 +99,11 @@ impl MqttFrontend {
             // end of a page.
             let mut ends = BTreeSet::new();
             for partition in 0..topic.partitions.len() as u32 {
-                let call = Call::Mqtt(MqttCall::ListSessions {
+                let call = ListStoredSessions {
                     partition,
                     after: after.clone(),
-                });
-                let Reply::Sessions(page) = router
+                };
+                let Ok(page) = router
                     .call_leader(TopicIdPartition::new(topic.id, partition), call, TIMEOUT)
                     .await
                 else {

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::peer::SessionOperation;
 use bytes::Bytes;
 use highwater_broker::access::Router;
-use highwater_protocol_peer::{Call, MqttCall, Reply};
 use highwater_types::TopicIdPartition;
 use highwater_types::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
@@ -190,12 +190,10 @@ async fn send(
     (partition, client_id): (TopicIdPartition, &str),
     request: SessionRequest,
 ) -> SessionResponse {
-    let (client_id, request) = (client_id.to_owned(), Box::new(request));
-    let call = Call::Mqtt(MqttCall::Session { client_id, request });
-    match Box::pin(router.call_leader(partition, call, RESPONSE_TIMEOUT)).await {
-        Reply::Session(response) => response,
-        _ => SessionResponse::Unavailable,
-    }
+    let client_id = client_id.to_owned();
+    let call = SessionOperation { client_id, request };
+    let response = Box::pin(router.call_leader(partition, call, RESPONSE_TIMEOUT)).await;
+    response.unwrap_or(SessionResponse::Unavailable)
 }
 
 async fn back_off(router: &Router, backoff: &mut Duration) {

@@ -16,21 +16,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::peer::{ListStoredSessions, SessionOperation};
 use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::machine::Signal;
 use highwater_coordinator::sessions::{Call, Event, INTERNAL_KEY_PREFIX, SessionCoordinator};
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::SESSIONS_TOPIC;
-use highwater_protocol_peer::Reply;
+use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::info;
 use highwater_runtime::task::yield_now;
 use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest, plant};
 
 pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
 use wills::WillPublisher;
-
-use highwater_broker::access::unavailable;
 
 /// The connections of a broker count as lost once it has been fenced for this long. It has closed
 /// them two seconds earlier, if it is running.
@@ -125,8 +124,12 @@ impl SessionStore {
         }
     }
 
-    /// Handles `MqttCall::Session`.
-    pub(crate) async fn handle_request(&self, client_id: &str, request: SessionRequest) -> Reply {
+    /// Handles [`SessionOperation`].
+    pub(crate) async fn handle_request(
+        &self,
+        client_id: &str,
+        request: SessionRequest,
+    ) -> Response<SessionOperation> {
         let mut has_room = true;
         if let SessionRequest::Acquire(acquire) = &request {
             let ConnectionId {
@@ -134,7 +137,9 @@ impl SessionStore {
             } = acquire.connection;
             // The connection would count as lost right away.
             if self.grace(node, incarnation).is_some() {
-                return unavailable("the connection's broker is fenced or not registered");
+                return Err(PeerRejection::unavailable(
+                    "the connection's broker is fenced or not registered",
+                ));
             }
             has_room = acquire.expiry_s == 0
                 || client_id.starts_with(INTERNAL_KEY_PREFIX)
@@ -142,8 +147,8 @@ impl SessionStore {
         }
         let shard = match self.coordinators.shard(client_id) {
             Ok(Some(shard)) => shard,
-            Ok(None) => return unavailable(CoordinatorError::Unavailable),
-            Err(error) => return unavailable(error),
+            Ok(None) => return Err(PeerRejection::unavailable(CoordinatorError::Unavailable)),
+            Err(error) => return Err(PeerRejection::unavailable(error)),
         };
         let client_id = client_id.into();
         let event = |token| Event::Request {
@@ -155,11 +160,11 @@ impl SessionStore {
         shard
             .submit_write(event)
             .await
-            .map_or_else(unavailable, Reply::Session)
+            .map_err(PeerRejection::unavailable)
     }
 
-    /// Handles `MqttCall::ListSessions`.
-    pub(crate) fn handle_list(&self, partition: u32, after: &str) -> Reply {
+    /// Handles [`ListStoredSessions`].
+    pub(crate) fn handle_list(&self, partition: u32, after: &str) -> Response<ListStoredSessions> {
         let page = |coordinator: &SessionCoordinator| {
             let mut len = 0;
             let sessions = coordinator.sessions_after(after).take(PAGE_SESSIONS);
@@ -175,7 +180,7 @@ impl SessionStore {
             .coordinators
             .shard_at(partition)
             .and_then(|shard| shard.read(page));
-        sessions.map_or_else(unavailable, Reply::Sessions)
+        sessions.map_err(PeerRejection::unavailable)
     }
 
     /// How long until the connections of a broker count as lost; `None` if it is live.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use highwater_broker::access::{self, Router};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::sessions::PreparedWills;
-use highwater_protocol_peer::{PeerRejection, Reply};
+use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, StagedBatch};
 use highwater_runtime::{Lock, LogLimiter, debug, error, warn};
 use highwater_types::TopicIdPartition;
@@ -204,8 +204,8 @@ async fn append(
         .append(partition, access::encode_batch(partition, batch))
         .await
     {
-        Reply::Committed => Some(true),
-        Reply::SequenceGap => {
+        Ok(AppendOutcome::Committed) => Some(true),
+        Ok(AppendOutcome::SequenceGap) => {
             let Producer {
                 id,
                 epoch,
@@ -224,9 +224,9 @@ async fn append(
             let reply = router
                 .append(partition, access::encode_batch(partition, batch))
                 .await;
-            (reply == Reply::Committed).then_some(false)
+            (reply == Ok(AppendOutcome::Committed)).then_some(false)
         }
-        Reply::Rejected(PeerRejection::Impossible(why)) => {
+        Err(PeerRejection::Impossible(why)) => {
             error!(broker.runtime(), "dropping a batch of MQTT wills: {why}");
             Some(false)
         }

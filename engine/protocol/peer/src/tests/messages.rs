@@ -1,25 +1,18 @@
 //! Messages for tests: one of every kind, and random ones.
 
 use bytes::Bytes;
-use highwater_types::TopicIdPartition;
 use highwater_types::{
-    BrokerId, CleanOffsets, CompactionState, EndTransaction, EpochEnd, FetchResult, IsrChange,
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, SealedReport,
-    SegmentNo, TopicId, TransactionSequence,
+    BrokerId, CleanOffsets, CompactionState, EpochEnd, FetchResult, IsrChange, LeaderEpoch,
+    LogEndReport, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage,
+    ReplicaPosition, SealedReport, SealedSegment, SegmentBoundary, SegmentNo, TopicId,
+    TopicIdPartition,
 };
 
 use super::super::*;
+use super::sample::{Sample, exchange};
 use crate::testing::Draw;
 
 const TOPIC: TopicId = TopicId(*b"0123456789abcdef");
-
-fn call(call: Call) -> Frame {
-    Frame::Call { id: 0x0102, call }
-}
-
-fn reply(reply: Reply) -> Frame {
-    Frame::Reply { id: 0x0102, reply }
-}
 
 const COMPACTION: CompactionState = CompactionState {
     clean: Offset(40),
@@ -65,8 +58,13 @@ fn partition_response(update: FetchResult) -> PartitionFetchResponse {
     }
 }
 
-/// One frame of every kind, covering every enum variant.
-pub(super) fn samples() -> Vec<(&'static str, Frame)> {
+/// Every request of the core with its responses, covering every enum variant.
+pub(super) fn samples() -> Vec<Sample> {
+    let (partition, batch) = (
+        TopicIdPartition::new(TOPIC, 3),
+        Bytes::from_static(b"batch"),
+    );
+    let (start, end) = (Offset(7), Offset(9));
     let node = BrokerId(2);
     let registration = Registration {
         node,
@@ -78,25 +76,18 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         is_unverified: true,
         after: vec![7, 8],
     };
-    let join = Call::Join {
+    let join = Join {
         node,
         address: "a:9093".to_owned(),
         voter: true,
     };
-    let alter = Call::AlterIsr(vec![IsrChange {
+    let alter = AlterIsr(vec![IsrChange {
         topic: TOPIC,
         partition: 3,
         leader_epoch: LeaderEpoch(5),
         partition_epoch: 6,
         in_sync: vec![(BrokerId(1), 8), (node, 9)],
     }]);
-    let forward = Call::Forward {
-        user: "ann".to_owned(),
-        is_exempt: false,
-        client: "10.0.0.9:4000".to_owned(),
-        listener: "SSL".to_owned(),
-        frame: Bytes::from_static(b"request"),
-    };
     let heartbeat = Heartbeat {
         node,
         incarnation: 9,
@@ -110,7 +101,7 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
         positions: vec![position()],
         forgotten: vec![TopicIdPartition::new(TOPIC, 4)],
     };
-    let sealed = Call::Sealed(vec![SealedReport {
+    let sealed = ReportSealed(vec![SealedReport {
         topic: TOPIC,
         partition: 3,
         leader_epoch: LeaderEpoch(5),
@@ -123,35 +114,30 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
             crc: 0xfffe_fdfc,
         }],
     }]);
-    let segment = Call::Segment(SegmentFetch {
+    let segment = SegmentFetch {
         topic: TOPIC,
         partition: 3,
         no: SegmentNo(2),
         start: Offset(60),
         end: Offset(100),
         at: 1 << 20,
-    });
-    let records_from = Call::Records {
-        topic: TOPIC,
-        partition: 3,
-        from: Offset(60),
     };
-    let seen = Reply::Discovered {
+    let seen = Discovered {
         node,
         cluster: Some("c1".to_owned()),
         leader: Some((BrokerId(1), "b:9093".to_owned())),
     };
-    let received = Reply::HeartbeatAck {
+    let received = HeartbeatAck {
         fenced: true,
         may_leave: false,
     };
-    let altered = Reply::Altered(vec![
+    let altered = vec![
         Ok(()),
         Err(AlterIsrErrorCode::Unknown),
         Err(AlterIsrErrorCode::Fenced),
         Err(AlterIsrErrorCode::Outdated),
         Err(AlterIsrErrorCode::Ineligible),
-    ]);
+    ];
     let records = FetchResult::Records {
         from: Offset(100),
         segment: SegmentBoundary {
@@ -189,264 +175,116 @@ pub(super) fn samples() -> Vec<(&'static str, Frame)> {
             restart_epoch: LeaderEpoch(2),
         },
     ];
-    let rejected = |rejection| reply(Reply::Rejected(rejection));
-    vec![
-        ("ping", Frame::Ping),
-        ("look", call(Call::Discover)),
-        ("join", call(join)),
-        ("register", call(Call::Register(registration))),
-        ("heartbeat", call(Call::Heartbeat(heartbeat))),
-        ("alter", call(alter)),
-        ("producer_ids", call(Call::ProducerIds)),
-        ("forward", call(forward)),
-        ("fetch", call(Call::Fetch(fetch))),
-        ("sealed", call(sealed)),
-        ("segment", call(segment)),
-        ("records", call(records_from)),
-        (
-            "lost",
-            call(Call::Lost(vec![TopicIdPartition::new(TOPIC, 3)])),
-        ),
-        (
-            "unread",
-            call(Call::Unreadable(vec![TopicIdPartition::new(TOPIC, 3)])),
-        ),
-        (
-            "ends",
-            call(Call::LogEndOffsets(vec![highwater_types::LogEndReport {
-                topic: TOPIC,
-                partition: 3,
-                leader_epoch: LeaderEpoch(5),
-                end: Offset(7),
-            }])),
-        ),
-        (
-            "not_controller",
-            rejected(PeerRejection::NotController(Some(node))),
-        ),
-        (
-            "no_controller",
-            rejected(PeerRejection::NotController(None)),
-        ),
-        ("stale", rejected(PeerRejection::StaleIncarnation)),
-        (
-            "unavailable",
-            rejected(PeerRejection::Unavailable("now".to_owned())),
-        ),
-        (
-            "impossible",
-            rejected(PeerRejection::Impossible("never".to_owned())),
-        ),
-        ("seen", reply(seen)),
-        ("joined", reply(Reply::Joined)),
-        ("registered", reply(Reply::Registered { index: 78 })),
-        ("heard", reply(received)),
-        ("altered", reply(altered)),
-        (
-            "given_ids",
-            reply(Reply::ProducerIds {
-                first: 1000,
-                end: 2000,
-            }),
-        ),
-        (
-            "answer",
-            reply(Reply::Forwarded(Bytes::from_static(b"answer"))),
-        ),
-        (
-            "fetched",
-            reply(Reply::Fetched(results.map(partition_response).to_vec())),
-        ),
-        (
-            "compacted-records",
-            call(Call::CompactedRecords {
-                partition: TopicIdPartition::new(TOPIC, 3),
-                from: Offset(10),
-                resolve_below: Offset(45),
-            }),
-        ),
-        (
-            "compacted-chunk",
-            reply(Reply::CompactedRecords {
-                compaction: COMPACTION,
-                bytes: Bytes::from_static(b"records"),
-            }),
-        ),
-        ("piece", reply(Reply::Chunk(Bytes::from_static(b"piece")))),
-        (
-            "quorum",
-            Frame::Notice(Notice::Quorum(Bytes::from_static(b"vote"))),
-        ),
-        (
-            "progress",
-            Frame::Notice(Notice::Progress(vec![position()])),
-        ),
-    ]
-    .into_iter()
-    .chain(front_end_samples())
-    .chain(super::view::samples())
-    .chain(super::browse::samples())
-    .chain(super::sessions::samples())
-    .collect()
-}
-
-/// The calls with which front ends reach other brokers, and their responses.
-fn front_end_samples() -> [(&'static str, Frame); 29] {
-    let (partition, bytes) = (TopicIdPartition::new(TOPIC, 3), || {
-        Bytes::from_static(b"frames")
-    });
     let topic = NewTopic {
         name: "t".to_owned(),
         partitions: Some(4),
         replication: None,
         configs: vec![("k".to_owned(), Some("v".to_owned()))],
     };
-    let append = Call::Append {
-        partition,
-        batch: bytes(),
-    };
-    let read = Call::Read {
+    let read = Read {
         partition,
         from: Offset(7),
         bytes_max: 1024,
         wait_ms: 500,
     };
-    let claim = ClientIdClaim {
-        client_id: "c".to_owned(),
-        timestamp: 9,
-        node: BrokerId(2),
-        user: highwater_types::SessionUser::Broker,
-    };
-    let query = RetainedQuery {
-        filter: "a/#".to_owned(),
-        after: "a/b".to_owned(),
-        starts: vec![(partition, Offset(7))],
-        awaited: vec![TOPIC],
-    };
-    let (start, end) = (Offset(7), Offset(9));
-    let outcomes = vec![
-        ClaimOutcome::Granted,
-        ClaimOutcome::Connecting,
-        ClaimOutcome::Connected(9),
-        ClaimOutcome::OtherUser,
-    ];
-    let page = Reply::Retained {
-        frames: bytes(),
-        next: Some("a/c".to_owned()),
-    };
     let producer = ProducerIdAndEpoch {
         id: ProducerId(7),
         epoch: ProducerEpoch(2),
     };
-    let sequence = TransactionSequence {
-        coordinator_epoch: 3,
-        number: 4,
+    let targets = [
+        SeekTarget::Offset(Offset(5)),
+        SeekTarget::End,
+        SeekTarget::Time(6),
+    ];
+    let seek = SeekQuery {
+        topic: TOPIC,
+        partitions: (0..).zip(targets).collect(),
+        is_backward: true,
+        wait_ms: 9,
     };
-    let verify = TransactionCall::Verify {
-        id: "t".to_owned(),
-        producer,
-        add: true,
-        partitions: vec![partition],
+    let found = SeekResult {
+        offset: Offset(5),
+        end: Offset(6),
+        timestamp: Some(7),
     };
-    let marker = TransactionCall::WriteMarker {
-        partition,
+    let log_end = LogEndReport {
+        topic: TOPIC,
+        partition: 3,
         leader_epoch: LeaderEpoch(5),
-        end: EndTransaction {
-            producer,
-            commit: true,
-            sequence,
-        },
+        end,
     };
-    let missing = vec![partition];
-    let mapping = MappingStatus {
-        active: "a -> a".to_owned(),
-        configured: Some(String::new()),
-        pending: vec![("a".to_owned(), 1)],
+    let compacted = FetchCompactedRecords {
+        partition,
+        from: start,
+        resolve_below: end,
     };
-    let id = || "c".to_owned();
-    let description = SessionDescription {
-        client_id: id(),
-        user: "u".to_owned(),
-        broker: BrokerId(2),
-        disconnected_ms: Some(3),
-        expiry_s: 4,
-        epoch: 5,
-        has_will: true,
-        subscriptions: vec![("a/#".to_owned(), 1)],
-        in_flight_count: 6,
-        unreleased_count: 7,
-        backlog: 8,
-        is_backlog_exact: false,
-        deleted_offsets: 9,
+    let compacted_records = CompactedRecords {
+        compaction: COMPACTION,
+        bytes: batch.clone(),
     };
-    let mqtt = |request| call(Call::Mqtt(request));
-    let admin = |request| mqtt(MqttCall::Admin(request));
-    [
-        ("create_topics", call(Call::CreateTopics(vec![topic]))),
-        ("append", call(append)),
-        ("read", call(read)),
-        ("committed_end", call(Call::CommittedEnd(partition))),
-        ("takeover", mqtt(MqttCall::Takeover(vec![claim]))),
-        ("retained", mqtt(MqttCall::Retained(query))),
-        ("copied_offsets", mqtt(MqttCall::CopiedOffsets(vec![TOPIC]))),
-        ("copied", reply(Reply::Copied(vec![(partition, start)]))),
-        ("describe_mapping", admin(AdminCall::DescribeMapping)),
-        ("mapping", reply(Reply::Mapping(mapping))),
-        (
-            "admin_authorize",
-            admin(AdminCall::Authorize(crate::AccessQuery {
-                user: "ann".to_owned(),
-                host: None,
-                client_id: id(),
-                resource_type: 2,
-                name: "t".to_owned(),
-                operation: 3,
-            })),
+    let rejections = vec![
+        PeerRejection::NotController(Some(node)),
+        PeerRejection::StaleIncarnation,
+        PeerRejection::unavailable("now"),
+        PeerRejection::impossible("never"),
+        PeerRejection::Unsupported,
+        PeerRejection::Denied(8),
+    ];
+    let all = [
+        exchange(Discover {}, [seen]),
+        exchange(join, [()]),
+        exchange(registration, [78]),
+        exchange(heartbeat, [received]),
+        exchange(alter, [altered]),
+        exchange(AllocateProducerIds {}, [(1000, 2000)]),
+        exchange(sealed, [vec![Ok(())]]),
+        exchange(ReportLost(vec![partition]), [78]),
+        exchange(ReportUnreadable(vec![partition]), [78]),
+        exchange(ReportLogEnds(vec![log_end]), [78]),
+        exchange(CreateTopics(vec![topic]), [()]),
+        exchange(fetch, [results.map(partition_response).to_vec()]),
+        exchange(segment, [Chunk::Bytes(batch.clone())]),
+        exchange(
+            FetchRecords {
+                partition,
+                from: start,
+            },
+            [Chunk::Compacted],
         ),
-        (
-            "authorization",
-            reply(Reply::Authorization {
-                is_allowed: true,
-                reason: id(),
-            }),
+        exchange(compacted, [compacted_records]),
+        exchange(
+            Append {
+                partition,
+                batch: batch.clone(),
+            },
+            [AppendOutcome::Committed, AppendOutcome::SequenceGap],
         ),
-        ("admin_list", admin(AdminCall::ListSessions { after: id() })),
-        ("admin_describe", admin(AdminCall::DescribeSession(id()))),
-        ("admin_delete", admin(AdminCall::DeleteSession(id()))),
-        (
-            "admin_skip_retained",
-            admin(AdminCall::SkipRetained {
-                topic: id(),
-                partition: 2,
-                before: Offset(9),
-            }),
+        exchange(
+            AppendOnce {
+                partition,
+                batch: batch.clone(),
+            },
+            [Ok(start), Err("why".into())],
         ),
-        (
-            "skip_retained",
-            mqtt(MqttCall::SkipRetained {
-                partition: TopicIdPartition::new(TOPIC, 2),
-                before: Offset(9),
-            }),
+        exchange(
+            read,
+            [
+                ReadOutcome::Batches(batch),
+                ReadOutcome::OutOfRange { start, end },
+            ],
         ),
-        (
-            "descriptions",
-            reply(Reply::SessionDescriptions(vec![description])),
+        exchange(CommittedEnd(partition), [end]),
+        exchange(
+            NextSequence {
+                partition,
+                producer,
+            },
+            [5],
         ),
-        ("session_deleted", reply(Reply::SessionDeleted(true))),
-        ("denied", reply(Reply::Denied(8))),
-        ("committed", reply(Reply::Committed)),
-        ("sequence_gap", reply(Reply::SequenceGap)),
-        ("out_of_range", reply(Reply::OutOfRange { start, end })),
-        ("offsets", reply(Reply::Offsets(vec![start, end]))),
-        ("claimed", reply(Reply::Claimed(outcomes))),
-        ("retained_page", reply(page)),
-        ("verify", call(Call::Transaction(verify))),
-        ("write_marker", call(Call::Transaction(marker))),
-        (
-            "verified",
-            reply(Reply::Verified(Verdict::Current { sequence, missing })),
-        ),
-    ]
+        exchange(seek, [vec![Some(found), None]]),
+        vec![Sample::of("rejections", rejections)],
+    ];
+    all.into_iter().flatten().collect()
 }
 
 fn bytes(draw: &mut Draw) -> Bytes {
@@ -585,41 +423,32 @@ fn any_sealed(draw: &mut Draw) -> SealedReport {
     }
 }
 
-/// A random frame, biased toward those with lists and byte strings.
-pub(super) fn any_frame(draw: &mut Draw) -> Frame {
-    let id = draw.next();
-    let reply = |reply| Frame::Reply { id, reply };
-    let call = |call| Frame::Call { id, call };
-    match draw.below(10) {
-        0 => call(Call::Fetch(ReplicaFetch {
-            bytes_max: draw.next() as u32,
-            throttled_bytes_max: draw.next() as u32,
-            wait_ms: draw.next() as u32,
-            positions: list(draw, any_position),
-            forgotten: list(draw, |draw| {
-                TopicIdPartition::new(topic(draw), draw.next() as u32)
-            }),
-        })),
-        1 | 2 => reply(Reply::Fetched(list(draw, any_partition_response))),
-        3 => call(Call::Forward {
-            user: "ann".to_owned(),
-            is_exempt: false,
-            client: text(draw),
-            listener: text(draw),
-            frame: bytes(draw),
-        }),
-        4 => call(Call::AlterIsr(list(draw, any_change))),
-        5 => Frame::Notice(Notice::Progress(list(draw, any_position))),
-        6 => Frame::Notice(Notice::Quorum(bytes(draw))),
-        7 => reply(Reply::Discovered {
-            node: node(draw),
-            cluster: draw.one_in(2).then(|| text(draw)),
-            leader: draw.one_in(2).then(|| (node(draw), text(draw))),
-        }),
-        8 => call(Call::Sealed(list(draw, any_sealed))),
-        _ => {
-            let samples = samples();
-            samples[draw.below(samples.len() as u64) as usize].1.clone()
-        }
+/// A random value, biased toward those with lists and byte strings, or else one of `samples`.
+pub(super) fn any_sample(draw: &mut Draw, samples: &[Sample]) -> Sample {
+    match draw.below(8) {
+        0 => Sample::of(
+            "fetch",
+            ReplicaFetch {
+                bytes_max: draw.next() as u32,
+                throttled_bytes_max: draw.next() as u32,
+                wait_ms: draw.next() as u32,
+                positions: list(draw, any_position),
+                forgotten: list(draw, |draw| {
+                    TopicIdPartition::new(topic(draw), draw.next() as u32)
+                }),
+            },
+        ),
+        1 | 2 => Sample::of("fetched", list(draw, any_partition_response)),
+        3 => Sample::of("alter", AlterIsr(list(draw, any_change))),
+        4 => Sample::of(
+            "discovered",
+            Discovered {
+                node: node(draw),
+                cluster: draw.one_in(2).then(|| text(draw)),
+                leader: draw.one_in(2).then(|| (node(draw), text(draw))),
+            },
+        ),
+        5 => Sample::of("sealed", ReportSealed(list(draw, any_sealed))),
+        _ => samples[draw.below(samples.len() as u64) as usize].clone(),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use highwater_protocol_peer::SharedSubscriptionMember;
+use crate::peer::SharedSubscriptionMember;
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use crate::peer::SharedSubscriptionMember;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
-use highwater_protocol_peer::SharedSubscriptionMember;
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_protocol_peer::SharedSubscriptionMember;
+use crate::peer::SharedSubscriptionMember;
 use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
 

@@ -22,7 +22,7 @@ fn join(
     group: &mut SharedSubscription,
     report: &MemberReport,
     expiry_s: Option<u32>,
-) -> Result<(), SharedSubscriptionReply> {
+) -> Result<(), SharedSubscriptionResponse> {
     let properties = SharedSubscriptionMember {
         client_id: "c".into(),
         user: "u".into(),
@@ -74,7 +74,7 @@ fn a_disconnect_returns_the_unsent_records_and_the_end_of_the_session_those_of_q
     assert_eq!(handed(&mut group, 2), [2, 3]);
     assert_eq!(
         group.report(START, &report(1, 1, 4, &[])),
-        Err(SharedSubscriptionReply::Fenced)
+        Err(SharedSubscriptionResponse::Fenced)
     );
     group.checked(1, None);
     assert_eq!(handed(&mut group, 2), [2, 3, 0]);
@@ -130,7 +130,7 @@ fn a_resumed_session_fences_the_reports_of_its_earlier_connection() {
     );
     assert_eq!(
         join(&mut group, &report(1, 1, 0, &[]), Some(9)),
-        Err(SharedSubscriptionReply::Fenced)
+        Err(SharedSubscriptionResponse::Fenced)
     );
 }
 

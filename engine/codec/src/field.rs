@@ -1,147 +1,26 @@
-//! Field encodings of the peer protocol: integers, strings, lists, and zero-copy byte strings.
+//! The encodings of integers, strings, lists and byte strings. Integers are big-endian.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use highwater_types::{
     BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, SegmentNo, TopicId,
 };
 
-use super::BadReason;
+use crate::{BadReason, Input, Output};
 
-/// Shorter byte strings are copied: a separate part would cost more.
-const SHARED_BYTES_MIN: usize = 1 << 10;
-
-/// Initial buffer capacity, enough for most frames.
-const OWN_BYTES: usize = 128;
-
-/// A frame that is being written.
-pub(super) struct Output {
-    own: Vec<u8>,
-    /// Bytes that are not copied, each with the number of bytes in `own` that come before it.
-    shared: Vec<(usize, Bytes)>,
-    shared_len: usize,
-}
-
-impl Output {
-    pub(super) fn new() -> Self {
-        Self {
-            own: Vec::with_capacity(OWN_BYTES),
-            shared: Vec::new(),
-            shared_len: 0,
-        }
-    }
-
-    /// The number of bytes written so far.
-    pub(super) fn len(&self) -> usize {
-        self.own.len() + self.shared_len
-    }
-
-    /// Overwrites the first four bytes with `value`. They must already be written and not be
-    /// shared.
-    pub(super) fn patch(&mut self, value: u32) {
-        self.own[..4].copy_from_slice(&value.to_be_bytes());
-    }
-
-    /// Returns the written bytes as parts, in order.
-    pub(super) fn into_parts(self) -> Vec<Bytes> {
-        let own = Bytes::from(self.own);
-        if self.shared.is_empty() {
-            return vec![own];
-        }
-        let mut parts = Vec::with_capacity(2 * self.shared.len() + 1);
-        let mut at = 0;
-        for (place, bytes) in self.shared {
-            if at < place {
-                parts.push(own.slice(at..place));
-            }
-            parts.push(bytes);
-            at = place;
-        }
-        if at < own.len() {
-            parts.push(own.slice(at..));
-        }
-        parts
-    }
-}
-
-/// A frame that is being read.
-pub(super) struct Input {
-    rest: Bytes,
-    len: usize,
-}
-
-impl Input {
-    pub(super) fn new(frame: Bytes) -> Self {
-        Self {
-            len: frame.len(),
-            rest: frame,
-        }
-    }
-
-    /// The number of bytes consumed.
-    pub(super) fn at(&self) -> usize {
-        self.len - self.rest.len()
-    }
-
-    /// The number of bytes remaining.
-    pub(super) fn left(&self) -> usize {
-        self.rest.len()
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], BadReason> {
-        let array = *self.rest.first_chunk().ok_or(BadReason::Short)?;
-        self.rest.advance(N);
-        Ok(array)
-    }
-
-    /// Reads a count of items. Fails if the rest of the frame is too short for so many items of
-    /// `each` bytes.
-    fn count(&mut self, each: usize) -> Result<usize, BadReason> {
-        let count = u32::take(self)? as usize;
-        if count > self.left() / each {
-            return Err(BadReason::Short);
-        }
-        Ok(count)
-    }
-
-    fn bytes(&mut self) -> Result<Bytes, BadReason> {
-        let len = self.count(1)?;
-        Ok(self.rest.split_to(len))
-    }
-}
-
-/// A value that can be part of a frame.
-pub(super) trait Field: Sized {
-    /// The minimum encoded size, never 0. Used to reject a list that cannot fit into the frame
+/// A value with a binary encoding.
+pub trait Field: Sized {
+    /// The minimum encoded size in bytes. Used to reject a list that cannot fit into the input
     /// before allocating for it.
     const LEN_MIN: usize;
 
+    /// Appends the encoding to `out`.
     fn put(&self, out: &mut Output);
 
+    /// Decodes one value from the start of `input`.
+    ///
+    /// # Errors
+    /// [`BadReason`]: reject the whole input.
     fn take(input: &mut Input) -> Result<Self, BadReason>;
-}
-
-/// An enum that is encoded as a tag byte followed by the variant's fields.
-pub(super) trait Tagged: Sized {
-    fn tag(&self) -> u8;
-
-    /// Writes the fields that follow the tag.
-    fn put_fields(&self, out: &mut Output);
-
-    fn take_fields(tag: u8, input: &mut Input) -> Result<Self, BadReason>;
-}
-
-impl<T: Tagged> Field for T {
-    const LEN_MIN: usize = 1;
-
-    fn put(&self, out: &mut Output) {
-        self.tag().put(out);
-        self.put_fields(out);
-    }
-
-    fn take(input: &mut Input) -> Result<Self, BadReason> {
-        let tag = u8::take(input)?;
-        Self::take_fields(tag, input)
-    }
 }
 
 macro_rules! numbers {
@@ -150,7 +29,7 @@ macro_rules! numbers {
             const LEN_MIN: usize = size_of::<Self>();
 
             fn put(&self, out: &mut Output) {
-                out.own.put_slice(&self.to_be_bytes());
+                out.put_slice(&self.to_be_bytes());
             }
 
             fn take(input: &mut Input) -> Result<Self, BadReason> {
@@ -197,7 +76,7 @@ impl Field for TopicId {
     const LEN_MIN: usize = 16;
 
     fn put(&self, out: &mut Output) {
-        out.own.put_slice(&self.0);
+        out.put_slice(&self.0);
     }
 
     fn take(input: &mut Input) -> Result<Self, BadReason> {
@@ -232,7 +111,7 @@ impl Field for String {
 
     fn put(&self, out: &mut Output) {
         put_len(self.len(), out);
-        out.own.put_slice(self.as_bytes());
+        out.put_slice(self.as_bytes());
     }
 
     fn take(input: &mut Input) -> Result<Self, BadReason> {
@@ -247,7 +126,7 @@ impl Field for std::net::IpAddr {
     const LEN_MIN: usize = 16;
 
     fn put(&self, out: &mut Output) {
-        out.own.put_slice(&match self {
+        out.put_slice(&match self {
             Self::V4(address) => address.to_ipv6_mapped().octets(),
             Self::V6(address) => address.octets(),
         });
@@ -263,12 +142,7 @@ impl Field for Bytes {
 
     fn put(&self, out: &mut Output) {
         put_len(self.len(), out);
-        if self.len() < SHARED_BYTES_MIN {
-            out.own.put_slice(self);
-        } else {
-            out.shared.push((out.own.len(), self.clone()));
-            out.shared_len += self.len();
-        }
+        out.put_shared(self);
     }
 
     fn take(input: &mut Input) -> Result<Self, BadReason> {
@@ -319,5 +193,47 @@ impl<A: Field, B: Field> Field for (A, B) {
 
     fn take(input: &mut Input) -> Result<Self, BadReason> {
         Ok((A::take(input)?, B::take(input)?))
+    }
+}
+
+impl Field for () {
+    const LEN_MIN: usize = 0;
+
+    fn put(&self, _: &mut Output) {}
+
+    fn take(_: &mut Input) -> Result<Self, BadReason> {
+        Ok(())
+    }
+}
+
+impl<T: Field> Field for Box<T> {
+    const LEN_MIN: usize = T::LEN_MIN;
+
+    fn put(&self, out: &mut Output) {
+        (**self).put(out);
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        T::take(input).map(Self::new)
+    }
+}
+
+impl<T: Field, E: Field> Field for Result<T, E> {
+    const LEN_MIN: usize = 1;
+
+    fn put(&self, out: &mut Output) {
+        self.is_err().put(out);
+        match self {
+            Ok(value) => value.put(out),
+            Err(error) => error.put(out),
+        }
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        if bool::take(input)? {
+            E::take(input).map(Err)
+        } else {
+            T::take(input).map(Ok)
+        }
     }
 }

@@ -1,0 +1,16 @@
+//! A binary encoding for Highwater's own messages: fields in order, without names or padding.
+//! `docs/format/peer.md` specifies it.
+//!
+//! [`encoded!`] declares a struct together with its encoding, and [`tagged!`] encodes an enum.
+
+#![forbid(unsafe_code)]
+
+mod field;
+mod input;
+mod macros;
+mod output;
+mod types;
+
+pub use field::Field;
+pub use input::{BadReason, DecodeError, Input};
+pub use output::Output;

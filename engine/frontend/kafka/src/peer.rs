@@ -1,0 +1,71 @@
+//! The requests between the Kafka front ends of a cluster.
+
+use bytes::Bytes;
+use highwater_protocol_peer::{message, tagged};
+use highwater_types::{
+    EndTransaction, LeaderEpoch, ProducerIdAndEpoch, TopicIdPartition, TransactionSequence,
+};
+
+message! {
+    /// A client request that only the receiver can handle, as the controller or as a partition
+    /// leader. The response is that for the client, with its length prefix. It is empty if the
+    /// client expects none (acks=0) or its connection must be closed.
+    key 100, version 1: Forward {
+        /// The client's address.
+        pub client: String,
+        /// The name of the listener that the client is connected to.
+        pub listener: String,
+        /// The user as whom the client has authenticated.
+        pub user: String,
+        /// Whether the sender applies no ACLs to this user. The receiver may still apply them.
+        pub is_exempt: bool,
+        /// The request without its length prefix.
+        pub frame: Bytes,
+    } -> Bytes;
+
+    /// Asks the coordinator whether a producer may write to partitions that the sender leads.
+    /// Kafka: AddPartitionsToTxn from version 4.
+    key 101, version 1: VerifyTransaction {
+        /// The transactional id.
+        pub id: String,
+        /// The producer.
+        pub producer: ProducerIdAndEpoch,
+        /// Whether to add the partitions to the transaction (TV2), or only to look for them (TV1).
+        pub add: bool,
+        /// The topics and partitions.
+        pub partitions: Vec<TopicIdPartition>,
+    } -> Verdict;
+
+    /// Asks a partition's leader to append a marker. Kafka: WriteTxnMarkers. After the response,
+    /// the marker is durable or a later one has replaced it.
+    key 102, version 1: WriteTxnMarker {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// The receiver must lead the partition in this epoch.
+        pub leader_epoch: LeaderEpoch,
+        /// The marker.
+        pub end: EndTransaction,
+    } -> ();
+}
+
+/// The coordinator's response to [`VerifyTransaction`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The producer is the current one.
+    Current {
+        /// The producer's latest transaction.
+        sequence: TransactionSequence,
+        /// The partitions that are not in it. If it has ended, these are all.
+        missing: Vec<TopicIdPartition>,
+    },
+    /// The producer's epoch is not the current one.
+    Fenced,
+    /// The transactional id does not belong to the producer id.
+    UnknownProducer,
+}
+
+tagged!(Verdict {
+    1 Current { sequence, missing },
+    2 Fenced,
+    3 UnknownProducer,
+});

@@ -1,0 +1,125 @@
+//! The requests between the MQTT front ends of a cluster.
+
+mod browse;
+mod shared_subscription;
+
+use bytes::Bytes;
+use highwater_protocol_peer::{encoded, message, tagged};
+use highwater_types::{
+    BrokerId, Offset, SessionInfo, SessionRequest, SessionResponse, SessionUser, TopicId,
+    TopicIdPartition,
+};
+
+pub use browse::{
+    ConnectedClient, SessionPage, SessionQuery, TreeChild, TreeLevel, TreeQuery, TreeSubscriber,
+};
+pub use shared_subscription::{
+    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
+    SharedSubscriptionRequest, SharedSubscriptionResponse,
+};
+
+message! {
+    /// Closes the receiver's older connections with these client ids. The response is sent when
+    /// their publishes and wills are committed.
+    key 200, version 1: Takeover(pub Vec<ClientIdClaim>) -> Vec<ClaimOutcome>;
+
+    /// Asks whether the receiver has a connection of another user with this client id. Changes
+    /// nothing.
+    key 201, version 1: CheckUser {
+        /// The client id.
+        pub client_id: String,
+        /// The user who wants it.
+        pub user: SessionUser,
+    } -> ClaimOutcome;
+
+    /// Asks the leader of `__mqtt_retained` for one page of the messages that a new subscription
+    /// gets.
+    key 202, version 1: RetainedQuery {
+        /// The topic filter.
+        pub filter: String,
+        /// The page starts after this topic name; empty for the first page.
+        pub after: String,
+        /// The subscription's start offset in each partition, sorted. The response omits the messages
+        /// from these offsets on.
+        pub starts: Vec<(TopicIdPartition, Offset)>,
+        /// The topics that the filter can match. The response reflects their records below `starts`.
+        pub awaited: Vec<TopicId>,
+    } -> RetainedPage;
+
+    /// Asks the leader of `__mqtt_retained` how far it has copied the partitions of these topics.
+    key 203, version 1: CopiedOffsets(pub Vec<TopicId>) -> Vec<(TopicIdPartition, Offset)>;
+
+    /// Makes the leader of `__mqtt_retained` skip records that it fails to copy. The response is
+    /// [`crate::Reply::Offsets`], with the first skipped offset if there is one. The response is
+    /// the first skipped offset.
+    key 204, version 1: SkipCopy {
+        /// A partition of a mapped topic.
+        pub partition: TopicIdPartition,
+        /// The offset at which the copy continues.
+        pub before: Offset,
+    } -> Option<Offset>;
+
+    /// A request to the coordinator of a session.
+    key 205, version 1: SessionOperation {
+        /// The client id.
+        pub client_id: String,
+        /// The request.
+        pub request: SessionRequest,
+    } -> SessionResponse;
+
+    /// Requests one page of the sessions in a partition of `__mqtt_sessions`, by client id. The
+    /// response is empty after the last page.
+    key 206, version 1: ListStoredSessions {
+        /// The partition.
+        pub partition: u32,
+        /// The page starts after this client id; empty for the first page.
+        pub after: String,
+    } -> Vec<SessionInfo>;
+}
+
+encoded! {
+    /// A connection's claim to a client id. The larger `(timestamp, node)` wins.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ClientIdClaim {
+        /// The client id.
+        pub client_id: String,
+        /// The node's hybrid logical clock when the client connected.
+        pub timestamp: u64,
+        /// The connection's node.
+        pub node: BrokerId,
+        /// The connection's user.
+        pub user: SessionUser,
+    }
+}
+
+/// The response to one [`ClientIdClaim`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClaimOutcome {
+    /// The receiver has no connection with this client id any more.
+    Granted,
+    /// The receiver has a connection that still waits for its CONNACK, with a later claim or of
+    /// another user.
+    Connecting,
+    /// The receiver has an established connection, whose later claim has this timestamp.
+    Connected(u64),
+    /// The receiver has an established connection of another user, which stays open.
+    OtherUser,
+}
+
+tagged!(ClaimOutcome {
+    1 Granted,
+    2 Connecting,
+    3 Connected(timestamp),
+    4 OtherUser,
+});
+
+encoded! {
+    /// The response to [`RetainedQuery`].
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct RetainedPage {
+        /// The frames of the messages, ordered by topic name.
+        pub frames: Bytes,
+        /// The topic name after which the next page starts; `None` on the last page.
+        pub next: Option<String>,
+    }
+}

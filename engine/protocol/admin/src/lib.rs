@@ -1,0 +1,109 @@
+//! The requests of the command line that Kafka's protocol has no API for. They are declared like peer
+//! requests, but use the Kafka listener, under an API key that ApiVersions does not list. Any broker
+//! handles them.
+//!
+//! ```text
+//! request   len u32 | api_key u16 | version u16 | correlation_id u32 | key u16 | fields
+//! response  len u32 | correlation_id u32 | is_rejected u8 | fields or rejection
+//! ```
+
+#![forbid(unsafe_code)]
+
+mod requests;
+
+use bytes::Bytes;
+use highwater_protocol_peer::{
+    AnyResponse, DecodeError, EncodedRequest, Field, Input, Output, PEER_LEN_BYTES, Request,
+    Response,
+};
+
+pub use requests::{
+    AccessQuery, Authorization, DeleteSession, DescribeMapping, DescribeSession, ListSessions,
+    MappingStatus, SessionDescription, SkipRetained,
+};
+
+/// The API key, `HW`, as the first bytes of a request. It is far above Kafka's keys.
+pub const ADMIN_API_KEY: [u8; 2] = *b"HW";
+
+/// Encodes `request`, with its length prefix.
+pub fn encode_request<R: Request>(request: &R, correlation_id: u32) -> Vec<Bytes> {
+    framed(&|out| {
+        (u16::from_be_bytes(ADMIN_API_KEY), R::VERSION).put(out);
+        (correlation_id, R::KEY).put(out);
+        request.put(out);
+    })
+}
+
+/// Decodes the header of a request without its length prefix. Returns the correlation id too.
+///
+/// The key may be that of any peer request: the caller must reject those that are not for clients.
+///
+/// # Errors
+/// [`DecodeError`]: close the connection.
+pub fn decode_request(frame: Bytes) -> Result<(u32, EncodedRequest), DecodeError> {
+    Input::decode(frame, |input| {
+        let (_api_key, version) = <(u16, u16)>::take(input)?;
+        let ((correlation_id, key), body) = (Field::take(input)?, input.rest());
+        Ok((correlation_id, EncodedRequest { key, version, body }))
+    })
+}
+
+/// Encodes `response`, with its length prefix.
+pub fn encode_response(response: &AnyResponse, correlation_id: u32) -> Vec<Bytes> {
+    framed(&|out| {
+        (correlation_id, response.is_err()).put(out);
+        match response {
+            Ok(body) => body.encode(out),
+            Err(rejection) => rejection.put(out),
+        }
+    })
+}
+
+/// Decodes the response to `R`, from after its correlation id.
+///
+/// # Errors
+/// [`DecodeError`]: close the connection.
+pub fn decode_response<R: Request>(body: Bytes) -> Result<Response<R>, DecodeError> {
+    Input::decode(body, Field::take)
+}
+
+fn framed(put: &dyn Fn(&mut Output)) -> Vec<Bytes> {
+    let mut out = Output::new();
+    0_u32.put(&mut out);
+    put(&mut out);
+    out.patch((out.written() - PEER_LEN_BYTES) as u32);
+    out.into_parts()
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol_peer::PeerRejection;
+
+    use super::*;
+
+    #[test]
+    fn a_request_round_trips_unless_it_is_truncated_or_has_another_version() {
+        let request = DeleteSession("c".to_owned());
+        let mut frame = encode_request(&request, 7)
+            .concat()
+            .split_off(PEER_LEN_BYTES);
+        let decode = |bytes: &[u8]| {
+            let (id, request) = decode_request(Bytes::copy_from_slice(bytes)).ok()?;
+            Some((id, request.decode::<DeleteSession>()))
+        };
+        assert!(frame.starts_with(&ADMIN_API_KEY));
+        assert_eq!(decode(&frame), Some((7, Ok(request))));
+        assert!((0..frame.len()).all(|len| decode(&frame[..len]).is_none_or(|it| it.1.is_err())));
+        frame[3] += 1;
+        assert_eq!(decode(&frame), Some((7, Err(PeerRejection::Unsupported))));
+    }
+
+    #[test]
+    fn responses_and_rejections_round_trip() {
+        for response in [Ok(true), Err(PeerRejection::Denied(8))] {
+            let frame = encode_response(&response.clone().map(|it| Box::new(it) as _), 7).concat();
+            let body = Bytes::from(frame).slice(8..);
+            assert_eq!(decode_response::<DeleteSession>(body), Ok(response));
+        }
+    }
+}

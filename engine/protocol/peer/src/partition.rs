@@ -1,0 +1,130 @@
+//! The requests with which a broker appends and reads on a partition's leader, for its front ends.
+
+use bytes::Bytes;
+use highwater_codec::{encoded, tagged};
+use highwater_types::{Offset, ProducerIdAndEpoch, TopicId, TopicIdPartition};
+
+use crate::message;
+
+message! {
+    /// Asks a partition's leader to append a batch with acks=all.
+    key 30, version 1: Append {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// One stored batch, with the CRCs of this partition and any base offset.
+        pub batch: Bytes,
+    } -> AppendOutcome;
+
+    /// Like [`Append`], for a caller that does not retry and needs the offset. The response
+    /// is the base offset, or the reason why the batch was not acknowledged. It may be in the log
+    /// then.
+    key 31, version 1: AppendOnce {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// As in [`Append`].
+        pub batch: Bytes,
+    } -> Result<Offset, String>;
+
+    /// Reads committed batches from a partition's leader.
+    key 32, version 1: Read {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// The first batch contains this offset.
+        pub from: Offset,
+        /// Limit on the bytes of the response; a single batch may exceed it.
+        pub bytes_max: u32,
+        /// How long the leader may wait for records, in milliseconds.
+        pub wait_ms: u32,
+    } -> ReadOutcome;
+
+    /// Requests the log end offset of a partition's leader, once that offset is committed, or the
+    /// last stable offset if that is lower.
+    key 33, version 1: CommittedEnd(pub TopicIdPartition) -> Offset;
+
+    /// Asks a partition's confirmed leader for the next sequence number of a producer, once the
+    /// producer's batches are committed. The response is 0 if the leader has no batch of that
+    /// producer epoch.
+    key 34, version 1: NextSequence {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// The producer.
+        pub producer: ProducerIdAndEpoch,
+    } -> i32;
+
+    /// Asks a leader where reads of its partitions start and end. The response is in request order
+    /// and as of before the wait, with `None` for a partition that the receiver does not lead.
+    key 35, version 1: SeekQuery {
+        /// The topic.
+        pub topic: TopicId,
+        /// The partitions, each with the position to resolve.
+        pub partitions: Vec<(u32, SeekTarget)>,
+        /// Whether the caller reads the newest records first.
+        pub is_backward: bool,
+        /// How long the leader may wait until a partition has a record at its position, in ms.
+        pub wait_ms: u32,
+    } -> Vec<Option<SeekResult>>;
+}
+
+/// The response to [`Append`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AppendOutcome {
+    /// The batch is committed.
+    Committed,
+    /// The confirmed leader lacks the producer's previous batch.
+    SequenceGap,
+}
+
+tagged!(AppendOutcome {
+    1 Committed,
+    2 SequenceGap,
+});
+
+/// The response to [`Read`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReadOutcome {
+    /// Whole stored batches; none if the wait time expired.
+    Batches(Bytes),
+    /// The offset is outside the log.
+    OutOfRange {
+        /// The log start offset.
+        start: Offset,
+        /// The log end offset.
+        end: Offset,
+    },
+}
+
+tagged!(ReadOutcome {
+    1 Batches(bytes),
+    2 OutOfRange { start, end },
+});
+
+/// A position in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeekTarget {
+    /// This offset. Below the log it stands for the log start offset, and above it for the end.
+    Offset(Offset),
+    /// The last stable offset.
+    End,
+    /// The first record with at least this timestamp, in ms; the end if there is none.
+    Time(i64),
+}
+
+tagged!(SeekTarget {
+    1 Offset(offset),
+    2 End,
+    3 Time(timestamp),
+});
+
+encoded! {
+    /// A resolved [`SeekTarget`].
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct SeekResult {
+        /// The position.
+        pub offset: Offset,
+        /// The last stable offset. It may be below `offset`.
+        pub end: Offset,
+        /// The first timestamp of the batch at `offset`, or with [`SeekQuery::is_backward`] the largest
+        /// of the batch before `end`. `None` if there is no such batch, or reading it takes too long.
+        pub timestamp: Option<i64>,
+    }
+}

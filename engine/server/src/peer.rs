@@ -1,0 +1,211 @@
+//! The read-only requests with which a broker collects the state of the cluster for its HTTP API.
+//!
+//! The receiver applies no ACLs; the sender filters what it shows to a user.
+
+use bytes::Bytes;
+use highwater_protocol_peer::{encoded, message, tagged};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
+
+message! {
+    /// Requests the receiver's version, disk usage and counters.
+    key 300, version 1: DescribeStatus {} -> Box<StatusReport>;
+
+    /// Requests the offsets of the receiver's replicas. The response omits the partitions of which
+    /// it has no open replica.
+    key 301, version 1: DescribeReplicas(pub Vec<ReplicaQuery>) -> Vec<ReplicaReport>;
+
+    /// Requests one page of the groups that the receiver coordinates.
+    key 302, version 1: GroupsQuery {
+        /// Partitions of `__consumer_offsets`, in ascending order.
+        pub partitions: Vec<u32>,
+        /// [`GroupsPage::next`] of the previous page.
+        pub after: Option<(u32, String)>,
+        /// Which committed offsets to include.
+        pub offsets: OffsetSelection,
+    } -> GroupsPage;
+
+    /// Requests the group with this id from its coordinator. The response is `None` if it does not
+    /// exist.
+    key 303, version 1: DescribeGroup(pub String) -> Option<Box<GroupDetails>>;
+}
+
+encoded! {
+    /// A broker's version, disk usage and counters.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct StatusReport {
+        /// The release.
+        pub version: String,
+        /// When the broker started, in ms since the Unix epoch. The counters start there.
+        pub started_ms: i64,
+        /// When the counters were read.
+        pub time_ms: i64,
+        /// The size of all its replicas.
+        pub log_bytes: u64,
+        /// The free space of the data directory's file system, if known.
+        pub disk_free_bytes: Option<u64>,
+        /// The size of that file system, if known.
+        pub disk_total_bytes: Option<u64>,
+        /// Whether writes are rejected because free space is low.
+        pub is_disk_full: bool,
+        /// The number of fsyncs.
+        pub fsync_count: u64,
+        /// Their total duration in microseconds.
+        pub fsync_us: u64,
+        /// The traffic of Kafka clients.
+        pub kafka: TrafficReport,
+        /// The traffic of MQTT clients.
+        pub mqtt: TrafficReport,
+    }
+}
+
+encoded! {
+    /// The traffic of one client protocol.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct TrafficReport {
+        /// Open connections.
+        pub connections: u64,
+        /// Records received.
+        pub records_in: u64,
+        /// Bytes received.
+        pub bytes_in: u64,
+        /// Bytes sent.
+        pub bytes_out: u64,
+    }
+}
+
+encoded! {
+    /// One partition of [`DescribeReplicas`].
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ReplicaQuery {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// The offsets for which a leader reports [`ReplicaReport::timestamps`].
+        pub committed: Vec<Offset>,
+    }
+}
+
+encoded! {
+    /// The offsets and size of one replica.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ReplicaReport {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// Whether the offsets are those of the partition: the replica is the leader, holds a lease and
+        /// knows the high watermark.
+        pub is_leader: bool,
+        /// The log start offset.
+        pub log_start: Offset,
+        /// The last stable offset.
+        pub last_stable: Offset,
+        /// The high watermark.
+        pub high_watermark: Offset,
+        /// The log end offset.
+        pub log_end: Offset,
+        /// The size of the log.
+        pub bytes: u64,
+        /// For the offsets of [`ReplicaQuery::committed`], in the same order: the timestamp of the first
+        /// record that a `read_committed` consumer gets from there, or `None` if it gets none. An offset
+        /// is omitted if the leader could not read that record in time.
+        pub timestamps: Vec<(Offset, Option<i64>)>,
+    }
+}
+
+/// A subset of the committed offsets of each group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetSelection {
+    /// No offsets.
+    None,
+    /// Those of one topic. Groups that have none are omitted.
+    Topic(TopicId),
+    /// All offsets.
+    All,
+}
+
+tagged!(OffsetSelection {
+    1 None,
+    2 Topic(id),
+    3 All,
+});
+
+encoded! {
+    /// Groups in the order of their partition of `__consumer_offsets`, then of their id.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct GroupsPage {
+        /// The groups.
+        pub groups: Vec<GroupReport>,
+        /// False if a requested partition was skipped, because its coordinator is loading or has moved.
+        pub is_complete: bool,
+        /// The partition and group id after which the next page starts; `None` on the last page.
+        pub next: Option<(u32, String)>,
+    }
+}
+
+encoded! {
+    /// A group with its committed offsets.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct GroupReport {
+        /// The group id.
+        pub id: String,
+        /// `classic` or `consumer`, as in ListGroups.
+        pub group_type: String,
+        /// The state, as in ListGroups.
+        pub state: String,
+        /// The protocol type; empty if the group never had a member.
+        pub protocol_type: String,
+        /// The number of members.
+        pub member_count: u32,
+        /// The committed offsets by topic and partition, ordered by topic name and partition.
+        pub offsets: Vec<(TopicId, Vec<(u32, Offset)>)>,
+    }
+}
+
+encoded! {
+    /// A group with its members.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct GroupDetails {
+        /// The group with all its offsets.
+        pub group: GroupReport,
+        /// The assignor; empty for a classic group that is not stable.
+        pub assignor: String,
+        /// The generation id of a classic group, or the epoch of a consumer group.
+        pub generation: i32,
+        /// The epoch of a consumer group's target assignment.
+        pub assignment_epoch: Option<i32>,
+        /// The members, ordered by id.
+        pub members: Vec<GroupMember>,
+    }
+}
+
+encoded! {
+    /// A member of a group, as in DescribeGroups.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct GroupMember {
+        /// The member id.
+        pub id: String,
+        /// The `group.instance.id` of a static member.
+        pub instance_id: Option<String>,
+        /// The `client.id`.
+        pub client_id: String,
+        /// The address from which the member joined.
+        pub host: String,
+        /// In a classic group, the assignment as the group's leader encoded it; else empty.
+        pub assignment: Bytes,
+        /// Set if the group is a consumer group.
+        pub consumer: Option<ConsumerMember>,
+    }
+}
+
+encoded! {
+    /// The state of a member of a consumer group (KIP-848).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ConsumerMember {
+        /// The member epoch.
+        pub epoch: i32,
+        /// Whether the member uses the classic protocol.
+        pub is_classic: bool,
+        /// The current assignment.
+        pub assigned: Vec<(TopicId, Vec<u32>)>,
+        /// The target assignment.
+        pub target: Vec<(TopicId, Vec<u32>)>,
+    }
+}

@@ -1,0 +1,211 @@
+//! The encoding of the requests that the front ends, the console and the command line declare.
+
+mod mqtt;
+#[path = "../../protocol/peer/src/tests/sample.rs"]
+mod sample;
+
+use bytes::Bytes;
+use highwater_frontend_kafka::peer::*;
+use highwater_protocol_admin::*;
+use highwater_server::peer::*;
+use highwater_types::*;
+
+use self::sample::{Sample, exchange};
+
+const TOPIC: TopicId = TopicId([7; 16]);
+const PARTITION: TopicIdPartition = TopicIdPartition::new(TOPIC, 3);
+
+#[test]
+fn every_message_has_the_bytes_of_its_version() {
+    let samples = [
+        kafka(),
+        mqtt::sessions(),
+        mqtt::others(),
+        console(),
+        command_line(),
+    ]
+    .concat()
+    .concat();
+    sample::check(&samples, include_str!("peer_messages/golden.txt"));
+}
+
+fn kafka() -> Vec<Vec<Sample>> {
+    let partition = PARTITION;
+    let forward = Forward {
+        user: "ann".to_owned(),
+        is_exempt: false,
+        client: "10.0.0.9:4000".to_owned(),
+        listener: "SSL".to_owned(),
+        frame: Bytes::from_static(b"request"),
+    };
+    let producer = ProducerIdAndEpoch {
+        id: ProducerId(7),
+        epoch: ProducerEpoch(2),
+    };
+    let sequence = TransactionSequence {
+        coordinator_epoch: 3,
+        number: 4,
+    };
+    let verify = VerifyTransaction {
+        id: "t".to_owned(),
+        producer,
+        add: true,
+        partitions: vec![partition],
+    };
+    let marker = WriteTxnMarker {
+        partition,
+        leader_epoch: LeaderEpoch(5),
+        end: EndTransaction {
+            producer,
+            commit: true,
+            sequence,
+        },
+    };
+    let missing = vec![partition];
+    vec![
+        exchange(forward, ["response".into()]),
+        exchange(
+            verify,
+            [
+                Verdict::Current { sequence, missing },
+                Verdict::Fenced,
+                Verdict::UnknownProducer,
+            ],
+        ),
+        exchange(marker, [()]),
+    ]
+}
+
+fn console() -> Vec<Vec<Sample>> {
+    let query = ReplicaQuery {
+        partition: TopicIdPartition::new(TOPIC, 3),
+        committed: vec![Offset(2), Offset(4)],
+    };
+    let replica = ReplicaReport {
+        partition: TopicIdPartition::new(TOPIC, 3),
+        is_leader: true,
+        log_start: Offset(1),
+        last_stable: Offset(4),
+        high_watermark: Offset(5),
+        log_end: Offset(6),
+        bytes: 7,
+        timestamps: vec![(Offset(2), Some(8)), (Offset(4), None)],
+    };
+    let groups = GroupsQuery {
+        partitions: vec![1, 2],
+        after: Some((1, "f".into())),
+        offsets: OffsetSelection::Topic(TOPIC),
+    };
+    let page = GroupsPage {
+        groups: vec![group()],
+        is_complete: true,
+        next: Some((2, "g".into())),
+    };
+    let member = GroupMember {
+        id: "m".into(),
+        instance_id: Some("i".into()),
+        client_id: "c".into(),
+        host: "h".into(),
+        assignment: Bytes::from_static(b"a"),
+        consumer: Some(ConsumerMember {
+            epoch: 7,
+            is_classic: true,
+            assigned: vec![(TOPIC, vec![3])],
+            target: Vec::new(),
+        }),
+    };
+    let details = GroupDetails {
+        group: group(),
+        assignor: "range".into(),
+        generation: 9,
+        assignment_epoch: Some(8),
+        members: vec![member],
+    };
+    vec![
+        exchange(DescribeStatus {}, [status().into()]),
+        exchange(DescribeReplicas(vec![query]), [vec![replica]]),
+        exchange(groups, [page]),
+        exchange(DescribeGroup("g".into()), [Some(details.into())]),
+    ]
+}
+
+fn group() -> GroupReport {
+    GroupReport {
+        id: "g".into(),
+        group_type: "consumer".into(),
+        state: "Stable".into(),
+        protocol_type: "consumer".into(),
+        member_count: 1,
+        offsets: vec![(TOPIC, vec![(3, Offset(2))])],
+    }
+}
+
+fn status() -> StatusReport {
+    StatusReport {
+        version: "1".into(),
+        started_ms: 2,
+        time_ms: 3,
+        log_bytes: 4,
+        disk_free_bytes: Some(5),
+        disk_total_bytes: None,
+        is_disk_full: true,
+        fsync_count: 6,
+        fsync_us: 7,
+        kafka: TrafficReport {
+            connections: 8,
+            records_in: 9,
+            bytes_in: 10,
+            bytes_out: 11,
+        },
+        mqtt: TrafficReport::default(),
+    }
+}
+
+fn command_line() -> Vec<Vec<Sample>> {
+    let mapping = MappingStatus {
+        active: "a -> a".to_owned(),
+        configured: Some(String::new()),
+        pending: vec![("a".to_owned(), 1)],
+    };
+    let id = || "c".to_owned();
+    let description = SessionDescription {
+        client_id: id(),
+        user: "u".to_owned(),
+        broker: BrokerId(2),
+        disconnected_ms: Some(3),
+        expiry_s: 4,
+        epoch: 5,
+        has_will: true,
+        subscriptions: vec![("a/#".to_owned(), 1)],
+        in_flight_count: 6,
+        unreleased_count: 7,
+        backlog: 8,
+        is_backlog_exact: false,
+        deleted_offsets: 9,
+    };
+    let query = AccessQuery {
+        user: "ann".to_owned(),
+        host: None,
+        client_id: id(),
+        resource_type: 2,
+        name: "t".to_owned(),
+        operation: 3,
+    };
+    let authorization = Authorization {
+        is_allowed: true,
+        reason: id(),
+    };
+    let skip = SkipRetained {
+        topic: id(),
+        partition: 2,
+        before: Offset(9),
+    };
+    vec![
+        exchange(DescribeMapping {}, [mapping]),
+        exchange(ListSessions { after: id() }, [vec![description]]),
+        exchange(DescribeSession(id()), [None]),
+        exchange(DeleteSession(id()), [true]),
+        exchange(query, [authorization]),
+        exchange(skip, [Some(Offset(7))]),
+    ]
+}

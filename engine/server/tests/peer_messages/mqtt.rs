@@ -1,0 +1,189 @@
+//! Sample requests between MQTT front ends.
+
+use bytes::Bytes;
+use highwater_frontend_mqtt::peer::*;
+use highwater_types::*;
+
+use super::sample::{Sample, exchange};
+use super::{PARTITION, TOPIC};
+
+const CONNECTION: ConnectionId = ConnectionId {
+    node: BrokerId(2),
+    incarnation: 5,
+    number: 6,
+};
+
+pub(super) fn sessions() -> Vec<Vec<Sample>> {
+    let (subscriptions, progress) = (Bytes::from("s"), Bytes::from("p"));
+    let acquire = AcquireSession {
+        connection: CONNECTION,
+        user: SessionUser::Named("u".into()),
+        previous: Some(CONNECTION),
+        clean_start: true,
+        expiry_s: 9,
+        will: Some(SessionWill {
+            delay_s: 4,
+            message: "w".into(),
+        }),
+    };
+    let save = SaveSession {
+        connection: CONNECTION,
+        number: 8,
+        expiry_s: 9,
+        subscriptions: None,
+        progress: Some(progress.clone()),
+        end: Some(ConnectionEnd::WithWill),
+    };
+    let resumed = Some((subscriptions.clone(), progress.clone()));
+    let info = SessionInfo {
+        client_id: "c".into(),
+        owner: CONNECTION,
+        user: SessionUser::Anonymous,
+        epoch: 2,
+        disconnected_ms: Some(7),
+        expiry_s: 9,
+        has_will: true,
+        subscriptions,
+        progress,
+    };
+    let list = ListStoredSessions {
+        partition: 3,
+        after: "b".into(),
+    };
+    let claim = ClientIdClaim {
+        client_id: "c".to_owned(),
+        timestamp: 9,
+        node: BrokerId(2),
+        user: SessionUser::Broker,
+    };
+    let outcomes = vec![
+        ClaimOutcome::Granted,
+        ClaimOutcome::Connecting,
+        ClaimOutcome::Connected(9),
+        ClaimOutcome::OtherUser,
+    ];
+    let operation = |request| SessionOperation {
+        client_id: "c".into(),
+        request,
+    };
+    let check = CheckUser {
+        client_id: "c".into(),
+        user: SessionUser::Anonymous,
+    };
+    vec![
+        exchange(Takeover(vec![claim]), [outcomes]),
+        exchange(check, [ClaimOutcome::Granted]),
+        exchange(
+            operation(SessionRequest::Acquire(acquire)),
+            [SessionResponse::Acquired { epoch: 2, resumed }],
+        ),
+        exchange(
+            operation(SessionRequest::Save(save)),
+            [SessionResponse::Saved],
+        ),
+        exchange(list, [vec![info]]),
+    ]
+}
+
+pub(super) fn others() -> Vec<Vec<Sample>> {
+    let (partition, before) = (PARTITION, Offset(9));
+    let retained = RetainedPage {
+        frames: "frames".into(),
+        next: Some("a/c".to_owned()),
+    };
+    let query = RetainedQuery {
+        filter: "a/#".to_owned(),
+        after: "a/b".to_owned(),
+        starts: vec![(partition, Offset(7))],
+        awaited: vec![TOPIC],
+    };
+    let join = SharedSubscriptionRequest {
+        filter: "$share/g/a".into(),
+        report: MemberReport {
+            member: 1,
+            epoch: 2,
+            received_below: 5,
+            sent_below: 4,
+            unacknowledged: vec![3],
+            denied: vec![4],
+        },
+        action: SharedSubscriptionAction::Join {
+            member: SharedSubscriptionMember {
+                client_id: "c".into(),
+                user: "u".into(),
+                host: [10, 0, 0, 7].into(),
+                qos: 1,
+                window: 8,
+                expiry_s: Some(9),
+            },
+            starts: vec![(PARTITION, Offset(6))],
+        },
+    };
+    let assignment = Assignment {
+        serial: 5,
+        partition: PARTITION,
+        offset: Offset(6),
+        qos: 1,
+    };
+    let sessions = SessionQuery {
+        after: "a".into(),
+        filter: "f".into(),
+        is_exact: true,
+        limit: 4,
+        partitions: vec![2],
+    };
+    let tree = TreeQuery {
+        path: Some("p".into()),
+        after: None,
+        limit: 4,
+        user: "u".into(),
+        host: [10, 0, 0, 7].into(),
+        is_exempt: false,
+        has_retained: true,
+        partitions: Some(vec![2]),
+    };
+    let client = ConnectedClient {
+        client_id: "c".into(),
+        user: "u".into(),
+        address: ([10, 0, 0, 7].into(), 8),
+        level: 5,
+        in_flight_count: 2,
+        queued_count: 3,
+        is_lagging: true,
+        subscriptions: vec![("f".into(), 1)],
+    };
+    let page = SessionPage {
+        connected: vec![client],
+        coordinated: Vec::new(),
+        last: Some("c".into()),
+        is_partial: true,
+    };
+    let subscriber = TreeSubscriber {
+        client_id: "c".into(),
+        qos: 1,
+        share: Some("g".into()),
+    };
+    let child = TreeChild {
+        retained_count: 2,
+        subscription_count: 3,
+        has_children: true,
+        preview: Some((4, Bytes::from_static(b"p"))),
+    };
+    let level = TreeLevel {
+        message: Some(Bytes::from_static(b"m")),
+        subscribers: vec![subscriber],
+        children: vec![("l".into(), child)],
+        is_partial: false,
+    };
+    vec![
+        exchange(query, [retained]),
+        exchange(CopiedOffsets(vec![TOPIC]), [vec![(partition, before)]]),
+        exchange(SkipCopy { partition, before }, [Some(Offset(7))]),
+        exchange(
+            join,
+            [SharedSubscriptionResponse::Assigned(vec![assignment])],
+        ),
+        exchange(sessions, [page]),
+        exchange(tree, [level]),
+    ]
+}
