@@ -217,9 +217,10 @@ impl ProduceArguments {
             led: cluster::leaders(bootstrap, topic)?,
             connections: self.connections,
             in_flight: self.in_flight,
-            values: match self.logs {
-                true => Values::Logs,
-                false => Values::Fixed(self.record_bytes),
+            values: if self.logs {
+                Values::Logs
+            } else {
+                Values::Fixed(self.record_bytes)
             },
             batch_bytes: self.batch_bytes,
             acks: self.acks.code(),

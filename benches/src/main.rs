@@ -221,9 +221,10 @@ fn run_start(load: &StartArguments) -> Result<Report, LoadError> {
     };
     let begin = Instant::now();
     // The broker outlives this program, so the report names its process id.
-    let child = match load.command.is_empty() {
-        true => None,
-        false => Some(start::spawn(&load.command)?),
+    let child = if load.command.is_empty() {
+        None
+    } else {
+        Some(start::spawn(&load.command)?)
     };
     let outcome = start::wait(&plan, begin)?;
     let ms = |duration: Duration| duration.as_secs_f64() * 1e3;

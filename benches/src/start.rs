@@ -89,11 +89,12 @@ pub fn wait(plan: &Plan, start: Instant) -> Result<Outcome, LoadError> {
         led = found;
         true
     })?;
-    let answered = match plan.all_partitions {
-        false => acknowledged,
-        true => until("a response from every partition", &mut || {
+    let answered = if plan.all_partitions {
+        until("a response from every partition", &mut || {
             offsets(&led, &plan.topic, LATEST).is_ok_and(|all| all.len() == led.len())
-        })?,
+        })?
+    } else {
+        acknowledged
     };
     Ok(Outcome {
         connected,

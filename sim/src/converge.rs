@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::{MetadataState, Topic};
 use highwater_server::health::{Facts, Status, assess};
-use highwater_types::BrokerId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use crate::exec;
 use crate::exemption::Exemption;
@@ -65,18 +64,20 @@ pub async fn await_health(workload: &Workload) -> Result<(), Failure> {
         world.brokers().find_map(|(node, broker)| {
             let report = assess(&Facts::of(&broker));
             let codes = report.codes();
-            let is_right = match is_whole {
-                true => codes.iter().all(|code| *code == "corrupt_replicas"),
-                false => report.status == Status::Degraded && codes.contains(&"fenced_brokers"),
+            let is_right = if is_whole {
+                codes.iter().all(|code| *code == "corrupt_replicas")
+            } else {
+                report.status == Status::Degraded && codes.contains(&"fenced_brokers")
             };
             (!is_right).then(|| format!("broker {} reports {codes:?}", node.number()))
         })
     };
     let wrong = exec::wait(HEALTH_TIMEOUT, wrong).await;
     wrong.map_or(Ok(()), |wrong| {
-        let property = match is_whole {
-            true => "health: every broker reports ok after the faults end",
-            false => "health: a broker that has failed permanently is reported as fenced",
+        let property = if is_whole {
+            "health: every broker reports ok after the faults end"
+        } else {
+            "health: a broker that has failed permanently is reported as fenced"
         };
         let what = format!("{wrong}, {HEALTH_TIMEOUT:?} after the cluster has converged");
         Err(Failure::liveness(property, what))

@@ -41,9 +41,10 @@ pub type FaultCounts = BTreeMap<&'static str, u64>;
 
 /// Injects the plan's faults until the safety phase ends.
 pub async fn run(workload: &Rc<Workload>) {
-    match workload.cluster.is_single_node() {
-        true => run_sequentially(workload).await,
-        false => storm::run(workload).await,
+    if workload.cluster.is_single_node() {
+        run_sequentially(workload).await
+    } else {
+        storm::run(workload).await
     }
     workload.marks.traps.disarm();
 }

@@ -371,9 +371,10 @@ impl Node {
     pub fn freeze(&self, loses_power: bool) {
         self.machine(Machine::pause);
         self.disk().freeze();
-        match loses_power {
-            true => self.inner.net.power_off(),
-            false => self.inner.net.kill(),
+        if loses_power {
+            self.inner.net.power_off()
+        } else {
+            self.inner.net.kill()
         }
     }
 

@@ -55,13 +55,14 @@ pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
     } else {
         "an unclean"
     };
-    node.log(match report.is_new {
-        true => "starts with an empty disk".to_owned(),
-        false => format!(
+    node.log(if report.is_new {
+        "starts with an empty disk".to_owned()
+    } else {
+        format!(
             "recovered after {shutdown} shutdown: {} bytes truncated, {} offline",
             report.truncated_bytes,
             counted(report.offline.len(), "partition"),
-        ),
+        )
     });
     let hubs = plan.hub_count();
     // Each call of `serve` stands for one core. The first also has the Kafka listeners.

@@ -226,9 +226,10 @@ pub fn scenarios(
     let scenarios = scenarios.collect::<Result<Vec<_>, _>>()?;
     let seeds = |scenario: &Scenario| only.map_or(scenario.seeds(), |seed| seed..seed + 1);
     let total: usize = scenarios.iter().map(|one| seeds(one).count()).sum();
-    let output = match options.print {
-        true => Output::new(format),
-        false => Output::with_progress(format, total as u64, "schedules"),
+    let output = if options.print {
+        Output::new(format)
+    } else {
+        Output::with_progress(format, total as u64, "schedules")
     };
     let (mut worst, mut results) = (0, Vec::new());
     for (path, scenario) in paths.iter().zip(&scenarios) {
@@ -323,12 +324,13 @@ fn verdict(scenario: &Scenario, outcomes: &[Outcome], is_complete: bool) -> (u8,
         .iter()
         .filter(|event| !outcomes.iter().all(|one| happened(one, event)));
     let unhit: Vec<&str> = never.chain(not_always).map(String::as_str).collect();
-    match unhit.is_empty() || !is_complete {
-        true => (0, counted(outcomes.len(), "schedule")),
-        false => (
+    if unhit.is_empty() || !is_complete {
+        (0, counted(outcomes.len(), "schedule"))
+    } else {
+        (
             MISSING_EVENTS,
             format!("missing events: {}", unhit.join(", ")),
-        ),
+        )
     }
 }
 

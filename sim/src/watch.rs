@@ -25,8 +25,7 @@ use std::time::Duration;
 
 use highwater_metadata::{MetadataState, PartitionState};
 use highwater_partition::{Partition, Status};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, LeaderEpoch};
+use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 use crate::exec;
 use crate::history::{Failure, TopicPartition};

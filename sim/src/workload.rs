@@ -330,9 +330,10 @@ impl Workload {
     /// How often a leader has logged that it lacks its oldest segments, if the topic of `place`
     /// allows the election of such a replica.
     pub fn reported_head_losses(&self, place: TopicPartition) -> u64 {
-        match self.plan.topic(place).unclean {
-            true => self.marks.count("partition.leads-without-head"),
-            false => 0,
+        if self.plan.topic(place).unclean {
+            self.marks.count("partition.leads-without-head")
+        } else {
+            0
         }
     }
 

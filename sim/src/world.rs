@@ -14,8 +14,7 @@ use std::time::Duration;
 use highwater_metadata::state::{MetadataState, PartitionState};
 use highwater_partition::Partition;
 use highwater_sim_runtime::SimNet;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, LeaderEpoch, TopicId};
+use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition};
 
 pub use self::budget::Damage;
 use self::budget::DiskBudget;

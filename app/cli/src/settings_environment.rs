@@ -116,9 +116,10 @@ fn settings_of(variables: &Variables) -> Result<Vec<LocatedSetting>, Vec<Variabl
             errors.push(VariableError::NotText { name: name.clone() });
         }
     }
-    match errors.is_empty() {
-        true => Ok(settings),
-        false => Err(errors),
+    if errors.is_empty() {
+        Ok(settings)
+    } else {
+        Err(errors)
     }
 }
 

@@ -94,9 +94,10 @@ pub fn read(path: &Path) -> Result<Vec<Entry>, FileError> {
     let table = DeTable::parse(&text).map_err(|error| FileError::NotToml {
         place: place(error.span().map_or(0, |span| span.start)),
         why: error.message().to_owned(),
-        hint: match error.message().contains("dotted key") {
-            true => QUOTE_HINT,
-            false => hint(&text, error.span().map_or(0, |span| span.start)),
+        hint: if error.message().contains("dotted key") {
+            QUOTE_HINT
+        } else {
+            hint(&text, error.span().map_or(0, |span| span.start))
         },
     })?;
     let mut entries = Vec::new();

@@ -35,9 +35,12 @@ impl Sources {
         flags: Vec<LocatedSetting>,
         is_local_cluster: bool,
     ) -> Result<Self, String> {
-        let read = |path: &Path| match path.extension().is_some_and(|end| end == "properties") {
-            true => properties::read(path).map(|entries| (Vec::new(), entries)),
-            false => settings_file::read_located(path).map(|entries| (entries, Vec::new())),
+        let read = |path: &Path| {
+            if path.extension().is_some_and(|end| end == "properties") {
+                properties::read(path).map(|entries| (Vec::new(), entries))
+            } else {
+                settings_file::read_located(path).map(|entries| (entries, Vec::new()))
+            }
         };
         let entries = path
             .map(read)

@@ -35,9 +35,10 @@ const KAFKA_RANGES: &[(i16, &str, i16, i16)] = &[
 const NOT_LISTED_BY_KAFKA: &[i16] = &[52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 71, 72, 73, 82];
 
 fn range(min: i16, max: i16) -> String {
-    match min == max {
-        true => min.to_string(),
-        false => format!("{min}-{max}"),
+    if min == max {
+        min.to_string()
+    } else {
+        format!("{min}-{max}")
     }
 }
 
@@ -71,9 +72,10 @@ fn table() -> String {
     for (key, (name, theirs)) in kafka {
         let ours = find(key).map_or("none".to_owned(), |api| {
             let listed = range(api.advertised_min, api.served_max);
-            match api.served_min == api.advertised_min {
-                true => listed,
-                false => format!("{listed}, served from {}", api.served_min),
+            if api.served_min == api.advertised_min {
+                listed
+            } else {
+                format!("{listed}, served from {}", api.served_min)
             }
         });
         writeln!(table, "| {key} | {name} | {ours} | {theirs} |").expect("it is a String");

@@ -25,9 +25,10 @@ pub(crate) fn respond(path: &str, request: &HeaderMap) -> Option<Response> {
         // Browsers revalidate at each use, so an upgrade never mixes old and new files.
         (header::CACHE_CONTROL, "no-cache"),
     ];
-    let (status, content) = match cached.is_some_and(|etags| etags.contains(file.etag)) {
-        true => (StatusCode::NOT_MODIFIED, &[][..]),
-        false => (StatusCode::OK, file.content),
+    let (status, content) = if cached.is_some_and(|etags| etags.contains(file.etag)) {
+        (StatusCode::NOT_MODIFIED, &[][..])
+    } else {
+        (StatusCode::OK, file.content)
     };
     Some((status, headers, content).into_response())
 }

@@ -135,9 +135,10 @@ impl Dispatcher {
             "/health" => return Ok(probe(self.lifecycle.health())),
             _ => self.check_settings(&request, client)?,
         }
-        match is_handled {
-            true => self.call_handler(request, body, client, connection).await,
-            false => console::respond(path, headers).ok_or_else(not_found),
+        if is_handled {
+            self.call_handler(request, body, client, connection).await
+        } else {
+            console::respond(path, headers).ok_or_else(not_found)
         }
     }
 
@@ -275,9 +276,10 @@ async fn authenticate(
 }
 
 fn probe(report: Report) -> Response {
-    let status = match report.is_ok() {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
+    let status = if report.is_ok() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     };
     (status, Json(report)).into_response()
 }

@@ -27,9 +27,10 @@ pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
     };
     let message = "Requests from a page of another origin are rejected. A reverse proxy must \
                    forward the Host header unchanged.";
-    match is_allowed {
-        true => Ok(()),
-        false => Err(ApiError::new(StatusCode::FORBIDDEN, message)),
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 }
 

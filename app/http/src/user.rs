@@ -68,9 +68,10 @@ impl Credentials {
         let (scheme, value) = authorization.split_once(' ')?;
         let value = value.trim();
         if scheme.eq_ignore_ascii_case("Bearer") {
-            return Some(match value.contains('.') {
-                true => Self::Jwt(value.to_owned()),
-                false => Self::Session(value.to_owned()),
+            return Some(if value.contains('.') {
+                Self::Jwt(value.to_owned())
+            } else {
+                Self::Session(value.to_owned())
             });
         }
         if !scheme.eq_ignore_ascii_case("Basic") {
@@ -117,11 +118,12 @@ impl Credentials {
 /// # Errors
 /// 401 if `listener` enables no mechanism that uses passwords.
 pub(crate) fn require_passwords(listener: &Listener) -> Result<(), ApiError> {
-    match listener.mechanisms.iter().any(|it| it != OAUTH_MECHANISM) {
-        true => Ok(()),
-        false => Err(unauthorized(
+    if listener.mechanisms.iter().any(|it| it != OAUTH_MECHANISM) {
+        Ok(())
+    } else {
+        Err(unauthorized(
             "This listener accepts only OAuth tokens: see sasl.enabled.mechanisms.",
-        )),
+        ))
     }
 }
 

@@ -91,9 +91,10 @@ impl<'a> Batch<'a> {
     /// Who set the timestamps.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
-        match self.has_timestamps {
-            false => TimestampType::None,
-            true => TimestampType::of(&self.header),
+        if self.has_timestamps {
+            TimestampType::of(&self.header)
+        } else {
+            TimestampType::None
         }
     }
 

@@ -68,9 +68,10 @@ impl<'a> Fields<'a> {
 
     /// A string that may be null. Kafka's strings are shorter than 2^15 bytes.
     pub(crate) fn nullable_string(&mut self) -> Result<Option<&'a str>, Malformed> {
-        let len = match self.is_flexible {
-            true => i16::try_from(i64::from(self.varint()?) - 1).map_err(|_| Malformed)?,
-            false => self.i16()?,
+        let len = if self.is_flexible {
+            i16::try_from(i64::from(self.varint()?) - 1).map_err(|_| Malformed)?
+        } else {
+            self.i16()?
         };
         let Ok(len) = usize::try_from(len) else {
             return Ok(None);
@@ -86,9 +87,10 @@ impl<'a> Fields<'a> {
 
     /// The number of elements of an array; 0 if it is null.
     pub(crate) fn count(&mut self) -> Result<u32, Malformed> {
-        match self.is_flexible {
-            true => Ok(self.varint()?.saturating_sub(1)),
-            false => Ok(self.i32()?.try_into().unwrap_or(0)),
+        if self.is_flexible {
+            Ok(self.varint()?.saturating_sub(1))
+        } else {
+            Ok(self.i32()?.try_into().unwrap_or(0))
         }
     }
 

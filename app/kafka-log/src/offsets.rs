@@ -96,9 +96,10 @@ impl GroupOffsets {
     pub fn end_transaction(&mut self, producer: ProducerId, commit: bool) {
         for (key, new) in self.pending.remove(&producer).into_iter().flatten() {
             let (old, key_size) = (self.committed.get(&key), key_size(&key));
-            let dropped = match commit && old.is_none_or(|old| old.written_at < new.written_at) {
-                true => self.committed.insert(key, new),
-                false => Some(new),
+            let dropped = if commit && old.is_none_or(|old| old.written_at < new.written_at) {
+                self.committed.insert(key, new)
+            } else {
+                Some(new)
             };
             self.size -= dropped.map_or(0, |it| key_size + it.metadata.len());
         }

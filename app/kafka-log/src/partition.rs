@@ -147,9 +147,10 @@ impl Partition {
         let mut files = BTreeSet::new();
         for_each_name(&dir.path, &mut |name| {
             files.extend(partition.add_entry(name));
-            match files.len() > FILES_MAX {
-                true => Err(ReadError::too_many(&dir.path, "files", FILES_MAX)),
-                false => Ok(()),
+            if files.len() > FILES_MAX {
+                Err(ReadError::too_many(&dir.path, "files", FILES_MAX))
+            } else {
+                Ok(())
             }
         })?;
         partition.add_segments(&files)?;

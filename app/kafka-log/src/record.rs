@@ -80,9 +80,10 @@ impl<'a> Records<'a> {
         Self {
             rest: batch.payload,
             is_legacy,
-            base: match is_legacy {
-                true => (batch.inner_base, 0),
-                false => (batch.header.base_offset, batch.header.base_timestamp),
+            base: if is_legacy {
+                (batch.inner_base, 0)
+            } else {
+                (batch.header.base_offset, batch.header.base_timestamp)
             },
             append_time: is_append_time.then_some(batch.header.max_timestamp),
             from,
@@ -95,9 +96,10 @@ impl<'a> Iterator for Records<'a> {
 
     fn next(&mut self) -> Option<Record<'a>> {
         loop {
-            let fields = match self.is_legacy {
-                true => Message::take(&mut self.rest)?.fields,
-                false => Fields::take(&mut self.rest)?,
+            let fields = if self.is_legacy {
+                Message::take(&mut self.rest)?.fields
+            } else {
+                Fields::take(&mut self.rest)?
             };
             let offset = Offset(self.base.0.wrapping_add(fields.offset) as u64);
             if offset >= self.from {

@@ -129,9 +129,10 @@ impl Instance {
             await_unfenced(broker).await;
             // In a two-node cluster only one node is a voter; a non-voter also serves clients. The
             // configured node list may be stale if the cluster has shrunk.
-            let nodes = match report.is_new {
-                true => cluster.nodes.len(),
-                false => broker.metadata().quorum().status().members.len(),
+            let nodes = if report.is_new {
+                cluster.nodes.len()
+            } else {
+                broker.metadata().quorum().status().members.len()
             };
             if nodes > 2 {
                 let _ = tokio::time::timeout(VOTE_LIMIT, await_voter(broker)).await;

@@ -184,12 +184,13 @@ fn reachable(listener: &Address) -> Address {
 fn listener_for(own: &Address, nodes: &[ClusterNode], named: &[IpAddr]) -> Address {
     let has_others = nodes.iter().any(|node| !is_loopback(&node.address.host));
     let is_hidden = !named.is_empty() && named.iter().all(IpAddr::is_loopback);
-    match has_others && is_hidden && !is_loopback(&own.host) {
-        true => Address {
+    if has_others && is_hidden && !is_loopback(&own.host) {
+        Address {
             host: "0.0.0.0".to_owned(),
             port: own.port,
-        },
-        false => own.clone(),
+        }
+    } else {
+        own.clone()
     }
 }
 

@@ -8,8 +8,7 @@ use highwater_log::{
 };
 use highwater_metadata::read_state;
 use highwater_runtime::Disk;
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, TopicId};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::ToolError;
 use crate::logs::Logs;

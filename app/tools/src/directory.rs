@@ -146,9 +146,10 @@ impl PartitionLog for KafkaLog<'_> {
         may_seek: bool,
         visit: &mut Visitor<'_>,
     ) -> Result<Faults, ToolError> {
-        let mut reader = match may_seek {
-            true => self.log.seek(start),
-            false => self.log.read(start),
+        let mut reader = if may_seek {
+            self.log.seek(start)
+        } else {
+            self.log.read(start)
         };
         while let Some(batch) = reader.next_batch()?
             && visit(&batch, None)?

@@ -16,8 +16,7 @@ use highwater_kafka_log::write::{
 };
 use highwater_metadata::Topic;
 use highwater_protocol_kafka::batch::{self, Codec, Compressor};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, ProducerId, TopicPartition};
+use highwater_types::{Offset, ProducerId, TopicIdPartition, TopicPartition};
 
 use crate::staging::{Layout, Staging};
 use crate::{Observer, ToolError, ToolErrorKind};

@@ -16,8 +16,7 @@ use highwater_metadata::{MetadataState, read_state};
 use highwater_real_runtime::disk::{OpenError, RealDisk};
 use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId};
+use highwater_types::{Offset, Position, SealedSegment, SegmentNo, TopicId, TopicIdPartition};
 
 /// The read buffer size.
 const PIECE_BYTES: usize = 1 << 20;

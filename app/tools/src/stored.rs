@@ -8,8 +8,7 @@ use highwater_log::{OfflineLog, OfflineSegment, Part, stored_epochs};
 use highwater_protocol_kafka::batch;
 use highwater_record::{BatchFacts, BatchKind, SegmentHeader, StoredBatch};
 use highwater_runtime::{DiskError, DiskErrorKind};
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
+use highwater_types::{LeaderEpoch, Offset, Position, TopicId, TopicIdPartition};
 
 use crate::ToolError;
 use crate::directory::{PartitionLog, Visitor};

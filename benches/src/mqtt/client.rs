@@ -323,9 +323,10 @@ fn closed() -> LoadError {
 }
 
 fn accepted(request: PacketType, reason: ReasonCode) -> Result<(), LoadError> {
-    match reason.is_error() {
-        true => Err(LoadError::Rejected { request, reason }),
-        false => Ok(()),
+    if reason.is_error() {
+        Err(LoadError::Rejected { request, reason })
+    } else {
+        Ok(())
     }
 }
 

@@ -45,9 +45,10 @@ pub struct Plan {
 pub fn store(plan: &Plan, brokers: &[u32]) -> Result<Throughput, LoadError> {
     let meter = Meter::start(brokers)?;
     for_each_session(plan, false, |number, client| {
-        let filter = match plan.has_common_topics {
-            true => "load/common/+".to_owned(),
-            false => own_topic(number),
+        let filter = if plan.has_common_topics {
+            "load/common/+".to_owned()
+        } else {
+            own_topic(number)
         };
         client.subscribe_at(&filter, QoS::AtLeastOnce)
     })?;
@@ -102,9 +103,10 @@ fn own_topic(session: u64) -> String {
 }
 
 fn publish_backlog(plan: &Plan) -> Result<(), LoadError> {
-    let topics_per_turn = match plan.has_common_topics {
-        true => 1,
-        false => plan.sessions,
+    let topics_per_turn = if plan.has_common_topics {
+        1
+    } else {
+        plan.sessions
     };
     let count = plan.messages * topics_per_turn;
     let mut client = Client::connect(plan.address, "backlog")?;
@@ -114,9 +116,10 @@ fn publish_backlog(plan: &Plan) -> Result<(), LoadError> {
         out.clear();
         for number in numbers.clone() {
             let position = number / topics_per_turn;
-            let topic = match plan.has_common_topics {
-                true => format!("load/common/{}", position % COMMON_TOPICS),
-                false => own_topic(number % topics_per_turn),
+            let topic = if plan.has_common_topics {
+                format!("load/common/{}", position % COMMON_TOPICS)
+            } else {
+                own_topic(number % topics_per_turn)
             };
             payload[..size_of::<u64>()].copy_from_slice(&position.to_be_bytes());
             encode_publish(&topic, QoS::AtLeastOnce, number, &payload, &mut out);

@@ -11,8 +11,7 @@ use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Listener, Lock, Reader, Runtime, Writer, error};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, LeaderEpoch, TopicId, plant};
+use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition, plant};
 
 use crate::accepted::Accepted;
 use crate::catalog::{Catalog, PartitionLookupError};
@@ -235,14 +234,16 @@ impl Broker {
     pub fn endpoint(&self, broker: BrokerId, listener: &str) -> Option<(String, u16)> {
         let ctx = &self.ctx;
         let state = ctx.metadata.state();
-        let endpoints = match broker == ctx.metadata.broker() {
-            true => &ctx.endpoints,
-            false => &state.broker(broker)?.endpoints,
+        let endpoints = if broker == ctx.metadata.broker() {
+            &ctx.endpoints
+        } else {
+            &state.broker(broker)?.endpoints
         };
         let found = endpoints.iter().find(|it| it.listener == listener);
-        plant!(FirstListenerAdvertised => let found = match broker == ctx.metadata.broker() {
-            true => found,
-            false => endpoints.first(),
+        plant!(FirstListenerAdvertised => let found = if broker == ctx.metadata.broker() {
+            found
+        } else {
+            endpoints.first()
         });
         let found = found?;
         Some((found.host.clone(), found.port))
@@ -352,9 +353,10 @@ impl Broker {
             reported.clear();
         }
         if reported.insert(what.clone()) {
-            let way_out = match self.ctx.is_single_node() {
-                true => "Restore the file from a backup, or move consumers past these offsets",
-                false => "The segment will be verified and repaired from another replica",
+            let way_out = if self.ctx.is_single_node() {
+                "Restore the file from a backup, or move consumers past these offsets"
+            } else {
+                "The segment will be verified and repaired from another replica"
             };
             error!(
                 self.ctx.runtime,

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use highwater_metadata::settings::TopicSettings;
 use highwater_partition::Partition;
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 /// One topic with its local replicas. Immutable: any change replaces the whole entry.
 #[derive(Clone, Debug)]

@@ -103,9 +103,10 @@ impl Connections {
     /// Logs that a connection was rejected because `max` are open.
     fn log_max_connections(&self, max: usize) {
         if self.rejection_log.allows(self.ctx.runtime.mono()) {
-            let limit = match max < self.ctx.settings().connections_max as usize {
-                true => "all that the file descriptor limit allows (`ulimit -n`, LimitNOFILE)",
-                false => "max.connections",
+            let limit = if max < self.ctx.settings().connections_max as usize {
+                "all that the file descriptor limit allows (`ulimit -n`, LimitNOFILE)"
+            } else {
+                "max.connections"
             };
             warn!(
                 self.ctx.runtime,

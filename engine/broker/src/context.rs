@@ -1,7 +1,7 @@
 //! The handles and snapshots that every service of a broker uses.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use highwater_log::DataDir;
@@ -9,9 +9,7 @@ use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_protocol_peer::{Handlers, Pending, Request, Response};
 use highwater_runtime::{Kv, Lock, Runtime};
-use highwater_types::Endpoint;
-use highwater_types::TopicIdPartition;
-use std::sync::OnceLock;
+use highwater_types::{Endpoint, TopicIdPartition};
 
 use crate::catalog::Catalog;
 use crate::config::BrokerConfig;

@@ -121,9 +121,10 @@ impl ControllerClient {
                 }
                 (Some(controller), Some(peers)) => {
                     let response = peers.call(controller, request.clone(), left);
-                    let responded = match IDEMPOTENT_KEYS.contains(&R::KEY) {
-                        true => select_biased(response, self.await_new_controller(believed)).await,
-                        false => Either::First(response.await),
+                    let responded = if IDEMPOTENT_KEYS.contains(&R::KEY) {
+                        select_biased(response, self.await_new_controller(believed)).await
+                    } else {
+                        Either::First(response.await)
                     };
                     match responded {
                         Either::First(Ok(reply)) => Some(reply),

@@ -9,11 +9,9 @@ use highwater_protocol_peer::{
     ReplicaFetch,
 };
 use highwater_types::BrokerId;
-use highwater_types::TopicIdPartition;
 
 use crate::context::BrokerContext;
 use crate::peer::{Caller, Service};
-
 use crate::{Broker, Frontend, access, repair};
 
 /// Dispatches peer requests to the broker. Until the broker exists, it only reports whether this

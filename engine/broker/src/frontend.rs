@@ -3,8 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_protocol_peer::Handlers;
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, TopicId};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 /// One client protocol on top of the core. The core may call it from any thread; no method blocks.
 pub trait Frontend: Send + Sync + 'static {

@@ -7,8 +7,7 @@ use std::time::Duration;
 use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
 use highwater_runtime::task::timeout;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, IsrChange, plant};
+use highwater_types::{BrokerId, IsrChange, TopicIdPartition, plant};
 
 use crate::catalog::{HostedPartition, TopicEntry};
 use crate::context::BrokerContext;
@@ -187,9 +186,10 @@ impl IsrUpdater {
                         partition,
                         leader_epoch: known.leader_epoch,
                         partition_epoch: known.partition_epoch,
-                        in_sync: match is_complete(place) {
-                            true => others.map(|id| (*id, 0)).collect(),
-                            false => Vec::new(),
+                        in_sync: if is_complete(place) {
+                            others.map(|id| (*id, 0)).collect()
+                        } else {
+                            Vec::new()
                         },
                     });
                 }

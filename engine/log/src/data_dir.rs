@@ -27,8 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Lock, Runtime};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, TopicId, TopicPartition, plant};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition, TopicPartition, plant};
 
 use crate::LogCheckpoint;
 

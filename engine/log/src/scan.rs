@@ -150,9 +150,10 @@ pub(crate) fn probe(bytes: &[u8], at: u64, rest: u64, seed: CrcSeed) -> Result<P
                 reason: CorruptReason::Facts,
             });
         }
-        return Ok(match head.len() as u64 > rest {
-            true => Probe::End,
-            false => Probe::Batch(head),
+        return Ok(if head.len() as u64 > rest {
+            Probe::End
+        } else {
+            Probe::Batch(head)
         });
     }
     let is_end = bytes.len() as u64 >= rest || is_zero_tail(bytes);

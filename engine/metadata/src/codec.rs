@@ -355,9 +355,10 @@ fn put_durability(durability: Durability, out: &mut Vec<u8>) {
 }
 
 fn durability(input: &mut &[u8]) -> Option<Durability> {
-    Some(match flag(input)? {
-        true => Durability::Replicated,
-        false => Durability::Fsync,
+    Some(if flag(input)? {
+        Durability::Replicated
+    } else {
+        Durability::Fsync
     })
 }
 

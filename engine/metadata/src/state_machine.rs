@@ -17,8 +17,7 @@ use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, OpenError as ReadStateError, Role, read_log};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{Disk, DiskError, Lock};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, plant};
+use highwater_types::{BrokerId, TopicIdPartition, plant};
 
 use crate::changes::{ChangeQueue, Commit};
 use crate::codec;

@@ -166,9 +166,10 @@ impl Partition {
         let new = writer.finish().await?;
         let (len, purges) = (new.file_len(), tally.purged > Offset::ZERO);
         self.swap(new, false, |state| {
-            match purges && state.cleaning.is_paused() {
-                true => Err(CleanError::Changed),
-                false => state.log.prepare_swap(pass, &tally),
+            if purges && state.cleaning.is_paused() {
+                Err(CleanError::Changed)
+            } else {
+                state.log.prepare_swap(pass, &tally)
             }
         })
         .await?;
@@ -240,9 +241,10 @@ impl State {
     /// Checks that a pass may go on. The last free space of the disk is reserved for metadata.
     pub(crate) fn check_writable(&self) -> Result<(), CleanError> {
         self.check_online()?;
-        match self.config.disk_full.load(Ordering::Relaxed) {
-            true => Err(self.no_space()),
-            false => Ok(()),
+        if self.config.disk_full.load(Ordering::Relaxed) {
+            Err(self.no_space())
+        } else {
+            Ok(())
         }
     }
 

@@ -75,14 +75,17 @@ impl Partition {
         let Role::Leading(leader_state) = &state.role else {
             return known;
         };
-        let clean = |broker: &BrokerId| match *broker == self.me.0 {
-            true => own,
-            false => state
-                .cleaning
-                .followers
-                .get(broker)
-                .copied()
-                .unwrap_or_default(),
+        let clean = |broker: &BrokerId| {
+            if *broker == self.me.0 {
+                own
+            } else {
+                state
+                    .cleaning
+                    .followers
+                    .get(broker)
+                    .copied()
+                    .unwrap_or_default()
+            }
         };
         let all = leader_state.isr_state().replicas.iter().map(clean);
         CleanOffsets {

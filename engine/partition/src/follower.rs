@@ -8,8 +8,9 @@ use bytes::Bytes;
 use highwater_log::{LogError, ReplicaError};
 use highwater_replication::truncation_offset;
 use highwater_runtime::{error, warn};
-use highwater_types::TopicIdPartition;
-use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, plant};
+use highwater_types::{
+    FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, TopicIdPartition, plant,
+};
 
 use crate::partition::State;
 use crate::ready_set::ReadySet;
@@ -62,14 +63,16 @@ impl Partition {
             last_epoch: state.log.epoch_newest(),
             segment_start: state.log.active_segment().start,
             next_segment: state.log.next_segment(),
-            high_watermark: match asks_start {
-                true => Offset::ZERO,
-                false => state.offsets.high_watermark,
+            high_watermark: if asks_start {
+                Offset::ZERO
+            } else {
+                state.offsets.high_watermark
             },
-            log_start: match asks_start {
-                true => state.log.start(),
+            log_start: if asks_start {
+                state.log.start()
+            } else {
                 // Report a deletion only once it is durable.
-                false => state.log.durable_start().min(state.log.start()),
+                state.log.durable_start().min(state.log.start())
             },
             compaction: state.log.compaction(),
             replicas_clean: state.cleaning.replicas,
@@ -263,9 +266,10 @@ impl Partition {
         let now_ms = self.runtime.wall_ms();
         // After a restart the high watermark is unknown, but the metadata still records the unclean
         // election.
-        let why = match state.began_uncleanly() {
-            true => "records are lost unless another replica has them (unclean leader election)",
-            false => "the records were not committed and the new leader does not have them",
+        let why = if state.began_uncleanly() {
+            "records are lost unless another replica has them (unclean leader election)"
+        } else {
+            "the records were not committed and the new leader does not have them"
         };
         let cut = if to < committed {
             // Readers may have the committed records memory-mapped, so no file may be shortened.

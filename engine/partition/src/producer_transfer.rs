@@ -36,9 +36,10 @@ impl Partition {
             .missing_producers
             .filter(|_| !position.requests_log_start())?;
         // Rare case: the state takes several pages.
-        let count_max = match self.runtime.buggify("replica.small-producer-pages") {
-            true => 2,
-            false => PAGE_PRODUCERS_MAX,
+        let count_max = if self.runtime.buggify("replica.small-producer-pages") {
+            2
+        } else {
+            PAGE_PRODUCERS_MAX
         };
         state.log.read_producers(position.end, from, count_max)
     }

@@ -230,9 +230,12 @@ impl Partition {
         }
         let needs_aborts = isolation == Isolation::ReadCommitted;
         plant!(AbortsNotListed => let needs_aborts = false);
-        let aborts = |state: &State, end| match needs_aborts {
-            true => state.aborted_from(from, end),
-            false => Ok((Vec::new(), end)),
+        let aborts = |state: &State, end| {
+            if needs_aborts {
+                state.aborted_from(from, end)
+            } else {
+                Ok((Vec::new(), end))
+            }
         };
         if tail {
             let batches = state.tail.read(from, limit, max_bytes, at_least_one);
@@ -273,9 +276,12 @@ impl Partition {
         let checked = found.and_then(|(found, aborted)| {
             let bytes = verify(found)?;
             // Batches outside of transactions are committed, whatever became of the others.
-            let aborted = aborted.or_else(|error| match has_transactional(&bytes, seed) {
-                true => Err(error),
-                false => Ok(Vec::new()),
+            let aborted = aborted.or_else(|error| {
+                if has_transactional(&bytes, seed) {
+                    Err(error)
+                } else {
+                    Ok(Vec::new())
+                }
             });
             Ok((bytes, aborted?))
         });

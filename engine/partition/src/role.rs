@@ -121,9 +121,10 @@ impl Partition {
         let lacks_committed = state.began_uncleanly();
         let is_copying = end < state.log.compaction().end();
         // The epoch of an unclean election must survive a restart: see `began_uncleanly`.
-        let record_epoch = match wanted.replicas.len() == 1 && !lacks_committed {
-            true => Log::become_sole_leader,
-            false => Log::become_leader,
+        let record_epoch = if wanted.replicas.len() == 1 && !lacks_committed {
+            Log::become_sole_leader
+        } else {
+            Log::become_leader
         };
         plant!(EpochNotRecorded => let record_epoch = |_: &mut Log, _| Ok(()));
         if let Err(error) = record_epoch(&mut state.log, epoch) {
@@ -159,9 +160,10 @@ impl Partition {
         plant!(IsrExpandsTooEarly => let began_at = Offset::ZERO);
         let leader_state = LeaderState::new(self.me, self.isr_state(wanted), began_at, now);
         if leader_state.is_sole_replica() {
-            let committed = match state.config.fsync {
-                true => state.log.synced().max(state.log.start()),
-                false => end,
+            let committed = if state.config.fsync {
+                state.log.synced().max(state.log.start())
+            } else {
+                end
             };
             // This also completes delayed produces that waited for replicas since removed.
             self.commit_to(state, committed.min(end));
@@ -226,9 +228,10 @@ impl Partition {
     /// log holds compacted batches whose newer values it had not fetched yet.
     fn report_unclean_election(&self, wanted: &PartitionState, end: Offset, is_copying: bool) {
         self.runtime.mark("partition.leads-uncleanly");
-        let earlier = match is_copying {
-            true => ", and so may all earlier values of their keys, which compaction had removed",
-            false => "",
+        let earlier = if is_copying {
+            ", and so may all earlier values of their keys, which compaction had removed"
+        } else {
+            ""
         };
         let (epoch, unclean) = (wanted.leader_epoch, wanted.unclean);
         if unclean < epoch {
@@ -466,10 +469,11 @@ impl Partition {
             return;
         };
         let (by_sync, min) = (state.config.fsync, state.config.min_in_sync);
-        let now = match leader_state.is_sole_replica() {
+        let now = if leader_state.is_sole_replica() {
             // The clock matters only where replicas may lag.
-            true => Duration::ZERO,
-            false => self.runtime.mono(),
+            Duration::ZERO
+        } else {
+            self.runtime.mono()
         };
         let own = state.local_offsets();
         plant!(MinIsrIgnored => let min = 1);

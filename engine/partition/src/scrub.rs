@@ -124,9 +124,10 @@ impl Partition {
                 state.suspects.queue(segment);
             }
         }
-        match state.has_other_replicas() && !is_disk {
-            true => OffsetError::Corrupt(error),
-            false => error.into(),
+        if state.has_other_replicas() && !is_disk {
+            OffsetError::Corrupt(error)
+        } else {
+            error.into()
         }
     }
 

@@ -49,9 +49,10 @@ impl Drop for Verification {
 #[must_use]
 pub fn marker_batch(end: &EndTransaction, now_ms: i64) -> StagedBatch {
     let marker = TransactionMarker {
-        outcome: match end.commit {
-            true => TransactionOutcome::Commit,
-            false => TransactionOutcome::Abort,
+        outcome: if end.commit {
+            TransactionOutcome::Commit
+        } else {
+            TransactionOutcome::Abort
         },
         coordinator_epoch: end.sequence.coordinator_epoch,
     };
@@ -131,9 +132,10 @@ impl Partition {
             return Ok(());
         };
         let (id, epoch) = (producer.id, producer.epoch);
-        match state.needs_verification(ProducerIdAndEpoch { id, epoch }) {
-            true => Err(ProduceError::Unverified),
-            false => Ok(()),
+        if state.needs_verification(ProducerIdAndEpoch { id, epoch }) {
+            Err(ProduceError::Unverified)
+        } else {
+            Ok(())
         }
     }
 

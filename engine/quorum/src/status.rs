@@ -54,9 +54,12 @@ impl Status {
             return None;
         }
         let voters = self.members.iter().filter(|member| member.is_voter);
-        let received = |member: &Member| match member.id == me {
-            true => Some(now),
-            false => member.last_contact,
+        let received = |member: &Member| {
+            if member.id == me {
+                Some(now)
+            } else {
+                member.last_contact
+            }
         };
         let mut received: Vec<Option<Duration>> = voters.map(received).collect();
         received.sort_unstable();

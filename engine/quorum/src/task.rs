@@ -179,11 +179,12 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
                 self.log_abstention(from);
                 continue;
             }
-            let heard_at = match standing.is_leader {
-                true => message
+            let heard_at = if standing.is_leader {
+                message
                     .as_ref()
-                    .and_then(|message| message.acked_heartbeat_time(standing.term)),
-                false => Some(now),
+                    .and_then(|message| message.acked_heartbeat_time(standing.term))
+            } else {
+                Some(now)
             };
             if !message.is_some_and(|message| self.consensus.receive(from, message)) {
                 self.runtime.mark("quorum.message-rejected");
@@ -213,9 +214,10 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     }
 
     fn begin_change(&mut self, change: Change, response: oneshot::Sender<Result<(), ChangeError>>) {
-        let begun = match self.writes.is_failing() {
-            true => Err(ChangeError::Busy),
-            false => self.consensus.change(change),
+        let begun = if self.writes.is_failing() {
+            Err(ChangeError::Busy)
+        } else {
+            self.consensus.change(change)
         };
         match begun {
             Ok(Some(at)) => self.applier.change_proposed(at, response),

@@ -59,9 +59,10 @@ impl<'a> FrameView<'a> {
 
     /// The protocol data without the batch facts.
     pub(crate) fn own_protocol_data(&self) -> &'a [u8] {
-        match self.flags.has(Flags::FIRST_OF_BATCH) {
-            true => facts::skip(self.protocol_data),
-            false => self.protocol_data,
+        if self.flags.has(Flags::FIRST_OF_BATCH) {
+            facts::skip(self.protocol_data)
+        } else {
+            self.protocol_data
         }
     }
 }

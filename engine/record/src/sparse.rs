@@ -54,9 +54,10 @@ impl SparseBuilder {
         let flags = (u16::from(has(BatchFacts::APPEND_TIME)) * Flags::APPEND_TIME)
             | (u16::from(has(BatchFacts::TRANSACTIONAL)) * Flags::TRANSACTIONAL)
             | (u16::from(has(BatchFacts::CONTROL)) * Flags::CONTROL);
-        let kind = match has(BatchFacts::CONTROL) {
-            true => BatchKind::Control,
-            false => BatchKind::Records,
+        let kind = if has(BatchFacts::CONTROL) {
+            BatchKind::Control
+        } else {
+            BatchKind::Records
         };
         Self {
             seed,

@@ -113,9 +113,10 @@ impl Jwks {
         let document: Value = serde_json::from_slice(json).map_err(|_| JwksError::Syntax)?;
         let keys = document["keys"].as_array().ok_or(JwksError::Syntax)?;
         let keys: Vec<Key> = keys.iter().filter_map(Key::parse).collect();
-        match keys.is_empty() {
-            true => Err(JwksError::NoKey),
-            false => Ok(Self(keys)),
+        if keys.is_empty() {
+            Err(JwksError::NoKey)
+        } else {
+            Ok(Self(keys))
         }
     }
 

@@ -41,7 +41,8 @@ pub struct Server {
     quotas: Arc<ClientQuotas>,
     kafka: Arc<KafkaFrontend>,
     mqtt: Arc<MqttFrontend>,
-    reporter: Arc<Reporter>,
+    /// Kept alive here: the core refers to it weakly.
+    _reporter: Arc<Reporter>,
     topic_appends: Arc<TopicAppends>,
 }
 
@@ -95,7 +96,7 @@ impl Server {
                 quotas,
                 kafka,
                 mqtt,
-                reporter,
+                _reporter: reporter,
                 topic_appends: Arc::default(),
             },
             report,
@@ -146,9 +147,10 @@ impl Server {
         let mut loops: Vec<_> = listeners.into_iter().map(accept).collect();
         poll_fn(|context| {
             loops.retain_mut(|it| it.as_mut().poll(context).is_pending());
-            match loops.is_empty() {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
+            if loops.is_empty() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
             }
         })
         .await;

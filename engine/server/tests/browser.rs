@@ -143,9 +143,10 @@ impl World {
     fn set_isolated(&self, node: u8, is_isolated: bool) {
         let others = (1..=3).filter(|it| *it != node);
         for (from, to) in others.flat_map(|it| [(node, it), (it, node)]) {
-            match is_isolated {
-                true => self.runtime.sim_net().block(from, to),
-                false => self.runtime.sim_net().unblock(from, to),
+            if is_isolated {
+                self.runtime.sim_net().block(from, to)
+            } else {
+                self.runtime.sim_net().unblock(from, to)
             }
         }
     }

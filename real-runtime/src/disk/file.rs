@@ -286,9 +286,10 @@ impl FileBackend for RealFile {
                 && !inner.is_reading_ahead.swap(true, Ordering::Relaxed)
             {
                 drop(self.disk.inner.readers.run(move || {
-                    match is_sequential || map.prefers_huge_pages() {
-                        true => inner.load_huge_pages(&map, ahead),
-                        false => inner.read_ahead(ahead),
+                    if is_sequential || map.prefers_huge_pages() {
+                        inner.load_huge_pages(&map, ahead)
+                    } else {
+                        inner.read_ahead(ahead)
                     }
                     inner.is_reading_ahead.store(false, Ordering::Relaxed);
                 }));
@@ -296,10 +297,11 @@ impl FileBackend for RealFile {
             return None;
         }
         let done = self.disk.inner.readers.run(move || {
-            match is_sequential || map.prefers_huge_pages() {
-                true => inner.load_huge_pages(&map, position..end),
+            if is_sequential || map.prefers_huge_pages() {
+                inner.load_huge_pages(&map, position..end)
+            } else {
                 // Issue reads for the whole range before waiting for any of it.
-                false => inner.read_ahead(position..ahead.end),
+                inner.read_ahead(position..ahead.end)
             }
             map.populate(position, len)
                 .map_err(|error| inner.error("prefetch", &error))

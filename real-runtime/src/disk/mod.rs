@@ -216,9 +216,12 @@ impl RealDisk {
         unlink: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let known = self.file_at(absolute);
-        let pinned = known.as_ref().and_then(|known| match reopen {
-            true => known.descriptor.get().ok(),
-            false => known.descriptor.get_if_open(),
+        let pinned = known.as_ref().and_then(|known| {
+            if reopen {
+                known.descriptor.get().ok()
+            } else {
+                known.descriptor.get_if_open()
+            }
         });
         let is_pinned = pinned.is_some();
         let file = pinned.or_else(|| fs::File::open(absolute).ok().map(Arc::new));
@@ -412,11 +415,12 @@ pub fn reject_kafka_directory(root: &Path) -> Result<(), OpenError> {
         "replication-offset-checkpoint",
     ];
     let has = |name: &str| root.join(name).exists();
-    match !has(META_FILE) && KAFKA_FILES.into_iter().any(has) {
-        true => Err(OpenError::KafkaDirectory {
+    if !has(META_FILE) && KAFKA_FILES.into_iter().any(has) {
+        Err(OpenError::KafkaDirectory {
             directory: root.to_owned(),
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 

@@ -251,9 +251,10 @@ impl Output {
                 while let Some(record) = traffic.next_record() {
                     let record = record?;
                     *at += record.discard;
-                    let room = match self.plaintext.is_empty() {
-                        true => into.capacity() - into.len(),
-                        false => 0,
+                    let room = if self.plaintext.is_empty() {
+                        into.capacity() - into.len()
+                    } else {
+                        0
                     };
                     let (fits, rest) = record.payload.split_at(room.min(record.payload.len()));
                     into.extend_from_slice(fits);
@@ -292,8 +293,9 @@ fn join<'a>(parts: &[Bytes], record: &'a mut [u8]) -> &'a [u8] {
 
 /// Removes `len` bytes from the front of `buffer`, and frees it once it is empty.
 fn consume(buffer: &mut BytesMut, len: usize) {
-    match len == buffer.len() {
-        true => *buffer = BytesMut::new(),
-        false => buffer.advance(len),
+    if len == buffer.len() {
+        *buffer = BytesMut::new()
+    } else {
+        buffer.advance(len)
     }
 }

@@ -142,9 +142,10 @@ impl DiskBackend for SimDisk {
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
         let mut state = self.enter_to_write("create_dir", path)?;
         if let Some(ino) = state.names.find(path) {
-            return match state.names.dirs.contains_key(&ino) {
-                true => Ok(()),
-                false => Err(error("create_dir", path, DiskErrorKind::Exists)),
+            return if state.names.dirs.contains_key(&ino) {
+                Ok(())
+            } else {
+                Err(error("create_dir", path, DiskErrorKind::Exists))
             };
         }
         let (dir, name) = state

@@ -103,9 +103,10 @@ impl Connection {
     /// Closes the end on `machine`, as its operating system would. Unread input resets the
     /// connection, as in TCP.
     fn close_end(&self, machine: u8) {
-        let (out, into) = match self.client == machine {
-            true => (&self.to_server, &self.to_client),
-            false => (&self.to_client, &self.to_server),
+        let (out, into) = if self.client == machine {
+            (&self.to_server, &self.to_client)
+        } else {
+            (&self.to_client, &self.to_server)
         };
         if into.has_unread() || self.client == self.server {
             return self.reset();

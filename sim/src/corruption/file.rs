@@ -66,9 +66,10 @@ impl FileCorruption {
     pub(crate) fn apply(&self, disk: &SimDisk, path: &str) -> Option<CorruptRange> {
         let len = disk.peek(path, <[u8]>::len)? as u64;
         let at = len - 1 - self.from_end % len;
-        match self.unreadable {
-            true => CorruptRange::unreadable(disk, path, at),
-            false => CorruptRange::flip(disk, path, at, (self.pick % 8) as u8),
+        if self.unreadable {
+            CorruptRange::unreadable(disk, path, at)
+        } else {
+            CorruptRange::flip(disk, path, at, (self.pick % 8) as u8)
         }
     }
 
@@ -82,9 +83,10 @@ impl FileCorruption {
 
 impl fmt::Display for FileCorruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.unreadable {
-            true => write!(f, "unreadable sector in a file {:?}", self.file),
-            false => write!(f, "bit flip in a file {:?}", self.file),
+        if self.unreadable {
+            write!(f, "unreadable sector in a file {:?}", self.file)
+        } else {
+            write!(f, "bit flip in a file {:?}", self.file)
         }
     }
 }

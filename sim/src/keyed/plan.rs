@@ -233,9 +233,10 @@ impl TopicPlan {
     fn with_deletion(self, rng: &mut ChaCha8Rng) -> Self {
         let expires = chance(rng, 200);
         Self {
-            durability: match chance(rng, 150) {
-                true => Durability::Replicated,
-                false => Durability::Fsync,
+            durability: if chance(rng, 150) {
+                Durability::Replicated
+            } else {
+                Durability::Fsync
             },
             retention_ms: expires.then(|| pick(rng, 500, 10_000)),
             retention_bytes: chance(rng, 150).then(|| pick(rng, 0, 20_000)),
@@ -248,10 +249,7 @@ impl TopicPlan {
 impl WriterPlan {
     fn draw(number: u64, has_transactions: bool, rng: &mut ChaCha8Rng) -> Self {
         let transactions = TransactionPlan {
-            id: match chance(rng, 300) {
-                true => 0,
-                false => number as usize,
-            },
+            id: if chance(rng, 300) { 0 } else { number as usize },
             version: [
                 None,
                 Some(TransactionVersion::V1),
@@ -303,17 +301,19 @@ fn transaction_message(rng: &mut ChaCha8Rng) -> MessageRule {
     let last = TRANSACTION_REQUESTS.len() as u64 - 1;
     let (_, api) = TRANSACTION_REQUESTS[pick(rng, 0, last) as usize];
     MessageRule {
-        kind: match chance(rng, 500) {
-            true => MessageKind::Response(api),
-            false => MessageKind::Request(api),
+        kind: if chance(rng, 500) {
+            MessageKind::Response(api)
+        } else {
+            MessageKind::Request(api)
         },
         from: None,
         after: pick(rng, 0, 10) as u32,
         count: [1, 1, 3, 10][pick(rng, 0, 3) as usize],
-        fault: match chance(rng, 500) {
+        fault: if chance(rng, 500) {
             // Sometimes beyond the request timeout, so that the retry overtakes the request.
-            true => MessageFault::Delay(pick_ms(rng, 500, 6_000)),
-            false => MessageFault::Drop,
+            MessageFault::Delay(pick_ms(rng, 500, 6_000))
+        } else {
+            MessageFault::Drop
         },
     }
 }

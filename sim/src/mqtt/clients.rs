@@ -100,12 +100,15 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
     let last_client_began = exec::now();
     MqttClient::spawn(workload, "mqtt-last".to_owned(), last_client());
     let property = "MQTT progress: a new client can subscribe and publish after the faults end";
-    wait(&|| match workload.busy.borrow().is_empty() {
-        true => Ok(()),
-        false => Err(Failure::liveness(
-            property,
-            format!("after {FINISH_LIMIT:?}"),
-        )),
+    wait(&|| {
+        if workload.busy.borrow().is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::liveness(
+                property,
+                format!("after {FINISH_LIMIT:?}"),
+            ))
+        }
     })
     .await?;
     // With a receive maximum of 1, a long backlog takes longer than any fixed limit.

@@ -168,9 +168,10 @@ impl MqttClientPlan {
             to_all: chance(rng, 250),
             share: None,
             receive_max: [1, 2, 10, u16::MAX][pick(rng, 0, 3) as usize],
-            read_pause_max: match chance(rng, 300) {
-                true => pick_ms(rng, 20, 1_000),
-                false => Duration::ZERO,
+            read_pause_max: if chance(rng, 300) {
+                pick_ms(rng, 20, 1_000)
+            } else {
+                Duration::ZERO
             },
         };
         Self {

@@ -99,14 +99,15 @@ impl Plan {
     fn add_session_fault(&mut self, rng: &mut ChaCha8Rng) {
         let at = pick_ms(rng, 1_000, 12_000);
         let (limit, down) = (Duration::from_secs(1), pick_ms(rng, 10, 2_000));
-        let fault = match chance(rng, 700) {
-            true => Fault::CrashInQos2 {
+        let fault = if chance(rng, 700) {
+            Fault::CrashInQos2 {
                 step: Qos2Step::ALL[pick(rng, 0, Qos2Step::ALL.len() as u64 - 1) as usize],
                 limit,
                 down,
                 tear: chance(rng, 500).then(|| draw_tear(rng)),
-            },
-            false => Fault::PowerAt {
+            }
+        } else {
+            Fault::PowerAt {
                 trap: CrashPoint {
                     op: ["sync", "sync", "rename"][pick(rng, 0, 2) as usize].to_owned(),
                     file: SESSIONS_TOPIC.to_owned(),
@@ -114,7 +115,7 @@ impl Plan {
                 limit,
                 down,
                 tear: draw_tear(rng),
-            },
+            }
         };
         if self.brokers == 1 {
             let index = pick(rng, 0, self.sequential_faults.len().min(5) as u64) as usize;
@@ -123,9 +124,10 @@ impl Plan {
                 .insert(index, SequentialFault { after, fault });
             return;
         }
-        let target = match chance(rng, 600) {
-            true => Target::SessionCoordinator,
-            false => draw_target(self, rng),
+        let target = if chance(rng, 600) {
+            Target::SessionCoordinator
+        } else {
+            draw_target(self, rng)
         };
         let machine = |fault| Action::Machine { target, fault };
         let action = match pick(rng, 0, 4) {

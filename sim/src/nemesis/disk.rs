@@ -77,9 +77,10 @@ pub(super) async fn change(
         }
         Fault::CorruptSegment { how, down } => {
             let damage = || {
-                let turn = match workload.plan.any_segment {
-                    true => exec::now().as_micros() as usize,
-                    false => 0,
+                let turn = if workload.plan.any_segment {
+                    exec::now().as_micros() as usize
+                } else {
+                    0
                 };
                 world.corrupt_segment(number, *how, turn)
             };

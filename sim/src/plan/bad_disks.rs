@@ -85,9 +85,10 @@ impl Plan {
 
     /// Draws the interval between startups. Half of them exceed the session timeout.
     fn draw_start_interval(&self, rng: &mut ChaCha8Rng) -> Duration {
-        match chance(rng, 500) {
-            true => self.timeouts.session + pick_ms(rng, 300, 3_000),
-            false => pick_ms(rng, 1, 500),
+        if chance(rng, 500) {
+            self.timeouts.session + pick_ms(rng, 300, 3_000)
+        } else {
+            pick_ms(rng, 1, 500)
         }
     }
 
@@ -146,9 +147,10 @@ impl Action {
 }
 
 fn draw_file_or(other: DiskChange, rng: &mut ChaCha8Rng) -> DiskChange {
-    match chance(rng, 500) {
-        true => DiskChange::File(draw_corruption(rng)),
-        false => other,
+    if chance(rng, 500) {
+        DiskChange::File(draw_corruption(rng))
+    } else {
+        other
     }
 }
 

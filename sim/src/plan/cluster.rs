@@ -133,9 +133,10 @@ impl Plan {
 
 impl TopicPlan {
     pub(crate) fn replicate(&mut self, brokers: u8, rng: &mut ChaCha8Rng) {
-        self.replicas = match chance(rng, 850) {
-            true => brokers.min(3),
-            false => pick(rng, 1, u64::from(brokers)) as u8,
+        self.replicas = if chance(rng, 850) {
+            brokers.min(3)
+        } else {
+            pick(rng, 1, u64::from(brokers)) as u8
         };
         self.min_in_sync = pick(rng, 1, u64::from(self.replicas.div_ceil(2))) as u8;
     }

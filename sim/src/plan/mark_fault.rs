@@ -37,9 +37,10 @@ pub struct MarkHit {
 impl MarkFault {
     /// The fault's name in reports.
     pub fn kind(&self) -> &'static str {
-        match self.fault.is_io_error() {
-            true => "io-error-at-mark",
-            false => "crash-at-mark",
+        if self.fault.is_io_error() {
+            "io-error-at-mark"
+        } else {
+            "crash-at-mark"
         }
     }
 

@@ -204,14 +204,16 @@ fn client_message(plan: &Plan, rng: &mut ChaCha8Rng) -> MessageRule {
     let may_double = api != 0 || plan.producers.iter().all(|producer| producer.idempotent);
     let is_answer = chance(rng, 500);
     let late = MessageFault::Delay(pick_ms(rng, 50, 2_000));
-    let again = match may_double && !is_answer {
-        true => MessageFault::Duplicate,
-        false => MessageFault::Drop,
+    let again = if may_double && !is_answer {
+        MessageFault::Duplicate
+    } else {
+        MessageFault::Drop
     };
     MessageRule {
-        kind: match is_answer {
-            true => MessageKind::Response(api),
-            false => MessageKind::Request(api),
+        kind: if is_answer {
+            MessageKind::Response(api)
+        } else {
+            MessageKind::Request(api)
         },
         from: chance(rng, 500).then(|| draw_target(plan, rng)),
         after: pick(rng, 0, 50) as u32,

@@ -99,9 +99,10 @@ impl TopicPlan {
     pub(crate) fn draw(rng: &mut ChaCha8Rng) -> Self {
         Self {
             partitions: pick(rng, 1, 4) as i32,
-            durability: match chance(rng, 150) {
-                true => Durability::Replicated,
-                false => Durability::Fsync,
+            durability: if chance(rng, 150) {
+                Durability::Replicated
+            } else {
+                Durability::Fsync
             },
             segment_bytes: 1 << pick(rng, 12, 18),
             retention_ms: chance(rng, 150).then(|| pick(rng, 500, 15_000)),

@@ -106,12 +106,13 @@ impl Plan {
         let at = pick_ms(rng, 300, 800);
         let lasts = lag_limit(self) + pick_ms(rng, 700, 1_500);
         let target = Target::Follower(FIRST);
-        let action = match chance(rng, 700) {
-            true => Action::Machine {
+        let action = if chance(rng, 700) {
+            Action::Machine {
                 target,
                 fault: Fault::Stall { lasts },
-            },
-            false => self.delayed_replication(lasts),
+            }
+        } else {
+            self.delayed_replication(lasts)
         };
         self.steps.iter_mut().for_each(|step| step.at += at + lasts);
         self.safety += at + lasts;

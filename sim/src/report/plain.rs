@@ -100,9 +100,10 @@ fn value(name: &str, text: &str) -> Rewrite {
     } else {
         let parts: Vec<String> = parts.into_iter().map(plain).collect();
         let parts = parts.join(", ");
-        match ["Some", "Ok", "Err"].contains(&name) || parts.parse::<i64>().is_ok() {
-            true => parts,
-            false => format!("{} {parts}", words(name)),
+        if ["Some", "Ok", "Err"].contains(&name) || parts.parse::<i64>().is_ok() {
+            parts
+        } else {
+            format!("{} {parts}", words(name))
         }
     };
     Some((rewritten, text.len() - inner.len() + len))

@@ -62,12 +62,13 @@ impl fmt::Display for Origin {
 }
 
 fn shell_word(text: &str) -> String {
-    match text
+    if text
         .chars()
         .all(|c| c.is_alphanumeric() || "-_./".contains(c))
     {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

@@ -67,27 +67,25 @@ impl Checker {
                 indices.map(|index| values(Entry::Acl(index)))
             };
             let (mut allows, mut denies) = (acls(Permission::Allow), acls(Permission::Deny));
-            match allowed {
-                true => {
-                    allows.any(|it| it.contains(&PRESENT)) && denies.all(|it| it.contains(&None))
-                }
-                false => {
-                    allows.all(|it| it.contains(&None)) || denies.any(|it| it.contains(&PRESENT))
-                }
+            if allowed {
+                allows.any(|it| it.contains(&PRESENT)) && denies.all(|it| it.contains(&None))
+            } else {
+                allows.all(|it| it.contains(&None)) || denies.any(|it| it.contains(&PRESENT))
             }
         });
         if is_possible {
             return;
         }
-        let (property, decided) = match allowed {
-            true => (
+        let (property, decided) = if allowed {
+            (
                 "authorization: a broker allows only what its ACLs allow",
                 "allowed",
-            ),
-            false => (
+            )
+        } else {
+            (
                 "no false denials: a broker denies only what its ACLs deny",
                 "denied",
-            ),
+            )
         };
         let acls = (0..ACLS.len()).filter(|index| ACLS[*index].applies_to(access));
         let acls: Vec<String> = acls.map(|it| self.describe(Entry::Acl(it))).collect();

@@ -86,9 +86,10 @@ impl Replica {
         } in &self.records
         {
             let leadership = epochs.range(..=epoch).count();
-            let place = match *offset < self.synced {
-                true => "synced",
-                false => "in memory",
+            let place = if *offset < self.synced {
+                "synced"
+            } else {
+                "in memory"
             };
             let _ = writeln!(text, "  {offset}, epoch #{leadership}, {place}: {value}");
         }

@@ -65,9 +65,10 @@ impl<'a> Survival<'a> {
     /// The event for `result`, which a client received at the time `at`.
     pub fn event(&self, at: Micros, result: &ProduceResult) -> Event {
         let ProduceResult { client, code, .. } = result;
-        let (kind, acks) = match result.acks_all {
-            true => (EventKind::AckAll, "acks=all"),
-            false => (EventKind::AckLeader, "acks=1"),
+        let (kind, acks) = if result.acks_all {
+            (EventKind::AckAll, "acks=all")
+        } else {
+            (EventKind::AckLeader, "acks=1")
         };
         let by = result.leader.map(|broker| format!(" by broker {broker}"));
         let by = by.unwrap_or_default();
@@ -79,9 +80,10 @@ impl<'a> Survival<'a> {
             Event::new(at, EventKind::ProduceError, text)
         } else if let Ok(first) = u64::try_from(result.base_offset) {
             let last = first + result.record_count.saturating_sub(1) as u64;
-            let offsets = match first == last {
-                true => format!("offset {first}"),
-                false => format!("offsets {first} to {last}"),
+            let offsets = if first == last {
+                format!("offset {first}")
+            } else {
+                format!("offsets {first} to {last}")
             };
             let is_lost = self.is_lost(last, result.leader, at) == Some(true);
             let fate = if is_lost { ", later lost" } else { "" };

@@ -181,13 +181,15 @@ fn election(old: &PartitionState, new: &PartitionState) -> String {
     let Some(leader) = new.leader else {
         return format!("The partition has no leader in epoch {epoch}");
     };
-    let what = match old.leader == new.leader {
-        true => "is elected leader again",
-        false => "is elected leader",
+    let what = if old.leader == new.leader {
+        "is elected leader again"
+    } else {
+        "is elected leader"
     };
-    let unclean = match new.unclean == epoch {
-        true => " (unclean election)",
-        false => "",
+    let unclean = if new.unclean == epoch {
+        " (unclean election)"
+    } else {
+        ""
     };
     format!("Broker {} {what} in epoch {epoch}{unclean}", leader.0)
 }
@@ -208,9 +210,10 @@ fn replica_events(broker: u8, replica: &ReplicaRecording) -> Vec<Event> {
     }
     for truncation in truncations(replica) {
         let (old, new) = (truncation.old_end, truncation.new_end);
-        let mut text = match truncation.is_at_recovery {
-            true => format!("Broker {broker} recovers its log up to offset {new}, not {old}"),
-            false => format!("Broker {broker} truncates its log from offset {old} to {new}"),
+        let mut text = if truncation.is_at_recovery {
+            format!("Broker {broker} recovers its log up to offset {new}, not {old}")
+        } else {
+            format!("Broker {broker} truncates its log from offset {old} to {new}")
         };
         if new < truncation.high_watermark {
             text += &format!(", below its high watermark {}", truncation.high_watermark);

@@ -84,13 +84,15 @@ fn isr((from, to, state): (Micros, Micros, &PartitionState)) -> Span {
     } else {
         Style::Degraded
     };
-    let isr = match state.in_sync.is_empty() {
-        true => "empty".to_owned(),
-        false => id_list(&state.in_sync),
+    let isr = if state.in_sync.is_empty() {
+        "empty".to_owned()
+    } else {
+        id_list(&state.in_sync)
     };
-    let label = match state.eligible.is_empty() {
-        true => isr.clone(),
-        false => format!("{isr} (ELR {})", id_list(&state.eligible)),
+    let label = if state.eligible.is_empty() {
+        isr.clone()
+    } else {
+        format!("{isr} (ELR {})", id_list(&state.eligible))
     };
     Span::new(from, to, style, label).or(isr.replace(' ', ""))
 }
@@ -118,9 +120,10 @@ fn roles(
             Role::Offline => (Style::Degraded, "offline", "offline"),
         };
         let label = format!("{name}, epoch {epoch}");
-        let span = match is_in_sync || role == Role::Leader {
-            true => Span::new(from, to, style, label),
-            false => Span::new(from, to, style, format!("{label}, not in ISR")).or(label),
+        let span = if is_in_sync || role == Role::Leader {
+            Span::new(from, to, style, label)
+        } else {
+            Span::new(from, to, style, format!("{label}, not in ISR")).or(label)
         };
         Some(span.or(name).or(initial).in_epoch(epoch))
     });
@@ -162,9 +165,10 @@ pub(super) struct Truncation {
 
 impl Truncation {
     fn span(&self) -> Span {
-        let verb = match self.is_at_recovery {
-            true => "after restart",
-            false => "truncated",
+        let verb = if self.is_at_recovery {
+            "after restart"
+        } else {
+            "truncated"
         };
         let label = format!("{verb} {} → {}", self.old_end, self.new_end);
         Span::new(self.at, self.at, Style::Critical, label)

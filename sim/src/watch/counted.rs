@@ -2,8 +2,7 @@
 //! Source: KIP-497.
 
 use highwater_metadata::{MetadataState, PartitionState};
-use highwater_types::BrokerId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use super::Replica;
 use crate::history::Failure;

@@ -7,9 +7,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::{Batch, Replica};
 use crate::history::Failure;
@@ -115,7 +113,7 @@ fn contradiction(
 #[cfg(test)]
 mod tests {
     use highwater_metadata::{MetadataRecord, PartitionState, Topic};
-    use highwater_types::BrokerId;
+    use highwater_types::{BrokerId, TopicId};
 
     use super::*;
 

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
 use super::Replica;
 use super::commits::Commits;

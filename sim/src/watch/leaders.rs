@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use super::Replica;
 use crate::history::Failure;

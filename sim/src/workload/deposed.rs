@@ -50,9 +50,10 @@ fn standing(workload: &Workload, node: u8, partition: (&str, i32), sent: Duratio
     };
     let machine = workload.cluster.node(node).machine_state();
     let awake = machine.awake_during(deposed..sent);
-    match workload.plan.clock_of(node).seen(awake) > workload.plan.timeouts.session {
-        true => Standing::Expired(deposed),
-        false => Standing::WithinLease,
+    if workload.plan.clock_of(node).seen(awake) > workload.plan.timeouts.session {
+        Standing::Expired(deposed)
+    } else {
+        Standing::WithinLease
     }
 }
 

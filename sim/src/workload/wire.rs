@@ -89,9 +89,10 @@ lists_topics!(ProduceResponse, name, responses);
 impl Workload {
     /// The version for a request of type `R`: `usual`, unless the plan asks for the newest.
     pub(crate) fn version<R: Request>(&self, usual: i16) -> i16 {
-        match self.plan.clients.newest_versions {
-            true => newest_version::<R>(),
-            false => usual,
+        if self.plan.clients.newest_versions {
+            newest_version::<R>()
+        } else {
+            usual
         }
     }
 

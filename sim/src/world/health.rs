@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_metadata::state::{MetadataState, PartitionState};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 
 use super::{SimCluster, id_of};
 use crate::history::TopicPartition;

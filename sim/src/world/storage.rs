@@ -4,8 +4,7 @@
 use highwater_log::{LogCheckpoint, read_checkpoints};
 use highwater_runtime::{Disk, DiskBackend};
 use highwater_sim_runtime::SimDisk;
-use highwater_types::SegmentNo;
-use highwater_types::TopicIdPartition;
+use highwater_types::{SegmentNo, TopicIdPartition};
 
 use super::{Damage, SimCluster};
 use crate::corruption::{self, CorruptRange, Corruption, FileCorruption};

@@ -129,9 +129,10 @@ fn default_file() -> String {
         let quote = if plain { "" } else { "\"" };
         // In TOML, a bare dotted key cannot continue a key that has a value.
         let continues = |other: &Key| key.name.starts_with(&format!("{}.", other.name));
-        let name = match effective_broker_keys().any(continues) {
-            true => format!("\"{}\"", key.name),
-            false => key.name.to_owned(),
+        let name = if effective_broker_keys().any(continues) {
+            format!("\"{}\"", key.name)
+        } else {
+            key.name.to_owned()
         };
         let _ = writeln!(text, "#{name} = {quote}{value}{quote}");
     }

@@ -150,9 +150,10 @@ impl LoginArgs {
 /// # Errors
 /// [`Failure::usage`], ending in `alternative`, without a terminal.
 pub(super) fn prompt(label: &str, alternative: &str) -> Result<String, Failure> {
-    let password = match io::stderr().is_terminal() {
-        true => rpassword::prompt_password(format!("{label}: ")).map_err(|error| reason(&error)),
-        false => Err("standard error is not a terminal".to_owned()),
+    let password = if io::stderr().is_terminal() {
+        rpassword::prompt_password(format!("{label}: ")).map_err(|error| reason(&error))
+    } else {
+        Err("standard error is not a terminal".to_owned())
     };
     password.map_err(|why| {
         Failure::usage(format!(

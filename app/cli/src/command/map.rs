@@ -166,17 +166,19 @@ fn to_row(position: usize, rule: Option<&Rule>) -> Vec<String> {
         rule.map_or("(any other)", Rule::filter).to_owned(),
         rule.map_or(MESSAGES_TOPIC, |it| it.topic()).to_owned(),
         kind(rule).to_owned(),
-        match levels.is_empty() {
-            true => "-".to_owned(),
-            false => levels.join(","),
+        if levels.is_empty() {
+            "-".to_owned()
+        } else {
+            levels.join(",")
         },
     ]
 }
 
 fn set(args: &SetArgs) -> Result<(), Failure> {
-    let rule = match args.expose {
-        true => Rule::expose(&args.filter, &args.topic)?,
-        false => Rule::store(&args.filter, &args.topic, &args.hash)?,
+    let rule = if args.expose {
+        Rule::expose(&args.filter, &args.topic)?
+    } else {
+        Rule::store(&args.filter, &args.topic, &args.hash)?
     };
     let mut client = args.bootstrap.connect()?;
     let (position, replaced) = change(&mut client, |rules| {
@@ -191,9 +193,10 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         writeln!(io::stdout(), "replaced: {old}")?;
     }
     if !client.cluster()?.topics.contains_key(&args.topic) {
-        let then = match args.expose {
-            true => "it is exposed once it is created",
-            false => "the first message creates it with the broker's defaults",
+        let then = if args.expose {
+            "it is exposed once it is created"
+        } else {
+            "the first message creates it with the broker's defaults"
         };
         writeln!(io::stderr(), "Topic {} does not exist; {then}.", args.topic)?;
     }

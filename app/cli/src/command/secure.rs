@@ -161,9 +161,10 @@ fn init(args: &InitArgs) -> Result<(), Failure> {
 fn cert(args: &CertArgs) -> Result<(), Failure> {
     let dir = Directory::new(&args.dir)?;
     let authority = Authority::load(&dir)?;
-    let mut subject = match args.renew {
-        true => Subject::load(&dir, &args.name)?,
-        false => Subject::generate(&args.name)?,
+    let mut subject = if args.renew {
+        Subject::load(&dir, &args.name)?
+    } else {
+        Subject::generate(&args.name)?
     };
     if args.name == SERVER || !args.hosts.is_empty() {
         subject.add_hosts(

@@ -124,9 +124,10 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     each(&args.client_ids, |client_id| {
-        match client.delete_session(client_id)? {
-            true => Ok(writeln!(io::stdout(), "deleted session {client_id}")?),
-            false => Err(missing(client_id)),
+        if client.delete_session(client_id)? {
+            Ok(writeln!(io::stdout(), "deleted session {client_id}")?)
+        } else {
+            Err(missing(client_id))
         }
     })
 }

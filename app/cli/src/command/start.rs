@@ -238,9 +238,12 @@ fn only_listener_name(settings: &[LocatedSetting]) -> Option<String> {
 
 /// The listeners of a flag, with `name` for an entry that has none.
 fn named(list: &str, name: &str) -> String {
-    let entries = list.split(',').map(|entry| match entry.contains("://") {
-        true => entry.to_owned(),
-        false => format!("{name}://{}", entry.trim()),
+    let entries = list.split(',').map(|entry| {
+        if entry.contains("://") {
+            entry.to_owned()
+        } else {
+            format!("{name}://{}", entry.trim())
+        }
     });
     entries.collect::<Vec<_>>().join(",")
 }

@@ -36,9 +36,10 @@ impl Colours {
 
     /// Returns `text` in `style`.
     pub fn apply(self, style: Style, text: &str) -> String {
-        match self.is_enabled {
-            true => format!("\x1b[{}m{text}\x1b[0m", style as u8),
-            false => text.to_owned(),
+        if self.is_enabled {
+            format!("\x1b[{}m{text}\x1b[0m", style as u8)
+        } else {
+            text.to_owned()
         }
     }
 }

@@ -101,9 +101,10 @@ fn translate_known(translator: &mut Translator<'_>, property: Property, known: &
     if let Some(place) = translator.override_of(&property.key) {
         // Data in an unexpected directory may not be on the intended volume.
         let is_implicit = known.name == "data_dir" && !place.starts_with('-');
-        return match is_implicit {
-            true => translator.warn(&property, &format!("is overridden by {place}")),
-            false => translator.overridden(&property, place),
+        return if is_implicit {
+            translator.warn(&property, &format!("is overridden by {place}"))
+        } else {
+            translator.overridden(&property, place)
         };
     }
     if security::translate_value(translator, &property) {
@@ -133,9 +134,10 @@ fn translate_unknown(translator: &mut Translator<'_>, property: &Property) {
     let topic_default = topic_key(key).ok().and_then(|it| it.synonyms.first());
     if let Some(meant) = misspelled(key) {
         let what = format!("is not a setting; did you mean {meant}?");
-        match property.may_be_other_variable && !is_critical(meant) {
-            true => translator.warn(property, &what),
-            false => translator.reject(property, &what),
+        if property.may_be_other_variable && !is_critical(meant) {
+            translator.warn(property, &what)
+        } else {
+            translator.reject(property, &what)
         }
     } else if let Some(default) = topic_default {
         let meant = default.key;

@@ -50,9 +50,10 @@ pub(super) fn remove_controller_listeners(
             continue;
         }
         let property = translator.take(key).expect("it has entries");
-        match entries.is_empty() {
-            true => translator.no_effect(&property, NO_CONTROLLER_LISTENER),
-            false => translator.translated(&property, key, &list(&entries), NO_CONTROLLER_LISTENER),
+        if entries.is_empty() {
+            translator.no_effect(&property, NO_CONTROLLER_LISTENER)
+        } else {
+            translator.translated(&property, key, &list(&entries), NO_CONTROLLER_LISTENER)
         }
     }
     for name in &names {

@@ -149,9 +149,10 @@ impl<'a> Translator<'a> {
         if let Some(place) = self.override_of(key) {
             return self.overridden(from, place);
         }
-        match from.key == key {
-            true => self.note(from, &format!("is translated to {value}: {why}")),
-            false => self.note(from, &format!("sets {key}={value}: {why}")),
+        if from.key == key {
+            self.note(from, &format!("is translated to {value}: {why}"))
+        } else {
+            self.note(from, &format!("sets {key}={value}: {why}"))
         }
         let setting = (from.place.clone(), key.to_owned(), value.to_owned());
         self.settings.push(setting);
@@ -196,9 +197,10 @@ impl Property {
     fn line(&self, predicate: &str) -> String {
         let is_plain = |it: char| matches!(it, 'a'..='z' | '0'..='9' | '.' | '_' | '-');
         let is_dotted = self.key.contains('.') && self.key.chars().all(is_plain);
-        match is_dotted || is_setting(&self.key) {
-            true => format!("{}: {} {predicate}", self.place, self.key),
-            false => format!("{}: this entry {predicate}", self.place),
+        if is_dotted || is_setting(&self.key) {
+            format!("{}: {} {predicate}", self.place, self.key)
+        } else {
+            format!("{}: this entry {predicate}", self.place)
         }
     }
 }

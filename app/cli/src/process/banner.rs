@@ -93,18 +93,20 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
 
 /// The address at which this machine reaches a listener that is bound to `bound`.
 fn local(bound: SocketAddr) -> SocketAddr {
-    match bound.ip().is_unspecified() {
-        true => (Ipv4Addr::LOCALHOST, bound.port()).into(),
-        false => bound,
+    if bound.ip().is_unspecified() {
+        (Ipv4Addr::LOCALHOST, bound.port()).into()
+    } else {
+        bound
     }
 }
 
 /// A listener's security protocol, after its name if that says more.
 fn security(listener: &Listener) -> String {
     let (name, security) = (&*listener.name, listener.security);
-    match name == security.name() || name == listener.protocol.default_listener_name() {
-        true => security.to_string(),
-        false => format!("{name}: {security}"),
+    if name == security.name() || name == listener.protocol.default_listener_name() {
+        security.to_string()
+    } else {
+        format!("{name}: {security}")
     }
 }
 
@@ -182,13 +184,15 @@ fn http(text: &mut String, label: &str, bound: &Bound, settings: &StaticSettings
     };
     for one in bound.of(Protocol::Http) {
         let (address, security) = (local(one.address), security(&one.listener));
-        let scheme = match one.listener.security.has_tls() {
-            true => "https",
-            false => "http",
+        let scheme = if one.listener.security.has_tls() {
+            "https"
+        } else {
+            "http"
         };
-        let bind = match address == one.address {
-            true => String::new(),
-            false => format!("listening on {}   ", one.address),
+        let bind = if address == one.address {
+            String::new()
+        } else {
+            format!("listening on {}   ", one.address)
         };
         let _ = writeln!(
             text,

@@ -51,9 +51,10 @@ pub(crate) fn install(format: LogFormat, level: Option<LevelFilter>) {
 fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
     let directives = directives.split(',').map(str::trim);
     let directives: Vec<&str> = directives.filter(|one| !one.is_empty()).collect();
-    let filter = match directives.is_empty() {
-        true => Targets::new(),
-        false => directives.join(",").parse()?,
+    let filter = if directives.is_empty() {
+        Targets::new()
+    } else {
+        directives.join(",").parse()?
     };
     let level = filter.default_level().unwrap_or(DEFAULT_LEVEL);
     Ok(filter.with_default(level))

@@ -75,9 +75,10 @@ fn overlapping_runs_leave_the_setting_as_it_was_whichever_ends_first() {
         ("other/#", false, 0),
     ] {
         let (dir, has_rule) = (directory(), !filter.is_empty());
-        let settings = match has_rule && is_static {
-            true => format!("\"mqtt.mapping.rules\" = \"{filter} -> mine\""),
-            false => String::new(),
+        let settings = if has_rule && is_static {
+            format!("\"mqtt.mapping.rules\" = \"{filter} -> mine\"")
+        } else {
+            String::new()
         };
         std::fs::write(dir.path().join("broker.toml"), settings).expect("it is writable");
         let more = "--config broker.toml --mqtt 127.0.0.1:0";

@@ -115,9 +115,10 @@ impl Topic {
     /// # Errors
     /// [`ClientError::TopicRecreated`].
     pub fn check_id(&self, id: Uuid) -> Result<(), ClientError> {
-        match self.id == id {
-            true => Ok(()),
-            false => Err(ClientError::TopicRecreated(self.name.clone())),
+        if self.id == id {
+            Ok(())
+        } else {
+            Err(ClientError::TopicRecreated(self.name.clone()))
         }
     }
 

@@ -102,9 +102,10 @@ impl Member {
         }
         self.check("join", joined.error_code)?;
         self.generation = joined.generation_id;
-        let assignments = match joined.leader == self.id {
-            true => self.assign(joined)?,
-            false => Vec::new(),
+        let assignments = if joined.leader == self.id {
+            self.assign(joined)?
+        } else {
+            Vec::new()
         };
         let request = SyncGroupRequest::default()
             .with_group_id(self.group_id())

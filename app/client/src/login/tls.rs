@@ -172,9 +172,10 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore, LoginError> {
     let mut roots = RootCertStore::empty();
     let Some(path) = ca else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return match roots.is_empty() {
-            true => Err(LoginError::NoRoots),
-            false => Ok(roots),
+        return if roots.is_empty() {
+            Err(LoginError::NoRoots)
+        } else {
+            Ok(roots)
         };
     };
     for certificate in certificates(path, CA)? {

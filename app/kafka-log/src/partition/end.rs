@@ -26,9 +26,10 @@ impl Partition {
     /// The offset that the log reached by the checkpoints of a clean shutdown; else 0.
     #[must_use]
     pub fn flushed_end(&self) -> Offset {
-        match self.is_clean_shutdown {
-            true => self.checkpointed_end,
-            false => Offset::ZERO,
+        if self.is_clean_shutdown {
+            self.checkpointed_end
+        } else {
+            Offset::ZERO
         }
     }
 

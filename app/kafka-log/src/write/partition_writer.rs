@@ -217,12 +217,13 @@ impl PartitionWriter {
         (producer_id, producer_epoch, coordinator_epoch): (i64, i16, i32),
         commit: bool,
     ) -> Result<(), WriteError> {
-        let (outcome, count) = match commit {
-            true => (
+        let (outcome, count) = if commit {
+            (
                 TransactionOutcome::Commit,
                 &mut self.written.committed_count,
-            ),
-            false => (TransactionOutcome::Abort, &mut self.written.aborted_count),
+            )
+        } else {
+            (TransactionOutcome::Abort, &mut self.written.aborted_count)
         };
         *count += 1;
         let marker = TransactionMarker {

@@ -10,8 +10,7 @@ use highwater_coordinator::transactions::{self, TransactionState};
 use highwater_metadata::Topic;
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_record::{BatchKind, StoredBatch, TransactionOutcome};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, ProducerId};
+use highwater_types::{Offset, ProducerId, TopicIdPartition};
 
 use super::log_files::LogFiles;
 use super::source::Source;

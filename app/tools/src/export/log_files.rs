@@ -7,8 +7,7 @@ use std::rc::Rc;
 use highwater_log::{HeaderError, LogCheckpoint, OfflineLog, OfflineSegment, Part};
 use highwater_record::{Corrupt, CrcSeed, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind};
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use crate::{Observer, ToolError, ToolErrorKind};
 

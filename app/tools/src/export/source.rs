@@ -12,8 +12,7 @@ use highwater_metadata::{MetadataState, PartitionState, StaticSettings, Topic, r
 use highwater_real_runtime::RealDisk;
 use highwater_real_runtime::disk::META_FILE;
 use highwater_runtime::Disk;
-use highwater_types::BrokerId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use super::log_files::{LogFiles, Tip};
 use crate::sealed::LogStarts;
@@ -149,9 +148,10 @@ impl Source {
         if candidates.is_empty() {
             candidates = self.among(&partition.replicas);
         }
-        let required = match complete.is_empty() {
-            true => &partition.replicas,
-            false => &complete,
+        let required = if complete.is_empty() {
+            &partition.replicas
+        } else {
+            &complete
         };
         let missing = required.iter().find(|id| self.among(&[**id]).is_empty());
         if let Some(id) = missing {

@@ -11,9 +11,9 @@ use highwater_kafka_log::prepared::PreparedCommits;
 use highwater_kafka_log::{Batch, Malformed, Partition};
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_record::TransactionOutcome;
-use highwater_types::TopicIdPartition;
 use highwater_types::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicPartition,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition,
+    TopicPartition,
 };
 
 use super::internal_topic::InternalTopic;
@@ -99,9 +99,10 @@ fn replay(
             Ok(replay)
         }
         Outcome::LeftOut(why, _) => {
-            let effect = match has_offsets {
-                true => "its groups have no committed offsets",
-                false => "its unfinished commits are aborted",
+            let effect = if has_offsets {
+                "its groups have no committed offsets"
+            } else {
+                "its unfinished commits are aborted"
             };
             report.leave_out(&name, &format!("{why}; {effect}"));
             Ok(Replay::default())
@@ -119,17 +120,19 @@ fn end_transactions(importer: &Importer<'_>, prepared: &PreparedCommits, out: &m
             importer.topics[&*name.topic].id,
             name.partition,
         ));
-        let text = match commit {
-            true => "a committed transaction has no marker; the broker writes it when it starts",
-            false => "a transaction is open; the broker aborts it when it starts",
+        let text = if commit {
+            "a committed transaction has no marker; the broker writes it when it starts"
+        } else {
+            "a transaction is open; the broker aborts it when it starts"
         };
         importer.reader.report.note(&name.to_string(), text);
     }
     let now_ms = importer.loader.now_ms();
     for ((id, commit), partitions) in decisions {
-        let (state, outcome) = match commit {
-            true => (TransactionState::PrepareCommit, "commit"),
-            false => (TransactionState::PrepareAbort, "abort"),
+        let (state, outcome) = if commit {
+            (TransactionState::PrepareCommit, "commit")
+        } else {
+            (TransactionState::PrepareAbort, "abort")
         };
         // The last epoch fences the producer, whichever epoch it has.
         let epoch = ProducerEpoch(i16::MAX);

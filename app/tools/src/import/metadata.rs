@@ -48,9 +48,10 @@ impl Replay {
             has_footer = batch.is_control() && batch.all_records().any(is_footer);
             self.push(&batch)?;
         }
-        match has_footer && !reader.faults().is_corrupt() {
-            true => Ok(()),
-            false => Err(Stop::Unusable(format!("{} is corrupt", path.display()))),
+        if has_footer && !reader.faults().is_corrupt() {
+            Ok(())
+        } else {
+            Err(Stop::Unusable(format!("{} is corrupt", path.display())))
         }
     }
 }

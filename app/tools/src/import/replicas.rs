@@ -292,9 +292,10 @@ impl Stop {
 impl<'a> Candidate<'a> {
     fn open(replica: &'a Replica, has_rivals: bool) -> Result<Self, ReadError> {
         let partition = replica.dir.open()?;
-        let end = match has_rivals {
-            true => partition.end()?,
-            false => LogEnd::default(),
+        let end = if has_rivals {
+            partition.end()?
+        } else {
+            LogEnd::default()
         };
         Ok(Self {
             replica,

@@ -81,9 +81,10 @@ impl Report {
 
     /// Like [`Report::leave_out`], for a loss that `--salvage` accepts.
     pub(super) fn lose(&self, subject: &str, why: &str) {
-        match self.salvage {
-            true => self.note(subject, &format!("left out: {why}")),
-            false => self.leave_out(subject, why),
+        if self.salvage {
+            self.note(subject, &format!("left out: {why}"))
+        } else {
+            self.leave_out(subject, why)
         }
     }
 
@@ -101,9 +102,10 @@ impl Report {
     /// The error message, if anything was left out.
     pub(super) fn left_out(&self) -> Option<String> {
         let left_out = self.left_out.borrow();
-        let salvage = match self.salvage {
-            true => "",
-            false => ", or with --salvage to import the records that are readable",
+        let salvage = if self.salvage {
+            ""
+        } else {
+            ", or with --salvage to import the records that are readable"
         };
         (!left_out.is_empty()).then(|| {
             format!(

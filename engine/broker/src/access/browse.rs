@@ -19,8 +19,7 @@ use highwater_protocol_peer::{
 use highwater_record::{BatchHead, CrcSeed, FrameView, StagedBatch};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, Offset, Position};
+use highwater_types::{BrokerId, Offset, Position, TopicIdPartition};
 
 use super::read::NO_REPLICA;
 use super::{AppendRejection, Router, append_to_leader};
@@ -118,9 +117,10 @@ impl Router {
                 let polled = call.as_mut().poll(context);
                 polled.map(|reply| replies[*at] = reply.ok()).is_pending()
             });
-            let is_done = match needs_one {
-                true => replies.iter().any(Option::is_some),
-                false => pending.is_empty(),
+            let is_done = if needs_one {
+                replies.iter().any(Option::is_some)
+            } else {
+                pending.is_empty()
             };
             if is_done {
                 Poll::Ready(())
@@ -284,16 +284,18 @@ async fn timestamp_of(replica: &Partition, range: SeekResult, is_backward: bool)
         any_replica: false,
         stall: false,
     };
-    let at = match is_backward {
-        true => Offset(range.end.0 - 1),
-        false => range.offset,
+    let at = if is_backward {
+        Offset(range.end.0 - 1)
+    } else {
+        range.offset
     };
     let read = replica.read_with_prefetch(at, budget, Isolation::ReadUncommitted, None);
     let Readable::Stored { bytes, seed, .. } = read.await.ok()? else {
         unreachable!("the budget excludes the tail cache")
     };
-    Some(match is_backward {
-        true => (BatchHead::parse(&bytes, Position(0), seed).ok()??.facts).max_timestamp,
-        false => FrameView::decode(&bytes, Position(0)).ok()??.timestamp,
+    Some(if is_backward {
+        (BatchHead::parse(&bytes, Position(0), seed).ok()??.facts).max_timestamp
+    } else {
+        FrameView::decode(&bytes, Position(0)).ok()??.timestamp
     })
 }

@@ -54,17 +54,16 @@ async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
         configs: topic.configs.clone(),
     });
     let count = topics.len();
-    let reply = match broker.is_alone() || broker.metadata().is_controller() {
-        true => Ok(broker
+    let reply = if broker.is_alone() || broker.metadata().is_controller() {
+        Ok(broker
             .controller
             .handle_create_topics(topics.collect())
-            .await),
-        false => {
-            let call = CreateTopics(topics.collect());
-            let reply = broker.call_controller(call, CREATE_TIMEOUT).await;
-            broker.publish_metadata().await;
-            reply
-        }
+            .await)
+    } else {
+        let call = CreateTopics(topics.collect());
+        let reply = broker.call_controller(call, CREATE_TIMEOUT).await;
+        broker.publish_metadata().await;
+        reply
     };
     let why = match reply {
         Ok(Err(PeerRejection::Unavailable(why))) => why,

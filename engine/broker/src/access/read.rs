@@ -14,8 +14,7 @@ use highwater_partition::{
 use highwater_protocol_peer::{CommittedEnd, PeerRejection, Read, ReadOutcome, Response};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
 use highwater_runtime::task::timeout;
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, Position};
+use highwater_types::{Offset, Position, TopicIdPartition};
 
 use super::Router;
 use super::router::LEADER_CHECK_INTERVAL;

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{PeerRejection, Pending, Request, Response};
 use highwater_runtime::task::timeout;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, LeaderEpoch};
+use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 use crate::{Broker, PeerError, Peers};
 

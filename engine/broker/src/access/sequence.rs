@@ -6,8 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_protocol_peer::{Append, NextSequence, PeerRejection, Response};
 use highwater_record::{CrcSeed, StagedBatch};
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch};
+use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::Router;
 use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_committed_end};
@@ -68,10 +67,11 @@ pub(crate) async fn handle_next_sequence(
     });
     await_committed_end(broker, &replica, Some(epoch)).await?;
     // A deposed leader lacks the batches that its successor has appended.
-    match broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
-        true => Ok(last.map_or(0, |last| last.wrapping_add(1) & i32::MAX)),
-        false => Err(PeerRejection::unavailable(
+    if broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
+        Ok(last.map_or(0, |last| last.wrapping_add(1) & i32::MAX))
+    } else {
+        Err(PeerRejection::unavailable(
             "another broker may lead the partition",
-        )),
+        ))
     }
 }

@@ -19,8 +19,7 @@ use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::warn;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, plant};
+use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition, plant};
 
 use super::append::append_and_commit;
 use super::router::LEADER_CHECK_INTERVAL;

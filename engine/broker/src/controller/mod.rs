@@ -148,9 +148,10 @@ impl Controller {
         let can_commit = !is_stalled && ctx.metadata.has_space();
         if leads && !can_commit && progress.try_transfer(now) {
             // Another voter may be able to commit.
-            ctx.runtime.mark(match is_stalled {
-                true => "controller.disk-stalled",
-                false => "controller.low-space",
+            ctx.runtime.mark(if is_stalled {
+                "controller.disk-stalled"
+            } else {
+                "controller.low-space"
             });
             self.transfer_quorum_leadership();
         }
@@ -246,9 +247,10 @@ impl Controller {
         }
         // A broker that bootstraps the cluster has no predecessor.
         ctx.runtime
-            .mark(match state.brokers().all(|broker| broker.id == me) {
-                true => "controller.first",
-                false => "controller.new",
+            .mark(if state.brokers().all(|broker| broker.id == me) {
+                "controller.first"
+            } else {
+                "controller.new"
             });
         let brokers = state
             .brokers()

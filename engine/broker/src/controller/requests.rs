@@ -11,8 +11,7 @@ use highwater_protocol_peer::{
     Response,
 };
 use highwater_runtime::warn;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport};
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use crate::controller::Controller;
 use crate::controller::voters::add_member;

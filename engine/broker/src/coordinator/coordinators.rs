@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::NewTopic;
 use highwater_runtime::Lock;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, TopicId, plant};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition, plant};
 
 use super::{CoordinatorError, EventOf, Service, Shard};
 use crate::{Broker, HostedPartition};
@@ -150,9 +149,10 @@ impl<S: Service> Coordinators<S> {
     pub async fn find(&self, key: &str) -> Result<BrokerId, S::Error> {
         let broker = &self.broker;
         let is_stale = broker.lease_expired();
-        let partition = match is_stale {
-            true => self.partition(key),
-            false => Some(self.create_partition(key).await?),
+        let partition = if is_stale {
+            self.partition(key)
+        } else {
+            Some(self.create_partition(key).await?)
         };
         let state = broker.metadata().state();
         let leader = partition.and_then(|key| {

@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::Outcome;
 use highwater_types::TopicIdPartition;
+
+use super::Outcome;
 
 /// The partitions of one job. A partition is queued again only after its run, behind all that
 /// wait, so a backlog in one does not starve the others.

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::Lock;
-use highwater_types::TopicIdPartition;
-use highwater_types::{IsrChange, LeaderEpoch, TopicId};
+use highwater_types::{IsrChange, LeaderEpoch, TopicId, TopicIdPartition};
 
 use crate::context::BrokerContext;
 use crate::leadership::lease::Lease;

@@ -69,14 +69,16 @@ impl DiskSpace {
         let Ok(free) = runtime.disk().free_bytes() else {
             return;
         };
-        let limit = match self.is_critical() {
-            true => FREE_BYTES_MIN,
-            false => FREE_BYTES_REPLICATION_MIN,
+        let limit = if self.is_critical() {
+            FREE_BYTES_MIN
+        } else {
+            FREE_BYTES_REPLICATION_MIN
         };
         self.critical.store(free < limit, Ordering::Relaxed);
-        let limit = match self.is_low() {
-            true => FREE_BYTES_RESUME,
-            false => FREE_BYTES_MIN,
+        let limit = if self.is_low() {
+            FREE_BYTES_RESUME
+        } else {
+            FREE_BYTES_MIN
         };
         // One free inode counts as one free MiB.
         let roll_inodes = self.roll_inodes.load(Ordering::Relaxed);
@@ -87,21 +89,23 @@ impl DiskSpace {
         if self.low.swap(is_low, Ordering::Relaxed) == is_low {
             return;
         }
-        let (count, unit, reserve) = match lacks_inodes || free_inodes <= free >> 20 {
-            true => (free_inodes, "inodes", roll_inodes),
-            false => (free >> 20, "MiB", 0),
+        let (count, unit, reserve) = if lacks_inodes || free_inodes <= free >> 20 {
+            (free_inodes, "inodes", roll_inodes)
+        } else {
+            (free >> 20, "MiB", 0)
         };
-        match is_low {
-            true => error!(
+        if is_low {
+            error!(
                 runtime,
                 "the disk has only {count} {unit} free: rejecting produce requests until it has \
                  {}. Delete topics or records, lower retention, or enlarge the disk",
                 (FREE_BYTES_RESUME >> 20) + reserve
-            ),
-            false => info!(
+            )
+        } else {
+            info!(
                 runtime,
                 "the disk has {count} {unit} free: accepting produce requests again"
-            ),
+            )
         }
     }
 }

@@ -135,9 +135,10 @@ impl PartialRequest {
 impl RequestMemory {
     /// Begins to count a request of `len` bytes.
     fn count(&self, len: usize) -> Share {
-        let pool = match len <= ORDINARY_BYTES_MAX {
-            true => &self.ordinary,
-            false => &self.large,
+        let pool = if len <= ORDINARY_BYTES_MAX {
+            &self.ordinary
+        } else {
+            &self.large
         };
         let mut counted = pool.lock();
         let number = counted.next;

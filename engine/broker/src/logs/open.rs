@@ -8,8 +8,7 @@ use highwater_log::{Log, LogError, OpenOptions, RecoveryReport};
 use highwater_metadata::Topic;
 use highwater_partition::{Partition, Status};
 use highwater_runtime::{DiskErrorKind, Lock};
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, ProducerId, TopicPartition, plant};
+use highwater_types::{LeaderEpoch, ProducerId, TopicIdPartition, TopicPartition, plant};
 
 use crate::catalog::{Catalog, HostedPartition, TopicEntry};
 use crate::logs::start_report::StartReport;

@@ -1,8 +1,7 @@
 //! The findings of startup and log recovery.
 
 use highwater_log::RecoveryReport;
-use highwater_types::TopicIdPartition;
-use highwater_types::TopicPartition;
+use highwater_types::{TopicIdPartition, TopicPartition};
 
 /// The findings of startup and recovery, for the operator.
 #[derive(Debug, Default)]

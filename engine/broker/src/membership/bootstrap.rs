@@ -85,9 +85,10 @@ pub(crate) async fn discover_cluster(
             }
         }
         let now = runtime.mono();
-        let since = |holds: bool, since: &mut Option<Duration>| match holds {
-            true => now - *since.get_or_insert(now),
-            false => {
+        let since = |holds: bool, since: &mut Option<Duration>| {
+            if holds {
+                now - *since.get_or_insert(now)
+            } else {
                 *since = None;
                 Duration::ZERO
             }

@@ -70,9 +70,10 @@ impl Throttle {
         };
         let (now, bucket) = (quotas.runtime.mono(), bucket.lock());
         let delay = bucket.delay(now);
-        match delay.is_zero() || *resume_at.get_or_insert(now + delay) <= now {
-            true => bucket.allowance(CREDIT, now),
-            false => 0,
+        if delay.is_zero() || *resume_at.get_or_insert(now + delay) <= now {
+            bucket.allowance(CREDIT, now)
+        } else {
+            0
         }
     }
 

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{PeerRejection, ReportLost, ReportUnreadable, Request};
 use highwater_runtime::error;
-use highwater_types::TopicIdPartition;
-use highwater_types::plant;
+use highwater_types::{TopicIdPartition, plant};
 
 use crate::context::BrokerContext;
 use crate::controller_client::{CALL_LIMIT, ControllerCallError, ControllerClient};

@@ -14,8 +14,7 @@ use highwater_metadata::state::LeaderlessPartitions;
 use highwater_protocol_peer::ReportLogEnds;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, info, warn};
-use highwater_types::LogEndReport;
-use highwater_types::TopicIdPartition;
+use highwater_types::{LogEndReport, TopicIdPartition};
 
 use crate::context::BrokerContext;
 use crate::controller_client::{CALL_LIMIT, ControllerClient, RETRY_BACKOFF};

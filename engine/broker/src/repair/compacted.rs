@@ -56,8 +56,9 @@ pub(super) async fn copy_segment(
         }
     }
     let new = writer.finish().await?;
-    match partition.finish_compacted_repair(new, &sources).await? {
-        true => Ok(()),
-        false => Err(CopyError::OtherCompaction),
+    if partition.finish_compacted_repair(new, &sources).await? {
+        Ok(())
+    } else {
+        Err(CopyError::OtherCompaction)
     }
 }

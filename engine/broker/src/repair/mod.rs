@@ -31,8 +31,7 @@ use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Chunk, PeerRejection, Request, SegmentFetch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Lock, error, warn};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo};
+use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo, TopicIdPartition};
 
 use crate::context::BrokerContext;
 use crate::controller_client::ControllerClient;
@@ -307,9 +306,10 @@ impl Repairer {
             partition,
             prefix: front,
         };
-        let copied = match partition.with_log(|log| log.is_compacted()) {
-            true => Err(CopyError::Compacted),
-            false => self.copy_original(&source, no, record).await,
+        let copied = if partition.with_log(|log| log.is_compacted()) {
+            Err(CopyError::Compacted)
+        } else {
+            self.copy_original(&source, no, record).await
         };
         if !matches!(copied, Err(CopyError::Compacted)) {
             return copied;

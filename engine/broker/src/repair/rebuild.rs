@@ -19,7 +19,6 @@ use highwater_log::{SegmentDigest, SegmentVerifier, SyncedReplacement};
 use highwater_partition::Partition;
 use highwater_protocol_peer::FetchRecords;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, CrcSeed, StagedBatch};
-use highwater_types::TopicIdPartition;
 use highwater_types::{Offset, Position, SealedSegment, SegmentNo};
 
 use crate::peer::Link;

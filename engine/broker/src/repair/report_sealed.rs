@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use highwater_partition::{Partition, UnreportedSegments};
 use highwater_protocol_peer::ReportSealed;
-use highwater_types::SealedSegment;
-use highwater_types::TopicIdPartition;
-use highwater_types::{SealedReport, SegmentNo};
+use highwater_types::{SealedReport, SealedSegment, SegmentNo, TopicIdPartition};
 
 use crate::context::BrokerContext;
 use crate::controller_client::ControllerClient;

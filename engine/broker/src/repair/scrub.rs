@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use highwater_log::{Corruption, CorruptionKind, SegmentDigest};
 use highwater_partition::Partition;
-use highwater_types::TopicIdPartition;
-use highwater_types::{Position, SealedSegment, SegmentNo};
+use highwater_types::{Position, SealedSegment, SegmentNo, TopicIdPartition};
 
 use crate::context::BrokerContext;
 

@@ -1,16 +1,14 @@
 //! Serves the records and segment files from which another replica repairs its own.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
 use highwater_log::Log;
 use highwater_partition::Partition;
 use highwater_protocol_peer::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, Handlers, PeerRejection,
     Response, SegmentFetch,
 };
-use highwater_runtime::DiskError;
-use highwater_types::Offset;
 use highwater_types::TopicIdPartition;
-use std::sync::Arc;
 
 use crate::context::BrokerContext;
 

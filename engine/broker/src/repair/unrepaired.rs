@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, SegmentNo};
+use highwater_types::{BrokerId, SegmentNo, TopicIdPartition};
 
 /// Initial and maximum backoff before a failed repair is retried.
 const BACKOFF: Duration = Duration::from_secs(5);

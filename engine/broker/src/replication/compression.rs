@@ -46,9 +46,10 @@ pub(super) async fn compress(
         }
         responses
     };
-    match len <= INLINE_BYTES_MAX {
-        true => job(),
-        false => runtime.compute_on(Pool::Replication, job).await,
+    if len <= INLINE_BYTES_MAX {
+        job()
+    } else {
+        runtime.compute_on(Pool::Replication, job).await
     }
 }
 
@@ -74,9 +75,10 @@ pub(super) async fn decompress(
         }
         responses
     };
-    match len <= INLINE_COMPRESSED_BYTES_MAX {
-        true => job(),
-        false => runtime.compute_on(Pool::Replication, job).await,
+    if len <= INLINE_COMPRESSED_BYTES_MAX {
+        job()
+    } else {
+        runtime.compute_on(Pool::Replication, job).await
     }
 }
 

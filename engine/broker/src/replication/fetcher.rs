@@ -15,8 +15,7 @@ use highwater_partition::ReadySet;
 use highwater_protocol_peer::{Notice, PartitionFetchResponse, ReplicaFetch};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, FetchResult, ReplicaPosition};
+use highwater_types::{BrokerId, FetchResult, ReplicaPosition, TopicIdPartition};
 
 use super::compression::decompress;
 use super::throttle::is_throttled_follower;

@@ -9,8 +9,7 @@ use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PartitionFetchResponse, ReplicaFetch};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::TopicIdPartition;
-use highwater_types::{FetchResult, ReplicaPosition, TopicId};
+use highwater_types::{FetchResult, ReplicaPosition, TopicId, TopicIdPartition};
 
 use super::compression::compress;
 use super::throttle::{Budget, Deferred, Throttled};

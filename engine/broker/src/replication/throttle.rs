@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use highwater_partition::ReadySet;
 use highwater_runtime::Lock;
-use highwater_types::BrokerId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use crate::catalog::Catalog;
 use crate::context::BrokerContext;
@@ -157,9 +156,10 @@ pub(super) struct Deferred {
 impl Deferred {
     /// Adds a partition for which `budget` has no room.
     pub(super) fn insert(&mut self, key: TopicIdPartition, throttled: Throttled, budget: Budget) {
-        match throttled.by_leader && budget.leader == 0 {
-            true => self.for_leader.insert(key),
-            false => self.for_follower.insert(key),
+        if throttled.by_leader && budget.leader == 0 {
+            self.for_leader.insert(key)
+        } else {
+            self.for_follower.insert(key)
         };
     }
 

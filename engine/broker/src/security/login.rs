@@ -185,9 +185,10 @@ impl Security {
         let (checked, password) = (credential.clone(), password.to_vec());
         let matches = self.compute(move || checked.matches(&password)).await;
         self.check_current(user, &credential)?;
-        match matches {
-            true => Ok((user.to_owned(), None, Vec::new())),
-            false => Err(SaslError::WrongPassword),
+        if matches {
+            Ok((user.to_owned(), None, Vec::new()))
+        } else {
+            Err(SaslError::WrongPassword)
         }
     }
 

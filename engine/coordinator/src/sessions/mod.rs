@@ -20,8 +20,7 @@ mod wills;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, SessionRequest};
+use highwater_types::{BrokerId, SessionRequest, TopicIdPartition};
 
 pub use coordinator::SessionCoordinator;
 pub use record::SessionLoader;

@@ -18,9 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::TopicIdPartition;
 use highwater_types::{
-    BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId, plant,
+    BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId, TopicIdPartition, plant,
 };
 
 use super::SessionCoordinator;

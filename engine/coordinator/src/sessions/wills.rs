@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::TopicIdPartition;
-use highwater_types::{SessionResponse, SessionWill};
+use highwater_types::{SessionResponse, SessionWill, TopicIdPartition};
 
 use super::journal::{Effects, Journal};
 use super::record::Key;

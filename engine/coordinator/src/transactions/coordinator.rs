@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerId, ProducerIdAndEpoch};
+use highwater_types::{ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::decision::{Decision, decide};
 use super::{Granted, Request, TransactionError, TransactionMetadata, TransactionState, metadata};
@@ -367,9 +366,10 @@ impl TransactionCoordinator {
         if !state.partitions.is_empty() {
             return;
         }
-        state.state = match marker.commit {
-            true => TransactionState::CompleteCommit,
-            false => TransactionState::CompleteAbort,
+        state.state = if marker.commit {
+            TransactionState::CompleteCommit
+        } else {
+            TransactionState::CompleteAbort
         };
         state.updated_ms = self.clock.timestamp(now);
         *due = Some(due_ms(state, &self.config, now, 0));

@@ -4,8 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::TransactionState as State;
 use super::{Granted, Request, TransactionError, TransactionMetadata};
@@ -200,9 +199,10 @@ impl TransactionMetadata {
             state,
             ..self.fenced(Some(producer))
         };
-        Ok(match is_usable(next.producer) {
-            true => Decision::Write(next),
-            false => Decision::WriteFirst(next),
+        Ok(if is_usable(next.producer) {
+            Decision::Write(next)
+        } else {
+            Decision::WriteFirst(next)
         })
     }
 
@@ -253,8 +253,9 @@ fn first_epoch(new_id: Option<ProducerId>) -> Result<ProducerIdAndEpoch, Transac
 }
 
 fn prepared(commit: bool) -> State {
-    match commit {
-        true => State::PrepareCommit,
-        false => State::PrepareAbort,
+    if commit {
+        State::PrepareCommit
+    } else {
+        State::PrepareAbort
     }
 }

@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition};
 
 use crate::coding::{Input, put_str};
 use crate::machine::{Record, RecordError};

@@ -1,7 +1,6 @@
 //! The requests that the transaction coordinator serves, and their results.
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerId, ProducerIdAndEpoch};
+use highwater_types::{ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 /// A request for one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition};
 
 use super::TransactionError::{Concurrent, Fenced, InvalidState, NeedsProducerId, NotWritten};
 use super::TransactionState::*;

@@ -78,13 +78,12 @@ pub(crate) async fn serve(
         listener,
         certificate_user,
     } = accepted;
-    let identity = match listener.security.has_sasl() {
+    let identity = if listener.security.has_sasl() {
         // Replaced by the login, before which only ApiVersions is dispatched.
-        true => Identity::new(Identity::ANONYMOUS, peer.ip()),
-        false => {
-            let user = certificate_user.as_deref().unwrap_or(Identity::ANONYMOUS);
-            frontend.security.identity(user, peer.ip())
-        }
+        Identity::new(Identity::ANONYMOUS, peer.ip())
+    } else {
+        let user = certificate_user.as_deref().unwrap_or(Identity::ANONYMOUS);
+        frontend.security.identity(user, peer.ip())
     };
     let caller = Caller {
         allowed: Default::default(),

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use crate::peer::Forward;
 use bytes::Bytes;
 use highwater_broker::coordinator::Coordinators;
 use highwater_broker::{Broker, ClientQuotas, Frontend, Security};
@@ -13,8 +12,7 @@ use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Handlers;
 use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use crate::authorization::Access;
 use crate::buffers::Buffers;
@@ -25,6 +23,7 @@ use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
 use crate::groups::Groups;
 use crate::metrics::KafkaCounters;
+use crate::peer::Forward;
 use crate::scratch::ScratchPool;
 use crate::sequence_gaps::SequenceGaps;
 use crate::transactions::{self, Transactions};

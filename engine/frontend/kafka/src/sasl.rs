@@ -80,12 +80,12 @@ impl Exchange<'_> {
         let mut login = Login::new(Protocol::Kafka, mechanism, self.caller.peer);
         loop {
             let frame = self.next_frame().await?;
-            let (header, message) = match has_headers {
-                true => self
-                    .authenticate_request(&frame)
+            let (header, message) = if has_headers {
+                self.authenticate_request(&frame)
                     .await
-                    .map(|(header, it)| (Some(header), it))?,
-                false => (None, frame),
+                    .map(|(header, it)| (Some(header), it))?
+            } else {
+                (None, frame)
             };
             let step = self.frontend.security.step(login, &message).await;
             let user = self.caller.identity.user();

@@ -3,8 +3,7 @@
 use std::rc::Rc;
 
 use highwater_protocol_mqtt::QoS;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::mapping::Message;
 use crate::memory::DeliveryMemory;

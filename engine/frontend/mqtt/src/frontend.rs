@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::peer;
 use highwater_broker::access::Router;
 use highwater_broker::{Broker, ClientQuotas, Frontend, Security};
 use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
@@ -14,11 +13,10 @@ use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::Handlers;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, warn};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, TopicId};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::availability::{Availability, ISOLATION_GRACE};
-use crate::browse::{Mailboxes, Query};
+use crate::browse::Mailboxes;
 use crate::client_log::ClientLog;
 use crate::metadata_watch::MetadataWatch;
 use crate::registry::ClientRegistry;
@@ -27,7 +25,7 @@ use crate::shared_subscription::SharedSubscriptionDispatchers;
 use crate::store::SessionStore;
 use crate::sys::SysCounters;
 use crate::takeover::{self, MissedClaims};
-use crate::{MqttStats, rules, topics};
+use crate::{MqttStats, peer, rules, topics};
 
 /// How often the background tasks run, once an MQTT topic exists.
 const TICK: Duration = Duration::from_millis(250);
@@ -277,9 +275,10 @@ impl Frontend for MqttFrontend {
             .state()
             .topic_history(partition.topic);
         let is_copied = history.is_some_and(|it| it.is_target());
-        match is_copied {
-            true => self.retained.retention_limit(partition),
-            false => Offset::MAX,
+        if is_copied {
+            self.retained.retention_limit(partition)
+        } else {
+            Offset::MAX
         }
     }
 }

@@ -13,8 +13,7 @@ use highwater_metadata::settings;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Listener, Runtime};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, SessionUser};
+use highwater_types::{Offset, SessionUser, TopicIdPartition};
 
 use crate::authorization::AclCache;
 use crate::browse::Mailbox;
@@ -228,9 +227,10 @@ impl Hub {
             let (mut needed, mut others, mut has_catch_all) = (Vec::new(), Vec::new(), false);
             for (partition, history) in topics::mapped_partitions(broker) {
                 has_catch_all |= history.name() == MESSAGES_TOPIC;
-                match topics::may_match(&history, filters) {
-                    true => needed.push(partition),
-                    false => others.push(partition),
+                if topics::may_match(&history, filters) {
+                    needed.push(partition)
+                } else {
+                    others.push(partition)
                 }
             }
             let ends = rules::fetch_end_offsets(&self.router, &needed, SUBSCRIBE_TIMEOUT).await;
@@ -277,9 +277,10 @@ impl Hub {
     async fn run_checks(self: Rc<Self>) {
         loop {
             self.serve_queries_for(CHECK_INTERVAL).await;
-            let partitions = match self.trie.borrow().is_empty() {
-                true => Vec::new(),
-                false => topics::mapped_partitions(&self.frontend.broker),
+            let partitions = if self.trie.borrow().is_empty() {
+                Vec::new()
+            } else {
+                topics::mapped_partitions(&self.frontend.broker)
             };
             self.tailer.retain(&partitions);
             for (partition, history) in partitions {

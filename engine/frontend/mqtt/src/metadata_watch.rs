@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use highwater_partition::ReadySet;
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 /// Shared by all cores. A [`ReadySet`] wakes one task, so each task has its own.
 #[derive(Debug, Default)]

@@ -1,7 +1,6 @@
 //! One offset for each of a set of partitions.
 
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 /// The offsets from which records are read, sorted by partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

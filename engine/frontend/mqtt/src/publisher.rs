@@ -8,8 +8,7 @@ use highwater_broker::access::{PartitionWriter, Receipt, Router};
 use highwater_metadata::settings::MqttSettings;
 use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord};
-use highwater_types::TopicIdPartition;
-use highwater_types::plant;
+use highwater_types::{TopicIdPartition, plant};
 
 use crate::routes::Routes;
 use crate::{MqttFrontend, mapping};

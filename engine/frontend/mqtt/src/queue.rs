@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use highwater_protocol_mqtt::QoS;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::memory::{DeliveryMemory, Reservation};
 use crate::message_set::MessageSet;
@@ -244,11 +243,10 @@ impl DeliveryQueue {
 
     /// Whether the session must read, retained messages or the log, before anything can be sent.
     pub(crate) fn needs_read(&self) -> bool {
-        match self.scans.is_empty() {
-            true => {
-                self.live.is_empty() && !(self.cursors.is_empty() && self.deferred_scans.is_empty())
-            }
-            false => self.page.is_none(),
+        if self.scans.is_empty() {
+            self.live.is_empty() && !(self.cursors.is_empty() && self.deferred_scans.is_empty())
+        } else {
+            self.page.is_none()
         }
     }
 
@@ -289,9 +287,10 @@ impl DeliveryQueue {
                 return Some((loaded.as_mut()?, Some(pending)));
             }
         }
-        let queued = match self.scans.is_empty() {
-            true => self.live.front_mut(),
-            false => self.page.as_mut().map(|page| &mut page.0),
+        let queued = if self.scans.is_empty() {
+            self.live.front_mut()
+        } else {
+            self.page.as_mut().map(|page| &mut page.0)
         };
         Some((queued?, None))
     }

@@ -4,8 +4,7 @@
 use std::collections::VecDeque;
 
 use highwater_protocol_mqtt::QoS;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::mapping::{Message, checksum};
 use crate::queue::QueuedSet;

@@ -9,11 +9,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use crate::peer::{ClaimOutcome, ClientIdClaim};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 use highwater_types::{BrokerId, SessionUser};
+
+use crate::peer::{ClaimOutcome, ClientIdClaim};
 
 /// The connection that holds each client id on this broker. Clones share the state.
 #[derive(Clone)]
@@ -74,9 +75,10 @@ impl Entry {
         if self.is_closing() || user.may_take_over(&self.user) {
             return ClaimOutcome::Granted;
         }
-        match self.is_admitted {
-            true => ClaimOutcome::OtherUser,
-            false => ClaimOutcome::Connecting,
+        if self.is_admitted {
+            ClaimOutcome::OtherUser
+        } else {
+            ClaimOutcome::Connecting
         }
     }
 
@@ -186,9 +188,10 @@ impl ClientRegistry {
         if entry.is_closing() || is_later {
             return (ClaimOutcome::Granted, Some(entry.take_over()));
         }
-        match entry.is_connected {
-            true => (ClaimOutcome::Connected(entry.timestamp), None),
-            false => (ClaimOutcome::Connecting, None),
+        if entry.is_connected {
+            (ClaimOutcome::Connected(entry.timestamp), None)
+        } else {
+            (ClaimOutcome::Connecting, None)
         }
     }
 

@@ -6,8 +6,7 @@ use highwater_broker::Broker;
 use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, Rules};
 use highwater_record::partition_for_key;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 /// The rules and their partitions, from one snapshot of the metadata. So a publish goes only to a
 /// partition that every broker will read, even if this one has stale rules.

@@ -27,9 +27,10 @@ pub(crate) async fn keep_active(frontend: Arc<MqttFrontend>, router: Rc<Router>)
     while !broker.is_stopping() {
         drop(frontend.metadata_watch.rules().take());
         let changed = frontend.metadata_watch.rules().notified();
-        match activate(&router).await {
-            true => changed.await,
-            false => drop(timeout(broker.runtime(), RETRY_INTERVAL, changed).await),
+        if activate(&router).await {
+            changed.await;
+        } else {
+            timeout(broker.runtime(), RETRY_INTERVAL, changed).await;
         }
     }
 }
@@ -73,9 +74,10 @@ pub(crate) async fn fetch_end_offsets(
             }
             polled.is_pending()
         });
-        match calls.is_empty() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if calls.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     });
     timeout(router.broker().runtime(), limit, all).await;

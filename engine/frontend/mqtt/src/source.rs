@@ -10,8 +10,7 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules, TopicHistory};
 use highwater_protocol_mqtt::topic;
 use highwater_record::{Flags, FrameView};
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::mapping::{Message, as_topic_name};
 
@@ -243,9 +242,10 @@ mod tests {
         };
         let flags = if is_mqtt { Flags::ORIGIN_MQTT } else { 0 };
         let mut batch = BatchBuilder::new(Flags(flags), 0, None, 0);
-        match is_mqtt {
-            true => batch.push_mqtt(&record, &MqttFields::default()),
-            false => drop(batch.push(&record)),
+        if is_mqtt {
+            batch.push_mqtt(&record, &MqttFields::default());
+        } else {
+            batch.push(&record);
         }
         let (batch, offset) = (batch.finish(), Offset(offset));
         let frames = batch.frames().map(|frame| FrameView { offset, ..frame });

@@ -14,8 +14,7 @@ use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::warn;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::dispatch::{Reader, dispatch};
 use crate::session::Subscription;

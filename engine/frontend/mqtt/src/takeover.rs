@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use crate::peer::{CheckUser, ClaimOutcome, ClientIdClaim, Takeover};
 use highwater_broker::access::Router;
 use highwater_protocol_peer::Request;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Lock, Runtime};
 use highwater_types::{BrokerId, SessionUser};
 
+use crate::peer::{CheckUser, ClaimOutcome, ClientIdClaim, Takeover};
 use crate::registry::{ClaimError, ClientRegistry, Registration};
 use crate::{MqttFrontend, store};
 

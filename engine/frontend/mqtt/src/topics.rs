@@ -46,9 +46,12 @@ pub(crate) fn message_partitions(broker: &Broker) -> Vec<TopicIdPartition> {
 
 /// Whether a topic with this `history` may hold a message for a subscription to one of `filters`.
 pub(crate) fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
-    let may_match = |filter: &&str| match topic::is_shared(filter) {
-        true => history.may_match(shared_subscription::topic_filter(filter)),
-        false => history.may_match(filter),
+    let may_match = |filter: &&str| {
+        if topic::is_shared(filter) {
+            history.may_match(shared_subscription::topic_filter(filter))
+        } else {
+            history.may_match(filter)
+        }
     };
     filters.len() > COMPARED_FILTERS_MAX || filters.iter().any(may_match)
 }

@@ -9,8 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use crate::LogCheckpoint;
 use crate::coding::{self, Decoder, Opened};

@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes};
 use highwater_runtime::{Disk, DiskError};
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use super::{DataDir, remove_durably};
 use crate::coding::{self, Decoder, Opened};

@@ -72,9 +72,10 @@ impl Log {
             last_committed: limits.last_committed(),
             now_ms: limits.now_ms,
             delete_horizon: limits.now_ms.saturating_add(retention_ms),
-            horizon_below: match limits.is_replicated {
-                true => self.purge_below(limits),
-                false => Offset::MAX,
+            horizon_below: if limits.is_replicated {
+                self.purge_below(limits)
+            } else {
+                Offset::MAX
             },
             producers: self.producer_windows(),
         };

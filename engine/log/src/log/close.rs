@@ -55,11 +55,12 @@ impl Log {
             max_timestamp: point.max_timestamp,
             first_timestamp: point.first_timestamp,
             producers_empty: point.producers_empty,
-            epoch_newest: match self.meta.has_stale_epochs() {
+            epoch_newest: if self.meta.has_stale_epochs() {
                 // Newer than any real epoch, so the next startup rebuilds the epoch cache from the
                 // log.
-                true => Some(LeaderEpoch(u32::MAX)),
-                false => point.epoch_newest,
+                Some(LeaderEpoch(u32::MAX))
+            } else {
+                point.epoch_newest
             },
         }
     }

@@ -196,9 +196,10 @@ impl Log {
                 continue;
             }
             let is_whole = segment.start >= self.start && segment.end <= limit;
-            let here = match is_whole {
-                true => of(segment)?,
-                false => self.max_timestamp_in(segment, limit)?,
+            let here = if is_whole {
+                of(segment)?
+            } else {
+                self.max_timestamp_in(segment, limit)?
             };
             newest = newest.max(here);
         }

@@ -151,9 +151,10 @@ impl Log {
             let (segment, age_ms) = (&pair[0], now_ms.abs_diff(pair[1].created_ms));
             let is_known = config.compression == SegmentCompression::Zstd
                 || segment.arrived_compressed.is_some();
-            match is_known && self.awaits_packing(segment) && age_ms < uncounted_ms {
-                true => 0,
-                false => segment.stored_len(),
+            if is_known && self.awaits_packing(segment) && age_ms < uncounted_ms {
+                0
+            } else {
+                segment.stored_len()
             }
         };
         let rest = &self.segments[1..];

@@ -129,9 +129,10 @@ impl Log {
     }
 
     fn known_max_timestamp(&self, segment: &Segment) -> Option<i64> {
-        match segment.no == self.last().no {
-            true => Some(self.active.max_timestamp),
-            false => segment.cache().max_timestamp,
+        if segment.no == self.last().no {
+            Some(self.active.max_timestamp)
+        } else {
+            segment.cache().max_timestamp
         }
     }
 

@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend};
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
+use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId, TopicIdPartition};
 
 use super::Log;
 use crate::content::{Corruption, SegmentVerifier};

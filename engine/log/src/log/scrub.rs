@@ -178,8 +178,9 @@ async fn prefetch_and_read(
         into.truncate(found);
         Ok(into)
     };
-    match is_packed {
-        true => rt.compute(read).await,
-        false => read(),
+    if is_packed {
+        rt.compute(read).await
+    } else {
+        read()
     }
 }

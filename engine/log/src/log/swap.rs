@@ -114,9 +114,10 @@ impl Log {
         let sealed = &self.segments[..self.segments.len() - 1];
         let at = sealed.partition_point(|segment| segment.no < inputs[0].no);
         let found = sealed[at..].iter().take(inputs.len()).map(Segment::id);
-        match found.eq(inputs.iter().copied()) && self.failed.is_none() {
-            true => Ok(at),
-            false => Err(CleanError::Changed),
+        if found.eq(inputs.iter().copied()) && self.failed.is_none() {
+            Ok(at)
+        } else {
+            Err(CleanError::Changed)
         }
     }
 }

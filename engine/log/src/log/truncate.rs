@@ -104,9 +104,10 @@ impl Log {
     ) -> Result<(), LogError> {
         // Do all reads before changing anything. An empty producer state stays empty, which avoids
         // a scan of the whole log.
-        let producers = match self.producers.is_empty() {
-            true => self.producers.clone(),
-            false => match self.producers_at(end, |_| true) {
+        let producers = if self.producers.is_empty() {
+            self.producers.clone()
+        } else {
+            match self.producers_at(end, |_| true) {
                 // An unreadable sector must not stop the replica; it is repaired from the leader
                 // later.
                 Err(LogError::Disk(_)) => {
@@ -117,7 +118,7 @@ impl Log {
                     unknown
                 }
                 found => found?,
-            },
+            }
         };
         let border = self.truncation_point(end);
         if end < self.start || border.offset < self.start {

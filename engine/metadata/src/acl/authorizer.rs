@@ -205,9 +205,10 @@ impl Authorizer {
     /// must cover all of it. Each delivery must still pass [`Authorizer::deliver`].
     #[must_use]
     pub fn subscribe(&self, who: &Identity, client_id: &str, filter: &str) -> Decision<'_> {
-        match who.is_exempt {
-            true => Decision::Exempt,
-            false => self.decide_mqtt(who, client_id, Operation::Read, filter),
+        if who.is_exempt {
+            Decision::Exempt
+        } else {
+            self.decide_mqtt(who, client_id, Operation::Read, filter)
         }
     }
 
@@ -242,9 +243,10 @@ impl Authorizer {
         }
         let topic = topic.unwrap_or_else(|| self.state.mapping().rules().topic_of(name));
         let of_topic = self.decide_kafka(who, operation, ResourceType::Topic, topic);
-        match decision.yields_to(of_topic) {
-            true => of_topic,
-            false => decision,
+        if decision.yields_to(of_topic) {
+            of_topic
+        } else {
+            decision
         }
     }
 

@@ -68,9 +68,10 @@ impl Index {
             acl.key().as_bytes(),
         );
         let acls = keys.entry(key.into()).or_default();
-        match is_present {
-            true => acls.insert(Arc::clone(acl)),
-            false => acls.remove(acl),
+        if is_present {
+            acls.insert(Arc::clone(acl))
+        } else {
+            acls.remove(acl)
         };
         if acls.is_empty() {
             keys.remove(key);

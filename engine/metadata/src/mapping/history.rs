@@ -86,9 +86,10 @@ impl TopicHistory {
             return Some(from);
         }
         let mapped = self.versions.iter().filter(|it| it.rules.uses(&self.name));
-        let next = match self.is_target {
-            true => Some(self.versions[0].start(partition).max(from)),
-            false => mapped.map(|it| it.start(partition)).find(|it| *it > from),
+        let next = if self.is_target {
+            Some(self.versions[0].start(partition).max(from))
+        } else {
+            mapped.map(|it| it.start(partition)).find(|it| *it > from)
         };
         next.filter(|next| *next != PENDING)
     }

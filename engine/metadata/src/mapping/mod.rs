@@ -18,8 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, TopicId};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::{MetadataState, Topic};
 use history::PENDING;

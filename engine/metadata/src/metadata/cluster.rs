@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use highwater_runtime::{error, warn};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, plant};
+use highwater_types::{
+    BrokerId, IsrChange, LogEndReport, SealedReport, TopicId, TopicIdPartition, plant,
+};
 
 use super::{CommitError, Metadata};
 use crate::settings::Durability;

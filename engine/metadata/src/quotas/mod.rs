@@ -93,9 +93,10 @@ impl Quotas {
 
     /// Replaces all quotas of `entity`.
     pub(crate) fn set(&mut self, entity: &QuotaEntity, values: &QuotaValues) {
-        match values.is_empty() {
-            true => self.entities.remove(entity),
-            false => self.entities.insert(entity.clone(), values.clone()),
+        if values.is_empty() {
+            self.entities.remove(entity)
+        } else {
+            self.entities.insert(entity.clone(), values.clone())
         };
     }
 

@@ -79,11 +79,12 @@ pub fn parse(text: &str) -> Result<Vec<NamedAddress>, BadValue> {
 /// Validates a listener name and returns it in upper case.
 pub(super) fn listener_name(name: &str) -> Result<String, BadValue> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-';
-    match (1..=NAME_LEN_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
-        true => Ok(name.to_ascii_uppercase()),
-        false => Err(BadValue::ListenerName {
+    if (1..=NAME_LEN_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        Ok(name.to_ascii_uppercase())
+    } else {
+        Err(BadValue::ListenerName {
             name: name.to_owned(),
-        }),
+        })
     }
 }
 

@@ -24,9 +24,10 @@ impl Durability {
     /// The durability that a topic's `overrides` ask for, if any. Every limit on unflushed records
     /// is met by `fsync`.
     pub(crate) fn of_overrides(overrides: &Configs) -> Option<Self> {
-        match limits_unflushed(overrides) {
-            true => Some(Self::Fsync),
-            false => overrides.get(KEY).map(|value| Self::parse(value)),
+        if limits_unflushed(overrides) {
+            Some(Self::Fsync)
+        } else {
+            overrides.get(KEY).map(|value| Self::parse(value))
         }
     }
 

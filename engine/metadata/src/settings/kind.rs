@@ -220,10 +220,13 @@ impl Kind {
     pub fn bounds_text(self) -> String {
         match self {
             Self::Bool => "`true`, `false`".to_owned(),
-            Self::Int { min, max } | Self::Long { min, max } => match self.max_of_type() == max {
-                true => format!("{min} or more"),
-                false => format!("{min} to {max}"),
-            },
+            Self::Int { min, max } | Self::Long { min, max } => {
+                if self.max_of_type() == max {
+                    format!("{min} or more")
+                } else {
+                    format!("{min} to {max}")
+                }
+            }
             Self::GzipLevel => "1 to 9, or -1".to_owned(),
             Self::Choice { supported } => supported
                 .iter()
@@ -272,11 +275,12 @@ fn check_principals(value: &str) -> Result<String, BadValue> {
     let principals = value.split(';').map(str::trim).filter(|it| !it.is_empty());
     let principals: Vec<&str> = principals.collect();
     let is_user = |it: &&str| it.starts_with("User:") && !it.contains(",User:");
-    match principals.iter().all(is_user) {
-        true => Ok(principals.join(";")),
-        false => Err(BadValue::Unsupported {
+    if principals.iter().all(is_user) {
+        Ok(principals.join(";"))
+    } else {
+        Err(BadValue::Unsupported {
             why: "it must be principals separated by semicolons, such as User:ann;User:bob",
-        }),
+        })
     }
 }
 

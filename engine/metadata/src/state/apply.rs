@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, TopicId, TopicIdPartition};
 use thiserror::Error;
 
 use super::MetadataState;

@@ -104,9 +104,10 @@ impl Capacity {
         let (added, files) = (self.added + count, limits.open_files_max);
         let total = self.hosted + added;
         // An eighth of the open files is left for sealed segments and internal topics.
-        let (max, reserve, growing) = match is_internal {
-            true => (files.max(self.hosted + files / 8), RESERVE_INTERNAL, added),
-            false => (files - files / 8, RESERVE, total),
+        let (max, reserve, growing) = if is_internal {
+            (files.max(self.hosted + files / 8), RESERVE_INTERNAL, added)
+        } else {
+            (files - files / 8, RESERVE, total)
         };
         if total > max {
             let limit = limits.open_files_limit;

@@ -207,9 +207,10 @@ fn topic_configured(
     Ok(MetadataRecord::TopicConfigured {
         id: topic.id,
         changes,
-        default_durability: match is_overridden {
-            true => default_durability_of(&topic.name, default),
-            false => topic.default_durability,
+        default_durability: if is_overridden {
+            default_durability_of(&topic.name, default)
+        } else {
+            topic.default_durability
         },
     })
 }

@@ -23,8 +23,7 @@ mod unverified;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, ProducerId, TopicId, TopicPartition};
+use highwater_types::{BrokerId, ProducerId, TopicId, TopicIdPartition, TopicPartition};
 
 use crate::Users;
 use crate::acl::Acls;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, TopicId};
+use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, TopicId, TopicIdPartition};
 
 use super::MetadataState;
 use super::alter_isr::AlterIsrError;

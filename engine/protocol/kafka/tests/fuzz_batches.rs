@@ -179,9 +179,10 @@ fn corrupt_batches_are_rejected_within_memory_bounds() {
             // The decoder's peak allocation: this is the bound that protects a broker.
             let peak = peak_of(|| drop(batch::decode(&bytes, &LIMITS, &mut scratch)));
             let is_plain = bytes.get(22).is_none_or(|attributes| attributes & 7 == 0);
-            let bound = match is_plain {
-                true => 10 * bytes.len() + (64 << 10),
-                false => 16 * bytes.len() + 5 * INFLATED_BYTES_MAX + CONSTANT_BYTES,
+            let bound = if is_plain {
+                10 * bytes.len() + (64 << 10)
+            } else {
+                16 * bytes.len() + 5 * INFLATED_BYTES_MAX + CONSTANT_BYTES
             };
             assert!(peak <= bound, "{context}: {peak} bytes for {}", bytes.len());
             if peak > worst.0 {

@@ -181,9 +181,10 @@ pub(super) fn raft_message(from: BrokerId, to: BrokerId, message: Message) -> er
         } => {
             raft.reject = !granted;
             (raft.commit, raft.commit_term) = (commit.index, commit.term);
-            match is_rehearsal {
-                true => MessageType::MsgRequestPreVoteResponse,
-                false => MessageType::MsgRequestVoteResponse,
+            if is_rehearsal {
+                MessageType::MsgRequestPreVoteResponse
+            } else {
+                MessageType::MsgRequestVoteResponse
             }
         }
         Content::Snapshot(base) => {
@@ -239,9 +240,10 @@ pub(super) fn envelope_of(raft: eraftpb::Message) -> Envelope {
         MessageType::MsgRequestVote => Content::Vote {
             last,
             commit,
-            kind: match raft.context.is_empty() {
-                true => VoteKind::Vote,
-                false => VoteKind::Transfer,
+            kind: if raft.context.is_empty() {
+                VoteKind::Vote
+            } else {
+                VoteKind::Transfer
             },
             incarnation: 0,
         },

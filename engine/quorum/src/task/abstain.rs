@@ -82,14 +82,15 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     /// Returns this node's role. A halted node is never the leader, regardless of its Raft state.
     pub(super) fn raft_status(&self) -> RaftStatus {
         let status = self.consensus.raft_status();
-        match self.is_halted {
-            true => RaftStatus {
+        if self.is_halted {
+            RaftStatus {
                 is_leader: false,
                 accepts_proposals: false,
                 leader: None,
                 ..status
-            },
-            false => status,
+            }
+        } else {
+            status
         }
     }
 }

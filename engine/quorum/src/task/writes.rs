@@ -201,12 +201,13 @@ impl Writes {
             unwritten: lacking,
             rotates: renews,
         });
-        match renews {
-            true => Next::Rotate { journal },
-            false => Next::Append {
+        if renews {
+            Next::Rotate { journal }
+        } else {
+            Next::Append {
                 journal,
                 from: lacking.from,
-            },
+            }
         }
     }
 
@@ -237,9 +238,10 @@ impl Writes {
         promises.append(&mut self.held_for_next);
         self.held_for_next = promises;
         self.unwritten = lacking.and(self.unwritten);
-        let has_other_way = match renews {
-            true => takes_steps && !self.unwritten.needs_new_journal,
-            false => !takes_steps,
+        let has_other_way = if renews {
+            takes_steps && !self.unwritten.needs_new_journal
+        } else {
+            !takes_steps
         };
         if has_other_way {
             return WriteOutcome::Fallback;

@@ -36,11 +36,12 @@ impl Node {
         witness: &Arc<Mutex<Witness>>,
         journal_bytes_max: u64,
     ) -> Result<Self, OpenError> {
-        let begin = match Quorum::<TestMachine>::exists(world)? {
-            true => StartMode::Existing,
-            false => StartMode::Bootstrap {
+        let begin = if Quorum::<TestMachine>::exists(world)? {
+            StartMode::Existing
+        } else {
+            StartMode::Bootstrap {
                 snapshot: Bytes::new(),
-            },
+            }
         };
         let ledger = TestMachine::new(ME, witness);
         let options = Options { journal_bytes_max };

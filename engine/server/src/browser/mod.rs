@@ -143,9 +143,10 @@ impl Browser {
         let security = &self.server.security;
         let authorizer = security.authorizer();
         let decision = authorizer.authorize(who, operation, kind, name);
-        match security.enforce(who, operation, (kind, name), decision) {
-            true => Ok(()),
-            false => Err(denied(who, operation, (kind, name))),
+        if security.enforce(who, operation, (kind, name), decision) {
+            Ok(())
+        } else {
+            Err(denied(who, operation, (kind, name)))
         }
     }
 }

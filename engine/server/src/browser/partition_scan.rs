@@ -9,8 +9,7 @@ use std::ops::Range;
 use highwater_broker::access::Records;
 use highwater_protocol_peer::SeekResult;
 use highwater_record::FrameView;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::record_view::{Filter, StoredRecord};
 
@@ -173,9 +172,10 @@ impl PartitionScan {
         let bytes_of = |offsets: u64| bytes.saturating_mul(offsets) / len;
         let left = self.unread.end - window.read.end;
         let next_len = if left == 0 {
-            self.unread.end = match window.found.len() == wanted {
-                true => window.found[0].offset.0,
-                false => window.read.start,
+            self.unread.end = if window.found.len() == wanted {
+                window.found[0].offset.0
+            } else {
+                window.read.start
             };
             self.timestamp = window.timestamp.or(self.timestamp);
             self.found.extend(window.found.drain(..).rev());

@@ -6,8 +6,7 @@ use highwater_broker::access::Records;
 use highwater_frontend_mqtt::{MessageView, MessageViewer};
 use highwater_metadata::MetadataState;
 use highwater_record::{BatchHead, CrcSeed, Flags, FrameView, Headers, HeadersBuilder};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, Position};
+use highwater_types::{Offset, Position, TopicIdPartition};
 use memchr::memmem::Finder;
 use serde::Serialize;
 
@@ -308,12 +307,13 @@ impl RecordRenderer {
         let (mut headers, mut omitted_headers) = (Vec::new(), 0);
         for (key, value) in kafka_headers(&frame, &mut self.headers) {
             let shown_len = |bytes: &[u8]| bytes.len().min(FIELD_BYTES);
-            match room.take(shown_len(key) + value.map_or(0, shown_len)) {
-                true => headers.push(HeaderView {
+            if room.take(shown_len(key) + value.map_or(0, shown_len)) {
+                headers.push(HeaderView {
                     key: field(key),
                     value: value.map(field),
-                }),
-                false => omitted_headers += 1,
+                })
+            } else {
+                omitted_headers += 1
             }
         }
         KafkaView {

@@ -11,8 +11,7 @@ use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::{Response, SeekQuery, SeekResult, SeekTarget};
 use highwater_record::partition_for_key;
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, Offset};
+use highwater_types::{BrokerId, Offset, TopicIdPartition};
 
 use super::cursor::Cursor;
 use super::scan::Scan;

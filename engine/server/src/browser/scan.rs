@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_broker::access::{ReadFailure, Records};
 use highwater_metadata::MetadataState;
 use highwater_protocol_peer::SeekResult;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::cursor::Cursor;
 use super::partition_scan::PartitionScan;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::peer::{StatusReport, TrafficReport};
 use highwater_metadata::{BrokerState, state};
 use highwater_types::{BrokerId, Endpoint};
 use serde::Serialize;
@@ -11,6 +10,7 @@ use super::request::{Groups, Request};
 use super::rights::Rights;
 use crate::health::{PartitionFacts, Report};
 use crate::metrics::ProtocolTraffic;
+use crate::peer::{StatusReport, TrafficReport};
 
 /// The brokers, and counts of what they hold.
 #[derive(Serialize)]
@@ -167,9 +167,10 @@ fn listener(endpoint: &Endpoint) -> ListenerInfo {
     let Endpoint { host, port, .. } = endpoint;
     ListenerInfo {
         name: endpoint.listener.clone(),
-        address: match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
+        address: if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
         },
     }
 }

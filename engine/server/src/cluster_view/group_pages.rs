@@ -2,15 +2,16 @@
 
 use std::ops::Bound;
 
-use crate::peer::{
-    ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery,
-    OffsetSelection,
-};
 use bytes::Bytes;
 use highwater_coordinator::groups::{
     Assignment, Coordinator, DescribedConsumer, DescribedMember, GroupType, Listed,
 };
 use highwater_types::{Offset, TopicId};
+
+use crate::peer::{
+    ConsumerMember, GroupDetails, GroupMember, GroupReport, GroupsPage, GroupsQuery,
+    OffsetSelection,
+};
 
 /// A page ends with the group that brings its cost to this limit. Each offset that is visited costs
 /// 1, and each group [`GROUP_COST`] plus 1 per [`BYTES_PER_COST`] of its strings. This bounds both

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::peer::{GroupDetails, GroupReport};
 use highwater_metadata::acl::Operation;
 use highwater_metadata::{MetadataState, Topic};
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, Offset};
+use highwater_types::{BrokerId, Offset, TopicIdPartition};
 use serde::Serialize;
 
 use super::assignment::{self, AssignedTopic};
 use super::lag::Lag;
 use super::request::{Groups, Queries, Replicas, Request};
 use super::rights::Rights;
+use crate::peer::{GroupDetails, GroupReport};
 
 /// The protocol type whose assignments are partitions.
 const CONSUMER: &str = "consumer";

@@ -1,11 +1,10 @@
 //! Computes consumer lag from committed offsets and the reports of partition leaders.
 
-use crate::peer::{GroupReport, ReplicaReport};
 use highwater_metadata::{MetadataState, Topic};
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::request::{Queries, Replicas};
+use crate::peer::{GroupReport, ReplicaReport};
 
 /// The lag in one or more partitions. A value is `None` if it is unknown for any of them.
 #[derive(Clone, Copy, Default)]

@@ -8,10 +8,7 @@ use highwater_broker::access::Router;
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::{MetadataState, StaticSettings, Topic, TopicSettings};
 use highwater_protocol_peer::Request;
-
-use highwater_runtime::task::LocalBoxFuture;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, TopicIdPartition};
 
 use super::ClusterView;
 use crate::Server;

@@ -19,9 +19,10 @@ mod rights;
 mod timestamp_cache;
 mod topics;
 
-use crate::peer::OffsetSelection;
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
 use highwater_runtime::task::LocalBoxFuture;
+
+use crate::peer::OffsetSelection;
 
 pub use assignment::AssignedTopic;
 pub use brokers::{BrokerInfo, BrokerStatus, Cluster, ListenerInfo};
@@ -165,9 +166,10 @@ impl ClusterView {
     ) -> Result<(), ViewError> {
         let (who, operation) = (rights.who, Operation::Describe);
         let decision = rights.authorizer.authorize(who, operation, kind, name);
-        match self.local.enforce(who, operation, (kind, name), decision) {
-            true => Ok(()),
-            false => Err(ViewError::Denied),
+        if self.local.enforce(who, operation, (kind, name), decision) {
+            Ok(())
+        } else {
+            Err(ViewError::Denied)
         }
     }
 }

@@ -6,10 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::{
-    DescribeGroup, DescribeReplicas, DescribeStatus, GroupsQuery, ReplicaQuery, ReplicaReport,
-    StatusReport, TrafficReport,
-};
 use highwater_broker::access::read_local;
 use highwater_broker::{Broker, Frontend};
 use highwater_frontend_kafka::KafkaFrontend;
@@ -17,13 +13,16 @@ use highwater_frontend_mqtt::MqttFrontend;
 use highwater_partition::Partition;
 use highwater_protocol_peer::{Handlers, PeerRejection, Response};
 use highwater_runtime::Lock;
-use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
-use highwater_types::TopicIdPartition;
+use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::{Offset, TopicId};
 
 use super::group_pages;
 use super::timestamp_cache::{LogVersion, Search, TimestampCache};
 use crate::metrics::{ProtocolTraffic, Traffic};
+use crate::peer::{
+    DescribeGroup, DescribeReplicas, DescribeStatus, GroupsQuery, ReplicaQuery, ReplicaReport,
+    StatusReport, TrafficReport,
+};
 
 /// How many partitions a call visits before it yields to the other tasks of its thread.
 const PARTITIONS_PER_YIELD: usize = 128;

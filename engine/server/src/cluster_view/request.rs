@@ -7,19 +7,18 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::peer::{
-    DescribeGroup, DescribeReplicas, DescribeStatus, GroupDetails, GroupReport, GroupsQuery,
-    OffsetSelection, ReplicaQuery, ReplicaReport, StatusReport,
-};
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_protocol_peer::Request as PeerRequest;
 use highwater_runtime::task::LocalBoxFuture;
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, Offset};
+use highwater_types::{BrokerId, Offset, TopicIdPartition};
 
 use super::ViewError;
 use super::local::LocalBroker;
+use crate::peer::{
+    DescribeGroup, DescribeReplicas, DescribeStatus, GroupDetails, GroupReport, GroupsQuery,
+    OffsetSelection, ReplicaQuery, ReplicaReport, StatusReport,
+};
 
 /// A call for replicas ends once it has this many partitions and committed offsets.
 const CALL_ENTRIES_MAX: usize = 4_096;
@@ -91,9 +90,10 @@ impl<'a> Request<'a> {
 
     /// The error for a topic that the metadata does not have.
     pub fn not_found(&self) -> ViewError {
-        match self.is_stale {
-            true => ViewError::Stale,
-            false => ViewError::NotFound,
+        if self.is_stale {
+            ViewError::Stale
+        } else {
+            ViewError::NotFound
         }
     }
 
@@ -254,9 +254,10 @@ async fn join_all<T>(mut tasks: Vec<LocalBoxFuture<'_, T>>) -> Vec<T> {
             let polled = task.as_mut().poll(context);
             polled.map(|result| results.push(result)).is_pending()
         });
-        match tasks.is_empty() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if tasks.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     })
     .await;

@@ -1,8 +1,9 @@
 //! What the ACLs let one user see.
 
-use crate::peer::GroupReport;
 use highwater_metadata::acl::{Authorizer, CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_metadata::{MetadataState, Topic};
+
+use crate::peer::GroupReport;
 
 /// The rights of one user by one snapshot of the ACLs. As in Kafka's listings, nothing is logged
 /// about what is omitted.

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 /// The limit of entries in each of the two generations; about 5 MiB.
 const ENTRIES_MAX: usize = 50_000;

@@ -1,6 +1,5 @@
 //! Merges the metadata and the reports of replicas into the descriptions of topics.
 
-use crate::peer::ReplicaReport;
 use highwater_metadata::acl::Operation;
 use highwater_metadata::mapping::MESSAGES_TOPIC;
 use highwater_metadata::settings::Source;
@@ -11,6 +10,7 @@ use serde::Serialize;
 use super::request::{Groups, Queries, Replicas, Request};
 use super::rights::Rights;
 use crate::health::PartitionFacts;
+use crate::peer::ReplicaReport;
 
 /// The topics of the cluster.
 #[derive(Serialize)]

@@ -99,9 +99,10 @@ impl SeriesLimit {
     /// Whether the `count` series of one group, topic or partition fit.
     pub(super) fn admit(&mut self, count: usize) -> bool {
         let fits = count <= self.left;
-        match fits {
-            true => self.left -= count,
-            false => self.reject(count),
+        if fits {
+            self.left -= count
+        } else {
+            self.reject(count)
         }
         fits
     }

@@ -27,9 +27,10 @@ fn pages_list_each_connected_or_stored_session_once() {
                 clean("", &id)
             };
             let client = world.connect(place, connect).await;
-            match is_connected {
-                true => clients.push(client),
-                false => client.disconnect().await,
+            if is_connected {
+                clients.push(client)
+            } else {
+                client.disconnect().await
             }
             let broker = place.0.min(world.servers.len()) as u32;
             expected.push((id, broker, is_stored, is_connected));

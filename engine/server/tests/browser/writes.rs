@@ -163,14 +163,17 @@ fn a_write_without_an_acknowledgement_has_an_unknown_outcome() {
                 .create("site", (3, 3), &["min.insync.replicas=3"])
                 .await;
             world.publish("site/a", false).await;
-            let write = async || match is_mqtt {
-                true => failure(world.browser.publish(&world.admin, message("site/a")).await),
-                false => failure(
-                    world
-                        .browser
-                        .produce(&world.admin, "site", None, keyed("k", "v"))
-                        .await,
-                ),
+            let write = async || {
+                if is_mqtt {
+                    failure(world.browser.publish(&world.admin, message("site/a")).await)
+                } else {
+                    failure(
+                        world
+                            .browser
+                            .produce(&world.admin, "site", None, keyed("k", "v"))
+                            .await,
+                    )
+                }
             };
             world.set_isolated(3, true);
             let first = write().await;

@@ -79,9 +79,10 @@ impl Tap {
         Self {
             connection,
             interceptor: Arc::clone(&framing.interceptor),
-            greeting: match is_caller {
-                true => framing.caller_greeting,
-                false => framing.listener_greeting,
+            greeting: if is_caller {
+                framing.caller_greeting
+            } else {
+                framing.listener_greeting
             },
             pending: BytesMut::new(),
         }

@@ -146,9 +146,10 @@ impl Group {
                 owned.extend(topic.partitions.iter().map(|index| (id, *index)));
             }
         }
-        match reported == actual {
-            true => Ok(()),
-            false => Err(format!("described as {reported:?}, but is {actual:?}")),
+        if reported == actual {
+            Ok(())
+        } else {
+            Err(format!("described as {reported:?}, but is {actual:?}"))
         }
     }
 

@@ -180,9 +180,10 @@ impl Application {
         client: &mut TransactionalProducer,
         plan: TransactionPlan,
     ) -> Result<(), Interrupted> {
-        let consumed = match plan.commits_offsets {
-            true => Some(self.consume(client).await?),
-            false => None,
+        let consumed = if plan.commits_offsets {
+            Some(self.consume(client).await?)
+        } else {
+            None
         };
         // Nothing overwrites or deletes this record, so it shows the transaction's outcome.
         let (topic, first) = &plan_of(&self.workload).topics[0];

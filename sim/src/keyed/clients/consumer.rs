@@ -44,10 +44,11 @@ pub(super) struct CommittedConsumer {
 impl CommittedConsumer {
     pub fn new(workload: &Rc<Workload>, name: &str, plan: ReaderPlan) -> Self {
         let mut rng = stream(workload.plan.seed, name);
-        let version = match plan.from_followers {
-            true => workload.plan.fetch_version.max(FOLLOWER_VERSION),
+        let version = if plan.from_followers {
+            workload.plan.fetch_version.max(FOLLOWER_VERSION)
+        } else {
             // Earlier versions cannot fetch zstd.
-            false => workload.plan.fetch_version.max(10),
+            workload.plan.fetch_version.max(10)
         };
         let places = plan_of(workload).partitions();
         Self {
@@ -95,9 +96,10 @@ impl CommittedConsumer {
             // Any replica, also one that is out of sync: it may have been preferred until just now.
             let replicas = self.workload.cluster.replicas(*place);
             let any = replicas[below(&mut self.rng, replicas.len() as u64) as usize];
-            let broker = match self.plan.from_followers {
-                true => any,
-                false => leader.broker,
+            let broker = if self.plan.from_followers {
+                any
+            } else {
+                leader.broker
             };
             requests.entry(broker).or_default().push(FetchPosition {
                 topic_partition: *place,

@@ -121,9 +121,12 @@ fn uncompacted(workload: &Workload) -> Option<String> {
         }
         // A tombstone stays until its horizon, and until every replica has compacted up to it.
         let mut assigned = cluster.replicas(place).into_iter();
-        let purge_end = match assigned.any(|one| cluster.is_permanently_down(one)) {
-            false if !workload.plan.steps_clocks() => replicas.iter().map(|one| one.1).min(),
-            _ => None,
+        let purge_end = if !assigned.any(|one| cluster.is_permanently_down(one))
+            && !workload.plan.steps_clocks()
+        {
+            replicas.iter().map(|one| one.1).min()
+        } else {
+            None
         };
         for (node, _, keys) in &replicas {
             let tombstone = keys.first_tombstone().filter(|one| Some(*one) < purge_end);

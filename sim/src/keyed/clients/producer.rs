@@ -199,9 +199,10 @@ impl KeyedProducer {
     pub(super) async fn send_late(&mut self, batch: Batch) -> bool {
         let mut batches = vec![batch];
         self.send_all(&mut batches).await;
-        self.workload.marks.add(match batches.is_empty() {
-            true => "workload.late-produce-accepted",
-            false => "workload.late-produce-rejected",
+        self.workload.marks.add(if batches.is_empty() {
+            "workload.late-produce-accepted"
+        } else {
+            "workload.late-produce-rejected"
         });
         batches.is_empty()
     }

@@ -239,12 +239,13 @@ impl TransactionalProducer {
     /// Commits or aborts the transaction. A commit requires that all its requests succeeded.
     pub async fn end(&mut self, commits: bool) -> Result<(), Interrupted> {
         assert!(!(commits && self.producer.has_queued()));
-        self.update(|transaction| match commits {
-            true => {
+        self.update(|transaction| {
+            if commits {
                 transaction.state = TransactionState::Unknown;
                 transaction.commit_sent = Some(exec::now());
+            } else {
+                transaction.state = TransactionState::Aborted
             }
-            false => transaction.state = TransactionState::Aborted,
         });
         let (to, request) = (self.coordinator(), self.end_request(commits));
         let result = self.call(to, self.versions.end, &request, |one| one.error_code);

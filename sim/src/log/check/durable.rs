@@ -43,9 +43,10 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
                 {
                     continue;
                 }
-                let property = match exemption.is_some() {
-                    true => "loss reporting: the metadata records any loss of acknowledged data",
-                    false => "durability: an acknowledged record is never lost",
+                let property = if exemption.is_some() {
+                    "loss reporting: the metadata records any loss of acknowledged data"
+                } else {
+                    "durability: an acknowledged record is never lost"
                 };
                 return Err(
                     Failure::safety(property, format!("{} and is missing", story())).since(at),

@@ -20,9 +20,10 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         {
             continue;
         }
-        let (is, last) = match exists {
-            true => ("exists", "deletion"),
-            false => ("does not exist", "creation"),
+        let (is, last) = if exists {
+            ("exists", "deletion")
+        } else {
+            ("does not exist", "creation")
         };
         let property = "topic durability: an acknowledged creation or deletion is never lost";
         return Err(match latest[0].outcome {

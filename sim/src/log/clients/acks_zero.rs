@@ -43,9 +43,10 @@ pub(crate) async fn run(workload: Rc<Workload>) {
     };
     while client.workload.phase.get() == Phase::Faults {
         let place = places[client.rng.next_u64() as usize % places.len()];
-        let result = match chance(&mut client.rng, 150) {
-            true => client.write_invalid(place).await,
-            false => client.write(place).await,
+        let result = if chance(&mut client.rng, 150) {
+            client.write_invalid(place).await
+        } else {
+            client.write(place).await
         };
         if let Err(error) = result {
             client.workload.log_error(NAME, &error);

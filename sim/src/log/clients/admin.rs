@@ -51,9 +51,10 @@ pub(crate) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
             ("unclean.leader.election.enable", plan.unclean.to_string()),
         ];
         if let Some(compaction) = plan.compaction {
-            let policy = match plan.may_advance_log_start() {
-                true => "compact,delete",
-                false => "compact",
+            let policy = if plan.may_advance_log_start() {
+                "compact,delete"
+            } else {
+                "compact"
             };
             let ms = |time: Duration| time.as_millis().to_string();
             let ratio = compaction.dirty_percent as f64 / 100.0;

@@ -104,9 +104,10 @@ impl Consumer {
     /// Consumes until the faults have ended and all acknowledged records are read.
     pub async fn run(mut self) {
         while !self.is_done() {
-            let pause = match self.round().await {
-                true => self.rng.next_u64() % 30,
-                false => 20 + self.rng.next_u64() % 200,
+            let pause = if self.round().await {
+                self.rng.next_u64() % 30
+            } else {
+                20 + self.rng.next_u64() % 200
             };
             exec::sleep(Duration::from_millis(pause)).await;
         }

@@ -28,9 +28,10 @@ pub(crate) async fn run(workload: Rc<Workload>) {
         exec::sleep(Duration::from_millis(rng.next_u64() % 1_500)).await;
         let place = places[(rng.next_u64() % places.len() as u64) as usize];
         let end = acknowledged_end(&workload, place);
-        let to = match chance(&mut rng, 100) {
-            true => -1,
-            false => (rng.next_u64() % (end as u64 + 1)) as i64,
+        let to = if chance(&mut rng, 100) {
+            -1
+        } else {
+            (rng.next_u64() % (end as u64 + 1)) as i64
         };
         if let Err(error) = delete_records(&workload, &mut route, place, to).await {
             workload.log_error("trim", &error);

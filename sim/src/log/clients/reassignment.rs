@@ -29,9 +29,10 @@ pub(crate) async fn run(workload: Rc<Workload>) {
     while workload.phase.get() == Phase::Faults && !workload.reassignments_stopped.get() {
         exec::sleep(Duration::from_millis(rng.next_u64() % 1_200)).await;
         let place = places[(rng.next_u64() % places.len() as u64) as usize];
-        let target = match chance(&mut rng, 300) {
-            true => None,
-            false => Some(target(&workload, place, &mut rng)),
+        let target = if chance(&mut rng, 300) {
+            None
+        } else {
+            Some(target(&workload, place, &mut rng))
         };
         if let Err(error) = reassign(&workload, &mut route, place, target).await {
             workload.log_error("moves", &error);
@@ -50,9 +51,10 @@ fn target(workload: &Workload, place: TopicPartition, rng: &mut ChaCha8Rng) -> V
     }
     // One replica is enough if no fault affects fsynced data.
     let is_safe = topic.durability == Durability::Fsync && workload.plan.preserves_durable_data();
-    let least = match is_safe {
-        true => 1,
-        false => usize::from(topic.min_in_sync.max(2)).min(brokers.len()),
+    let least = if is_safe {
+        1
+    } else {
+        usize::from(topic.min_in_sync.max(2)).min(brokers.len())
     };
     let most = usize::from(topic.replicas).clamp(least, brokers.len());
     brokers.truncate(least + (rng.next_u64() as usize) % (most - least + 1));

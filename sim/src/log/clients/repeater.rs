@@ -88,9 +88,10 @@ async fn produce(client: &mut DirectClient, ledger: &Ledger) {
         let topic = one_of(rng, &TOPICS);
         let index = (rng.next_u64() % partition_count(&workload, topic) as u64) as i32;
         let is_idempotent = chance(rng, 500) || workload.plan.duplicates_requests(ApiKey::Produce);
-        let producer = match is_idempotent {
-            true => client.init_idempotence().await,
-            false => Ok(ProducerSequence::NONE),
+        let producer = if is_idempotent {
+            client.init_idempotence().await
+        } else {
+            Ok(ProducerSequence::NONE)
         };
         let Ok(mut producer) = producer else { continue };
         let value = format!("record {round}");

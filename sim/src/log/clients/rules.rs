@@ -38,9 +38,10 @@ pub(crate) async fn run(workload: Rc<Workload>) {
         exec::sleep(Duration::from_millis(rng.next_u64() % 2_000)).await;
         let (number, plan) = topics[(rng.next_u64() % topics.len() as u64) as usize];
         // The budget of bad disks relies on the planned value.
-        let least = match workload.plan.preserves_durable_data() {
-            true => 1,
-            false => plan.min_in_sync,
+        let least = if workload.plan.preserves_durable_data() {
+            1
+        } else {
+            plan.min_in_sync
         };
         let wanted = least + (rng.next_u64() % u64::from(plan.replicas - least + 1)) as u8;
         set(&workload, &mut route, number, wanted).await;

@@ -161,9 +161,10 @@ impl<'a> ClientConnection<'a> {
         // This leaves the broker with messages that it must send again.
         let is_member = self.plan.subscribe.is_some_and(|one| one.share.is_some());
         let withholds = (self.plan.session.is_some() || is_member) && chance(self.cx.rng, 600);
-        let withholds_from = match withholds {
-            true => ends.saturating_sub(self.cx.pause(WITHHOLD_TIME_MAX)),
-            false => Duration::MAX,
+        let withholds_from = if withholds {
+            ends.saturating_sub(self.cx.pause(WITHHOLD_TIME_MAX))
+        } else {
+            Duration::MAX
         };
         loop {
             let phase = self.cx.workload.phase.get();
@@ -251,9 +252,10 @@ impl<'a> ClientConnection<'a> {
         let gives_up = self.last_read + timeout;
         let limit = until.min(gives_up).saturating_sub(exec::now());
         if !self.cx.socket.read(limit).await? {
-            return match exec::now() >= gives_up {
-                true => Err(Stop::Ended(End::Client)),
-                false => Ok(()),
+            return if exec::now() >= gives_up {
+                Err(Stop::Ended(End::Client))
+            } else {
+                Ok(())
             };
         }
         self.last_read = exec::now();
@@ -288,9 +290,12 @@ impl<'a> ClientConnection<'a> {
             reason == ReasonCode::UNSPECIFIED_ERROR
                 && all.any(|place| place.topic == MQTT_TOPIC && workload.may_lose(place))
         };
-        let close = |reason| match CLOSE_REASONS.contains(&reason) || is_after_loss(reason) {
-            true => Stop::Ended(End::Broker(Some(reason))),
-            false => unexpected(),
+        let close = |reason| {
+            if CLOSE_REASONS.contains(&reason) || is_after_loss(reason) {
+                Stop::Ended(End::Broker(Some(reason)))
+            } else {
+                unexpected()
+            }
         };
         match packet {
             Packet::ConnAck(ack) if !is_accepted && !ack.reason.is_error() => {

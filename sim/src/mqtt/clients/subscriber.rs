@@ -61,9 +61,10 @@ impl Subscriber {
             return false;
         }
         self.next_change = exec::now() + cx.pause(CHANGE_INTERVAL_MAX);
-        match count > 1 && chance(cx.rng, 400) {
-            true => self.unsubscribe((cx.rng.next_u64() % count as u64) as usize, cx),
-            false => self.subscribe(plan, cx),
+        if count > 1 && chance(cx.rng, 400) {
+            self.unsubscribe((cx.rng.next_u64() % count as u64) as usize, cx)
+        } else {
+            self.subscribe(plan, cx)
         }
         self.send_pending(cx);
         self.is_pending()
@@ -91,9 +92,10 @@ impl Subscriber {
                     .as_mut()
                     .unwrap_or(&mut one.subscribe)
                     .attempts += 1;
-                match is_unsubscribe {
-                    true => UnsubscribeFilters::put(one.filter, &mut filters),
-                    false => SubscribeFilters::put(one.filter, one.options, &mut filters),
+                if is_unsubscribe {
+                    UnsubscribeFilters::put(one.filter, &mut filters)
+                } else {
+                    SubscribeFilters::put(one.filter, one.options, &mut filters)
                 }
             }
         });
@@ -369,9 +371,10 @@ impl Subscriber {
             cx.workload.marks.add("workload.mqtt-pubrel-resumed");
         }
         if !self.withholds_acks {
-            let reason = match is_known {
-                true => ReasonCode::SUCCESS,
-                false => ReasonCode::PACKET_IDENTIFIER_NOT_FOUND,
+            let reason = if is_known {
+                ReasonCode::SUCCESS
+            } else {
+                ReasonCode::PACKET_IDENTIFIER_NOT_FOUND
             };
             cx.socket.send(Packet::PubComp(Ack::new(id, reason)));
             self.completing.push(id);

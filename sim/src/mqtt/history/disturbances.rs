@@ -45,11 +45,12 @@ impl Disturbances {
         let mut all: Vec<_> = self.0.iter().chain(&other.0).collect();
         all.sort_by_key(|one| one.start);
         let start = all.iter().fold(from, |start, one| {
-            match one.start <= start.saturating_add(length)
+            if one.start <= start.saturating_add(length)
                 && from <= one.end.saturating_add(SETTLE_TIME)
             {
-                true => start.max(one.end.saturating_add(recovery)),
-                false => start,
+                start.max(one.end.saturating_add(recovery))
+            } else {
+                start
             }
         });
         start.saturating_add(length)

@@ -81,9 +81,10 @@ impl MeteredClient {
             let node = leader_of(&workload, QUOTA_TOPIC).unwrap_or(1);
             let may_publish =
                 self.key == QuotaKey::ProducerByteRate && workload.plan.has_mqtt_tenants();
-            let result = match may_publish && chance(&mut self.rng, 500) {
-                true => self.use_mqtt(node).await,
-                false => self.use_kafka(node).await,
+            let result = if may_publish && chance(&mut self.rng, 500) {
+                self.use_mqtt(node).await
+            } else {
+                self.use_kafka(node).await
             };
             if let Err(error) = result {
                 workload.log_error(self.key.name(), &error);

@@ -111,9 +111,10 @@ impl MqttConnection {
     ) -> Result<(ReasonCode, bool), ClientError> {
         self.mechanism = login.mechanism;
         let is_plain = login.mechanism == Mechanism::Plain;
-        let mut properties = match is_plain {
-            true => BytesMut::new(),
-            false => self.authentication(login.first_message()),
+        let mut properties = if is_plain {
+            BytesMut::new()
+        } else {
+            self.authentication(login.first_message())
         };
         Property::SessionExpiryInterval(u32::MAX).encode(&mut properties);
         let will = options.will.and_then(|index| {

@@ -67,9 +67,10 @@ impl MqttTenant {
         while workload.phase.get() == Phase::Faults {
             let node = any_broker(&workload, &mut self.rng);
             let has_victim = self.owners.borrow().contains(&self.user.other());
-            let result = match has_victim && chance(&mut self.rng, 200) {
-                true => self.intrude(node).await,
-                false => self.use_connection(node).await,
+            let result = if has_victim && chance(&mut self.rng, 200) {
+                self.intrude(node).await
+            } else {
+                self.use_connection(node).await
             };
             if let Err(error) = result {
                 workload.log_error(&self.name, &error);

@@ -81,9 +81,10 @@ impl Inspector {
         let count = before.partitions.len() + 1;
         let validate_only = count > PARTITIONS_MAX || chance(&mut self.rng, 500);
         // An earlier request, which got no response, may have added the partition.
-        let expected: &[i16] = match self.topic.requested_partitions >= count {
-            true => &[0, INVALID_PARTITIONS],
-            false => &[0],
+        let expected: &[i16] = if self.topic.requested_partitions >= count {
+            &[0, INVALID_PARTITIONS]
+        } else {
+            &[0]
         };
         if !validate_only {
             self.topic.requested_partitions = count;

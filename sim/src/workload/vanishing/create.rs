@@ -169,9 +169,10 @@ async fn join_consumer(
             .iter()
             .all(|it| it.protocol == GroupProtocol::Consumer)
     });
-    let (group, subscribed) = match is_shared {
-        true => (text(CONSUMER_GROUP), topic_name(CONSUMER_GROUP_TOPIC)),
-        false => (member.clone(), topic_name(0)),
+    let (group, subscribed) = if is_shared {
+        (text(CONSUMER_GROUP), topic_name(CONSUMER_GROUP_TOPIC))
+    } else {
+        (member.clone(), topic_name(0))
     };
     let request = ConsumerGroupHeartbeatRequest::default()
         .with_group_id(GroupId(group.clone()))

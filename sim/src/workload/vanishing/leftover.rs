@@ -199,8 +199,9 @@ async fn has_record(
 }
 
 fn is_found(client: &DirectClient, code: i16, not_found: i16) -> Result<bool, ClientError> {
-    match code == not_found {
-        true => Ok(false),
-        false => client.succeeded(code).map(|()| true),
+    if code == not_found {
+        Ok(false)
+    } else {
+        client.succeeded(code).map(|()| true)
     }
 }

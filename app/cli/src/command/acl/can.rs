@@ -65,9 +65,10 @@ pub(super) fn run(args: &CanArgs) -> Result<(), Failure> {
         Output::Table => writeln!(io::stdout(), "{verdict}: {reason}")?,
         Output::Json => output::print_json(&json!({"allowed": is_allowed, "reason": reason}))?,
     }
-    match is_allowed {
-        true => Ok(()),
-        false => Err(Failure::silent(exit::NOT_AUTHORISED)),
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(Failure::silent(exit::NOT_AUTHORISED))
     }
 }
 

@@ -53,9 +53,12 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     let mut client = moving.bootstrap.connect()?;
     let before = client.cluster()?;
     let mut due = chosen(&mut client, &before, &args.which)?;
-    due.retain(|(_, partition)| match args.unclean {
-        true => partition.leader < 0,
-        false => partition.replicas.first() != Some(&partition.leader),
+    due.retain(|(_, partition)| {
+        if args.unclean {
+            partition.leader < 0
+        } else {
+            partition.replicas.first() != Some(&partition.leader)
+        }
     });
     let is_all = args.unclean || !skip_drained(&mut client, &mut due)?;
     let place = |(topic, partition): (String, Partition)| (topic, partition.index);
@@ -73,9 +76,10 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
         if args.unclean && !args.yes && !confirmed("accept", &plan)? {
             return Err(Failure::failed("cancelled: no leader was elected"));
         }
-        let election = match args.unclean {
-            true => Election::Unclean,
-            false => Election::Preferred,
+        let election = if args.unclean {
+            Election::Unclean
+        } else {
+            Election::Preferred
         };
         let outcomes = client.elect(election, &due)?;
         let is_any_elected = outcomes.iter().any(|(_, outcome)| outcome.is_ok());
@@ -87,9 +91,10 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
             writeln!(io::stderr(), "{UNDER_MIN_ISR}")?;
         }
     }
-    let after = match moving.dry_run {
-        true => before.clone(),
-        false => client.cluster()?,
+    let after = if moving.dry_run {
+        before.clone()
+    } else {
+        client.cluster()?
     };
     let moved = due.iter().map(|(topic, index)| {
         let leader = |cluster: &Cluster| {

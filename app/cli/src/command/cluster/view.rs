@@ -57,9 +57,10 @@ impl View {
         let mut brokers = client.brokers()?;
         let (mut status, mut listed) = (BTreeMap::new(), BTreeSet::new());
         for (id, broker) in &brokers.brokers {
-            let is = match broker.is_fenced {
-                true => BrokerState::Fenced,
-                false => broker_state(client, *id, &mut listed)?,
+            let is = if broker.is_fenced {
+                BrokerState::Fenced
+            } else {
+                broker_state(client, *id, &mut listed)?
             };
             status.insert(*id, is);
         }
@@ -138,9 +139,10 @@ fn broker_state(
     let is_drained = |config: &highwater_client::kafka::Config| {
         config.name == "broker.drained" && config.value.as_deref() == Some("true")
     };
-    Ok(match configs.iter().any(is_drained) {
-        true => BrokerState::Drained,
-        false => BrokerState::Live,
+    Ok(if configs.iter().any(is_drained) {
+        BrokerState::Drained
+    } else {
+        BrokerState::Live
     })
 }
 

@@ -77,9 +77,12 @@ pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
         );
         return Err(Failure::usage(why));
     }
-    configs.retain(|config| match keys.is_empty() {
-        true => is_listed(config),
-        false => keys.contains(&config.name),
+    configs.retain(|config| {
+        if keys.is_empty() {
+            is_listed(config)
+        } else {
+            keys.contains(&config.name)
+        }
     });
     let json = |config: &Config| json!({"name": config.name, "value": config.value, "source": config.source});
     let json = configs.iter().map(json).collect();

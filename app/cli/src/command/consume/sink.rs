@@ -28,12 +28,13 @@ extern "C" fn inspect_stdout() {
 /// Fails if standard output is closed or read-only. [`io::Stdout`] reports writes to either as
 /// successful, and their records would be committed.
 pub(super) fn check_writable() -> Result<(), Failure> {
-    match IS_UNWRITABLE.load(Ordering::Relaxed) {
-        true => Err(Failure::failed(
+    if IS_UNWRITABLE.load(Ordering::Relaxed) {
+        Err(Failure::failed(
             "standard output is closed or not writable. To discard the records, redirect it to \
              /dev/null.",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

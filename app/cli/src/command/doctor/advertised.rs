@@ -268,9 +268,10 @@ impl Advertisement<'_> {
     }
 
     fn fix(&self) -> String {
-        let (addr, which) = match self.is_bootstrap && self.sharing.len() == 1 {
-            true => (self.bootstrap.0, ""),
-            false => ("HOST:PORT", " to an address by which clients reach it"),
+        let (addr, which) = if self.is_bootstrap && self.sharing.len() == 1 {
+            (self.bootstrap.0, "")
+        } else {
+            ("HOST:PORT", " to an address by which clients reach it")
         };
         format!(
             "Set advertised.listeners of broker {}{which}: `--advertised {addr}`.",

@@ -196,16 +196,17 @@ impl<'a> Route<'a> {
             } else {
                 Status::Failed
             };
-            hop.problem = Some(match is_reachable {
-                false => (cause, advice),
-                true => (
+            hop.problem = Some(if is_reachable {
+                (
                     cause,
                     format!(
                         "The name also resolves to {}, where the broker is not reachable. Most \
                          clients try the next address; give the others an IP address.",
                         peer.ip()
                     ),
-                ),
+                )
+            } else {
+                (cause, advice)
             });
         }
         // One explanation is enough for a name whose addresses all fail.

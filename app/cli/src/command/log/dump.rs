@@ -158,9 +158,10 @@ impl Dump<'_> {
         let mut known = None;
         if !is_partial || log.log_len() <= SUMMARIZED_BYTES_MAX {
             let (summary, (topic, number)) = (log.summary()?, log.id());
-            match self.is_json {
-                true => write_summary(self.out, log, &summary)?,
-                false => text::summary(self.out, &format!("{topic}-{number}"), &summary)?,
+            if self.is_json {
+                write_summary(self.out, log, &summary)?
+            } else {
+                text::summary(self.out, &format!("{topic}-{number}"), &summary)?
             }
             known = Some(summary.faults);
         }
@@ -195,9 +196,10 @@ impl Dump<'_> {
             let line = stored.map_or_else(|| text::kafka_batch(batch), text::stored_batch);
             self.out.write_all(line.as_bytes())?;
         }
-        match self.with_records {
-            true => self.records(lines, batch, stored),
-            false => Ok(()),
+        if self.with_records {
+            self.records(lines, batch, stored)
+        } else {
+            Ok(())
         }
     }
 

@@ -246,9 +246,10 @@ impl Report {
         let sentence = |fault: &Fault| {
             let (file, detail) = (fault.file.escape_debug(), &fault.detail);
             // Highwater's own errors name their position.
-            match fault.position.0 == 0 || detail.contains(" at byte ") {
-                true => format!("{file}: {detail}"),
-                false => format!("{file} at byte {}: {detail}", fault.position.0),
+            if fault.position.0 == 0 || detail.contains(" at byte ") {
+                format!("{file}: {detail}")
+            } else {
+                format!("{file} at byte {}: {detail}", fault.position.0)
             }
         };
         self.corrupt.listed().iter().map(sentence).collect()

@@ -128,9 +128,10 @@ impl<S: Service> Shard<S> {
                 Ok(_) => {
                     // Recovered records are committed only after an fsync.
                     partition.sync_now().await;
-                    match partition.offsets().high_watermark > from {
-                        true => Duration::ZERO,
-                        false => RETRY_BACKOFF,
+                    if partition.offsets().high_watermark > from {
+                        Duration::ZERO
+                    } else {
+                        RETRY_BACKOFF
                     }
                 }
                 Err(OffsetError::HighWatermarkUnknown(_) | OffsetError::Offline(_)) => {

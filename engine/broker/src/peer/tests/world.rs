@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_peer::{
-    AnyResponse, EncodedRequest, Notice, PeerRejection, Pending, Response, message,
-};
+use highwater_protocol_peer::{AnyResponse, EncodedRequest, Notice, Pending, Response, message};
 use highwater_runtime::Lock;
 use highwater_sim_runtime::TestRuntime;
 use highwater_types::BrokerId;

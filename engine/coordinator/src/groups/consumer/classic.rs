@@ -162,9 +162,10 @@ impl ConsumerGroup {
             require_rejoin(step, member);
         }
         member.renew_session(step, &self.id, &id);
-        match must_rejoin {
-            true => Err(GroupError::RebalanceInProgress),
-            false => Ok(()),
+        if must_rejoin {
+            Err(GroupError::RebalanceInProgress)
+        } else {
+            Ok(())
         }
     }
 

@@ -94,9 +94,12 @@ fn truncated_and_extended_records_are_corrupt() {
     let offset = committed().record(&text("g"), &text("t"), 0);
     for (record, is_group) in [(group, true), (offset, false)] {
         let value = record.value.unwrap();
-        let decode = |bytes: Bytes| match is_group {
-            true => GroupValue::decode(&bytes).map(|_| ()),
-            false => Committed::decode(&bytes).map(|_| ()),
+        let decode = |bytes: Bytes| {
+            if is_group {
+                GroupValue::decode(&bytes).map(|_| ())
+            } else {
+                Committed::decode(&bytes).map(|_| ())
+            }
         };
         for cut in 0..value.len() {
             assert_eq!(

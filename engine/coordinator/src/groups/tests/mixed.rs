@@ -187,9 +187,10 @@ impl Run {
         self.clients.clear();
         self.pass(60_000);
         (self.world).request(|token| Event::DeleteGroup(token, text("g")));
-        match self.world.is_log_empty() {
-            true => Ok(()),
-            false => Err("records outlive their group".into()),
+        if self.world.is_log_empty() {
+            Ok(())
+        } else {
+            Err("records outlive their group".into())
         }
     }
 }

@@ -165,9 +165,10 @@ impl Client {
             request.owned = Some(self.held.clone());
         }
         if is_full {
-            let (names, pattern) = match self.uses_regex {
-                true => (&[][..], self.topics.join("|")),
-                false => (self.topics, String::new()),
+            let (names, pattern) = if self.uses_regex {
+                (&[][..], self.topics.join("|"))
+            } else {
+                (self.topics, String::new())
             };
             request.topics = Some(names.iter().copied().map(text).collect());
             request.regex = Some(text(&pattern));

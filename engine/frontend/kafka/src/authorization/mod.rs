@@ -74,9 +74,10 @@ impl Access<'_> {
         operation: Operation,
         name: &str,
     ) -> Result<(), ResponseError> {
-        match self.allows_on_cluster(operation) {
-            true => Ok(()),
-            false => self.topic(operation, name),
+        if self.allows_on_cluster(operation) {
+            Ok(())
+        } else {
+            self.topic(operation, name)
         }
     }
 
@@ -115,9 +116,10 @@ impl Access<'_> {
             AlterConfigs,
             IdempotentWrite,
         ];
-        match self.allows_on_cluster(Describe) {
-            true => self.operations(&all, ResourceType::Cluster, CLUSTER_NAME),
-            false => 0,
+        if self.allows_on_cluster(Describe) {
+            self.operations(&all, ResourceType::Cluster, CLUSTER_NAME)
+        } else {
+            0
         }
     }
 

@@ -186,17 +186,19 @@ fn transactional_produce(
     }
     let partitions = request.topic_data.iter().flat_map(|it| &it.partition_data);
     let mut batches = partitions.filter_map(|it| it.records.as_deref());
-    match batches.any(|it| batch::transactional_producer(it).is_some()) {
-        true => Err(ResponseError::TransactionalIdAuthorizationFailed),
-        false => Ok(()),
+    if batches.any(|it| batch::transactional_producer(it).is_some()) {
+        Err(ResponseError::TransactionalIdAuthorizationFailed)
+    } else {
+        Ok(())
     }
 }
 
 /// A producer id needs WRITE on any topic, or IDEMPOTENT_WRITE on the cluster. Source: KIP-679.
 fn idempotent_produce(access: Access<'_>) -> Result<(), ResponseError> {
     let authorizer = access.security.authorizer();
-    match authorizer.allows_any(access.identity, Write, ResourceType::Topic) {
-        true => Ok(()),
-        false => access.cluster(IdempotentWrite),
+    if authorizer.allows_any(access.identity, Write, ResourceType::Topic) {
+        Ok(())
+    } else {
+        access.cluster(IdempotentWrite)
     }
 }

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::Forward;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_broker::ControllerCallError;
 use highwater_metadata::acl::Identity;
@@ -23,6 +22,7 @@ use crate::deadline::{TIMEOUT_MAX, controller_time_limit, timed_out};
 use crate::dispatch::{Reply, dispatch, encoded};
 use crate::handlers::produce::{self, Progress};
 use crate::metrics::api_key;
+use crate::peer::Forward;
 use crate::throttles::Throttles;
 
 /// Timeout for a forwarded request. The request's own time limit ends the wait earlier.

@@ -261,10 +261,11 @@ impl KafkaFrontend {
                 .await
                 .is_some_and(|response| response.responses.is_empty());
         }
-        match is_good {
-            true => Reply::NoResponse,
+        if is_good {
+            Reply::NoResponse
+        } else {
             // With acks=0 a closed connection is the only sign of an error.
-            false => Reply::Close,
+            Reply::Close
         }
     }
 

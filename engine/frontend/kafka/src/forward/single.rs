@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 
-use crate::peer::Forward;
 use bytes::Bytes;
 use highwater_broker::access::{BrowseError, Router, WRITE_TIMEOUT, await_quota};
 use highwater_metadata::acl::Identity;
@@ -15,14 +14,14 @@ use highwater_protocol_kafka::message::messages::produce_request::{
     PartitionProduceData, TopicProduceData,
 };
 use highwater_protocol_peer::{PeerRejection, Response};
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::controller::{forward_call, frame_of};
 use super::decode_produce_response;
 use crate::KafkaFrontend;
 use crate::authorization::DENIED;
 use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
+use crate::peer::Forward;
 
 /// The first version that names topics by id, so that a re-created topic does not get the record.
 const VERSION: i16 = 13;

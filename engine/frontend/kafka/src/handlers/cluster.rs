@@ -81,9 +81,10 @@ pub(crate) async fn describe(
         nodes.extend(fenced);
     }
     let controller = broker.metadata().controller();
-    let operations = match request.include_cluster_authorized_operations {
-        true => context.access.cluster_operations(),
-        false => OPERATIONS_OMITTED,
+    let operations = if request.include_cluster_authorized_operations {
+        context.access.cluster_operations()
+    } else {
+        OPERATIONS_OMITTED
     };
     DescribeClusterResponse::default()
         .with_endpoint_type(BROKERS)

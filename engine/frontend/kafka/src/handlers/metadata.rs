@@ -171,11 +171,12 @@ impl TopicSelection {
                         let denied = ResponseError::TopicAuthorizationFailed;
                         let failed = MetadataResponseTopic::default()
                             .with_name(Some(TopicName(name.clone())));
-                        match error == denied || not_creatable.contains(name.as_str()) {
-                            true => failed.with_error_code(denied.code()),
-                            false => failed
+                        if error == denied || not_creatable.contains(name.as_str()) {
+                            failed.with_error_code(denied.code())
+                        } else {
+                            failed
                                 .with_error_code(error.code())
-                                .with_topic_authorized_operations(view.topic_operations(name)),
+                                .with_topic_authorized_operations(view.topic_operations(name))
                         }
                     }
                 })

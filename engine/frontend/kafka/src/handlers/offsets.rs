@@ -158,9 +158,10 @@ fn find(
     if asked.timestamp < 0 && special_since(asked.timestamp).is_none_or(|since| version < since) {
         return error_response(index, ResponseError::UnsupportedVersion);
     }
-    let watermarks = match any_replica {
-        true => partition.replica_watermarks(fence),
-        false => partition.watermarks(fence),
+    let watermarks = if any_replica {
+        partition.replica_watermarks(fence)
+    } else {
+        partition.watermarks(fence)
     };
     let (offsets, epoch) = match watermarks {
         Ok(found) => found,
@@ -214,9 +215,10 @@ pub(crate) async fn for_leader_epoch(
     };
     broker.catch_up(|| requested.clone().any(knows_more)).await;
     let topics = request.topics.iter().map(|topic| {
-        let allowed = match context.access.allows_on_cluster(Operation::ClusterAction) {
-            true => Ok(()),
-            false => context.access.topic(Operation::Describe, &topic.topic),
+        let allowed = if context.access.allows_on_cluster(Operation::ClusterAction) {
+            Ok(())
+        } else {
+            context.access.topic(Operation::Describe, &topic.topic)
         };
         let partitions = topic.partitions.iter().map(|requested| {
             let partition = broker.partition_by_name(&topic.topic, requested.partition);

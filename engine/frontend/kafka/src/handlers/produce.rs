@@ -21,8 +21,7 @@ use highwater_protocol_kafka::message::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
-use highwater_types::TopicIdPartition;
-use highwater_types::{TopicId, plant};
+use highwater_types::{TopicId, TopicIdPartition, plant};
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -176,9 +175,10 @@ impl<'a> Produce<'a> {
                 .iter()
                 .flat_map(|topic| &topic.partition_responses);
             plant!(AcksZeroErrorIgnored => return Reply::NoResponse);
-            return match partitions.any(|partition| partition.error_code != 0) {
-                true => Reply::Close,
-                false => Reply::NoResponse,
+            return if partitions.any(|partition| partition.error_code != 0) {
+                Reply::Close
+            } else {
+                Reply::NoResponse
             };
         }
         let undecided = self.pending;

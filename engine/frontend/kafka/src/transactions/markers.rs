@@ -9,8 +9,7 @@ use highwater_partition::{Ack, EpochFence, marker_batch};
 use highwater_protocol_kafka::batch;
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_runtime::task::timeout;
-use highwater_types::TopicIdPartition;
-use highwater_types::{EndTransaction, LeaderEpoch, Offset, Position};
+use highwater_types::{EndTransaction, LeaderEpoch, Offset, Position, TopicIdPartition};
 
 use crate::KafkaFrontend;
 use crate::error_code::{OUTCOME_UNKNOWN, ResponseError, WireCode};

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use crate::peer::{VerifyTransaction, WriteTxnMarker};
 use highwater_broker::Broker;
 use highwater_broker::access::Router;
 use highwater_broker::coordinator::{CoordinatorError, Service};
@@ -24,8 +23,9 @@ use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_protocol_peer::{Handlers, PeerRejection, Request, Response};
 use highwater_runtime::Lock;
-use highwater_types::TopicIdPartition;
-use highwater_types::{EndTransaction, LeaderEpoch, TransactionSequence, plant};
+use highwater_types::{EndTransaction, LeaderEpoch, TopicIdPartition, TransactionSequence, plant};
+
+use crate::peer::{VerifyTransaction, WriteTxnMarker};
 
 pub(crate) use markers::append_marker;
 pub(crate) use verification::{Unverified, VerifyError, verify};

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::peer::{Verdict, VerifyTransaction};
 use highwater_coordinator::transactions::{Event, Request, TransactionError};
 use highwater_partition::Verification;
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerIdAndEpoch, TransactionSequence, plant};
+use highwater_types::{ProducerIdAndEpoch, TopicIdPartition, TransactionSequence, plant};
 
 use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};
+use crate::peer::{Verdict, VerifyTransaction};
 
 /// The partitions to which a producer may not write, each with the reason.
 pub(crate) type Unverified = BTreeMap<TopicIdPartition, VerifyError>;
@@ -116,9 +115,10 @@ pub(super) async fn handle(
         .transactions
         .shard(id)?
         .ok_or(ResponseError::CoordinatorNotAvailable)?;
-    let request = match add {
-        true => Request::Add(producer, partitions),
-        false => Request::Verify(producer, partitions),
+    let request = if add {
+        Request::Add(producer, partitions)
+    } else {
+        Request::Verify(producer, partitions)
     };
     let sequence = |number| TransactionSequence {
         coordinator_epoch: shard.epoch().wire(),

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::peer::{TreeChild, TreeLevel, TreeQuery, TreeSubscriber};
 use bytes::Bytes;
 use highwater_protocol_mqtt::topic;
 
+use crate::peer::{TreeChild, TreeLevel, TreeQuery, TreeSubscriber};
 use crate::session::Session;
 use crate::shared_subscription;
 
@@ -77,9 +77,10 @@ impl<'q> LevelBuilder<'q> {
     }
 
     fn add_subscriber(&mut self, subscriber: impl FnOnce() -> TreeSubscriber) {
-        match self.subscribers.len() < SUBSCRIBERS_MAX {
-            true => self.subscribers.push(subscriber()),
-            false => self.is_partial = true,
+        if self.subscribers.len() < SUBSCRIBERS_MAX {
+            self.subscribers.push(subscriber())
+        } else {
+            self.is_partial = true
         }
     }
 
@@ -108,12 +109,13 @@ impl<'q> LevelBuilder<'q> {
 
     /// Counts a subscription. A shared one is placed at the filter after its group.
     pub(super) fn add_subscription(&mut self, client_id: &str, filter: &str, qos: u8) {
-        let (share, filter) = match topic::is_shared(filter) {
-            true => (
+        let (share, filter) = if topic::is_shared(filter) {
+            (
                 Some(shared_subscription::group_name(filter)),
                 shared_subscription::topic_filter(filter),
-            ),
-            false => (None, filter),
+            )
+        } else {
+            (None, filter)
         };
         match self.place(filter) {
             None => {}

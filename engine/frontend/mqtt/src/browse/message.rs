@@ -4,8 +4,7 @@ use bytes::BytesMut;
 use highwater_metadata::MetadataState;
 use highwater_protocol_mqtt::{Properties, Property};
 use highwater_record::FrameView;
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, Position};
+use highwater_types::{Offset, Position, TopicIdPartition};
 
 use crate::mapping::{Message, remaining_seconds};
 use crate::retained;

@@ -16,15 +16,16 @@ mod sessions;
 mod tree;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::{SessionPage, SessionQuery, TreeLevel, TreeQuery};
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::Handlers;
 use highwater_runtime::task::yield_now;
 use highwater_types::{BrokerId, SessionInfo};
-use std::sync::Arc;
+
+use crate::peer::{SessionPage, SessionQuery, TreeLevel, TreeQuery};
 
 pub(crate) use level::{LevelBuilder, Place};
 pub(crate) use mailbox::{Mailbox, Mailboxes};

@@ -1,7 +1,6 @@
 //! Publishes a single message for a user who has no MQTT connection, with the checks, the routing
 //! and the record of a client's PUBLISH.
 
-use crate::peer::RetainedQuery;
 use bytes::Bytes;
 use highwater_broker::access::{self, BROWSER_CLIENT_ID, BrowseError, Router, await_quota};
 use highwater_metadata::acl::Identity;
@@ -10,12 +9,12 @@ use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, Ve
 use highwater_protocol_peer::{AppendOnce, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
 use highwater_runtime::task::Semaphore;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::RESPONSE_TIMEOUT;
 use crate::connection::check_name;
 use crate::mapping::{OwnedPublish, encode_properties};
+use crate::peer::RetainedQuery;
 use crate::publisher::RecordEncoder;
 use crate::routes::Routes;
 use crate::{MqttFrontend, authorization, topics};

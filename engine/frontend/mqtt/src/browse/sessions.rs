@@ -6,8 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Part;
-use crate::peer::{ConnectedClient, SessionPage, SessionQuery};
 use highwater_broker::access::{BrowseError, Router};
 use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::Version;
@@ -15,8 +13,9 @@ use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, SessionInfo};
 use serde::Serialize;
 
-use super::{Query, RESPONSE_TIMEOUT, Scanned, hub_timeout, session_brokers};
+use super::{Part, Query, RESPONSE_TIMEOUT, Scanned, hub_timeout, session_brokers};
 use crate::MqttFrontend;
+use crate::peer::{ConnectedClient, SessionPage, SessionQuery};
 use crate::session::Session;
 use crate::store::{self, admin};
 
@@ -127,11 +126,14 @@ impl MqttFrontend {
             }
         }
         let mut list = merged.finish(router, 1).await;
-        list.sessions.pop().ok_or_else(|| match list.is_complete {
-            true => BrowseError::NotFound("No session has this client id.".into()),
-            false => BrowseError::Unavailable(
-                "A broker that may hold the MQTT session is unavailable. Try again.".into(),
-            ),
+        list.sessions.pop().ok_or_else(|| {
+            if list.is_complete {
+                BrowseError::NotFound("No session has this client id.".into())
+            } else {
+                BrowseError::Unavailable(
+                    "A broker that may hold the MQTT session is unavailable. Try again.".into(),
+                )
+            }
         })
     }
 
@@ -202,9 +204,10 @@ impl MqttFrontend {
 }
 
 fn matches(query: &SessionQuery, client_id: &str) -> bool {
-    match query.is_exact {
-        true => client_id == query.filter,
-        false => client_id > query.after.as_str() && client_id.contains(&query.filter),
+    if query.is_exact {
+        client_id == query.filter
+    } else {
+        client_id > query.after.as_str() && client_id.contains(&query.filter)
     }
 }
 

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use super::Part;
-use crate::peer::{TreeLevel, TreeQuery};
 use highwater_broker::access::{BROWSER_CLIENT_ID, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_runtime::task::timeout;
 use highwater_types::{SessionInfo, TopicId};
 
-use super::{LevelBuilder, Query, RESPONSE_TIMEOUT, Scanned, session_brokers};
+use super::{LevelBuilder, Part, Query, RESPONSE_TIMEOUT, Scanned, session_brokers};
 use crate::MqttFrontend;
 use crate::authorization::AclSnapshot;
+use crate::peer::{TreeLevel, TreeQuery};
 use crate::routes::Routes;
 use crate::store::format::decode_subscriptions;
 

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_record::FrameView;
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, Position, plant};
+use highwater_types::{Offset, Position, TopicIdPartition, plant};
 
 /// Above this size, the oldest blocks are dropped.
 const CACHE_BYTES_MAX: usize = 64 << 20;

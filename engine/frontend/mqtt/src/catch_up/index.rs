@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use highwater_protocol_mqtt::topic;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 /// Above this size, the spans that were used least recently are dropped.
 const BYTES_MAX: usize = 128 << 20;

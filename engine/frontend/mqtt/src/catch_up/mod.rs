@@ -13,8 +13,7 @@ use std::time::Duration;
 use highwater_broker::access::ReadFailure;
 use highwater_record::FrameView;
 use highwater_runtime::task::{Semaphore, yield_now};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, plant};
+use highwater_types::{Offset, TopicIdPartition, plant};
 
 use crate::Hub;
 use crate::dispatch::Reader;
@@ -270,9 +269,10 @@ fn tail_if_unchanged(
 
 fn set_cursor(session: &Session, partition: TopicIdPartition, next: Offset, tail: Offset) {
     let cursors = &mut session.queue.borrow_mut().cursors;
-    match next < tail {
-        true => cursors.insert(partition, next),
-        false => cursors.remove(&partition),
+    if next < tail {
+        cursors.insert(partition, next)
+    } else {
+        cursors.remove(&partition)
     };
     if cursors.is_empty() {
         session.read_mode.set(ReadMode::default());

@@ -66,17 +66,19 @@ pub(super) async fn take_over(
     }
     let is_local = is_assigned;
     plant!(TakeoverLocalOnly => let is_local = true);
-    let claimed = match is_local {
-        true => Ok(()),
-        false => takeover::claim(&hub.router, &frontend.missed_claims, &registration).await,
+    let claimed = if is_local {
+        Ok(())
+    } else {
+        takeover::claim(&hub.router, &frontend.missed_claims, &registration).await
     };
     if frontend.is_unavailable() {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
     claimed.map_err(reason)?;
-    match registration.set_connected() {
-        true => Ok(registration),
-        false => Err(reason(ClaimError::Lost)),
+    if registration.set_connected() {
+        Ok(registration)
+    } else {
+        Err(reason(ClaimError::Lost))
     }
 }
 

@@ -149,9 +149,10 @@ async fn read_connect(
         ),
     };
     loop {
-        match has_sasl {
-            true => input.fill_before_login(len_max).await.ok()?,
-            false => input.fill(&frontend.broker).await.ok()?,
+        if has_sasl {
+            input.fill_before_login(len_max).await.ok()?
+        } else {
+            input.fill(&frontend.broker).await.ok()?
         }
         if input.buffered().starts_with(TLS_HANDSHAKE) {
             let why =
@@ -189,13 +190,14 @@ async fn admit(
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
     let is_assigned = connect.client_id.is_empty();
-    let client_id: Arc<str> = match is_assigned {
-        true => format!(
+    let client_id: Arc<str> = if is_assigned {
+        format!(
             "highwater-{:016x}",
             runtime.draw("mqtt.client-id") ^ runtime.incarnation()
         )
-        .into(),
-        false => connect.client_id.into(),
+        .into()
+    } else {
+        connect.client_id.into()
     };
     if (connect.will).is_some_and(|will| !hub.may_publish((&identity, &client_id), will.topic)) {
         return Err(ReasonCode::NOT_AUTHORIZED);

@@ -79,10 +79,13 @@ pub(super) async fn run(connection: &Connection, input: &mut Input) -> End {
         }
         match state.handle(connection, packet) {
             Ok(Step::Done) => {}
-            Ok(Step::Blocked(blocked)) => match Box::pin(hub.unblock(blocked)).await {
-                true => continue,
-                false => return End::Closed(ReasonCode::SERVER_BUSY),
-            },
+            Ok(Step::Blocked(blocked)) => {
+                if Box::pin(hub.unblock(blocked)).await {
+                    continue;
+                } else {
+                    return End::Closed(ReasonCode::SERVER_BUSY);
+                }
+            }
             Ok(Step::Subscribe) => {
                 if let Err(end) = Box::pin(subscribe::subscribe(connection, packet)).await {
                     return end;
@@ -284,9 +287,10 @@ impl Inbound {
         if was_in_use {
             connection.save_before_write();
         }
-        let reason = match self.unreleased.remove(&packet_id) || was_in_use {
-            true => ReasonCode::SUCCESS,
-            false => ReasonCode::PACKET_IDENTIFIER_NOT_FOUND,
+        let reason = if self.unreleased.remove(&packet_id) || was_in_use {
+            ReasonCode::SUCCESS
+        } else {
+            ReasonCode::PACKET_IDENTIFIER_NOT_FOUND
         };
         connection
             .responses

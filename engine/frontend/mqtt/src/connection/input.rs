@@ -73,9 +73,10 @@ impl Input {
 
     /// Reads once. Call it only while no whole packet is buffered.
     pub(super) async fn fill(&mut self, broker: &Broker) -> Result<(), InputError> {
-        match self.bytes.is_empty() {
-            true => self.read(READ_BYTES).await,
-            false => Box::pin(self.read_rest(broker)).await,
+        if self.bytes.is_empty() {
+            self.read(READ_BYTES).await
+        } else {
+            Box::pin(self.read_rest(broker)).await
         }
     }
 

@@ -133,9 +133,10 @@ fn poll_output(
             context.waker().wake_by_ref();
         }
     }
-    match output.bytes.is_empty() {
-        true => Poll::Pending,
-        false => Poll::Ready((output, false)),
+    if output.bytes.is_empty() {
+        Poll::Pending
+    } else {
+        Poll::Ready((output, false))
     }
 }
 
@@ -164,12 +165,11 @@ fn encode_messages(
     'sets: while let Some((queued, mut references)) = queue.front() {
         let is_sendable = |next: &Delivery, reference: Option<&Reference>| {
             let in_flight = connection.in_flight.borrow();
-            match reference.is_some_and(Reference::is_resend) {
-                true => {
-                    plant!(ResendsIgnoreQuota => return true);
-                    in_flight.has_room_to_resend()
-                }
-                false => next.qos == QoS::AtMostOnce || in_flight.has_room(),
+            if reference.is_some_and(Reference::is_resend) {
+                plant!(ResendsIgnoreQuota => return true);
+                in_flight.has_room_to_resend()
+            } else {
+                next.qos == QoS::AtMostOnce || in_flight.has_room()
             }
         };
         let mut room = Some(len_max.saturating_sub(output.bytes.len()));

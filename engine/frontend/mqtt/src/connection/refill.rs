@@ -67,9 +67,10 @@ async fn refill_once(connection: &Connection) -> Result<(), End> {
         runtime.sleep(RETRY_BACKOFF).await;
     }
     let Some(scan) = scan else {
-        match needs_load {
-            true => load_references(connection).await,
-            false => catch_up::read_once(hub, session).await,
+        if needs_load {
+            load_references(connection).await
+        } else {
+            catch_up::read_once(hub, session).await
         }
         return Ok(());
     };

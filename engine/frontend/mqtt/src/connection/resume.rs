@@ -43,9 +43,10 @@ impl Resumed {
             "its stored session is corrupt; delete it with `highwater session delete`",
         );
         let (subscriptions, mut progress) = decoded.ok_or(corrupt)?;
-        let ends = match subscriptions.is_empty() {
-            true => Some(StartOffsets::default()),
-            false => hub.fetch_start_offsets(&filters_of(&subscriptions)).await,
+        let ends = if subscriptions.is_empty() {
+            Some(StartOffsets::default())
+        } else {
+            hub.fetch_start_offsets(&filters_of(&subscriptions)).await
         };
         let ends = ends.ok_or((
             ReasonCode::SERVER_UNAVAILABLE,

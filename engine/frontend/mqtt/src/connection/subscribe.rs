@@ -3,7 +3,6 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::peer::SharedSubscriptionMember;
 use bytes::BytesMut;
 use highwater_protocol_mqtt::{
     Packet, Properties, Property, ReasonCode, RetainHandling, Sender, SubAck, SubscriptionOptions,
@@ -15,6 +14,7 @@ use super::responses::Response;
 use super::{Connection, End, until};
 use crate::Hub;
 use crate::offsets::StartOffsets;
+use crate::peer::SharedSubscriptionMember;
 use crate::queue::RetainedScan;
 use crate::session::Subscription;
 use crate::shared_subscription::{JoinError, Membership};
@@ -69,9 +69,10 @@ impl Quota {
 /// retained messages may cost twice that, because subscribing again starts another scan.
 pub(super) fn cost_max(hub: &Hub) -> usize {
     let hub_cost_max = hub.frontend.settings.filter_levels_max;
-    match hub.trie.borrow().cost() < hub_cost_max {
-        true => hub_cost_max / 8,
-        false => SMALL_SESSION_COST,
+    if hub.trie.borrow().cost() < hub_cost_max {
+        hub_cost_max / 8
+    } else {
+        SMALL_SESSION_COST
     }
 }
 
@@ -303,9 +304,10 @@ fn add(
         };
         // The backlog of a resumed subscription lacks its QoS 0 messages, so it can end with an
         // older value than the retained one.
-        match !Rc::ptr_eq(&subscription.starts, &subscription.qos0_starts) && queue.has_backlog() {
-            true => queue.defer_scan(scan),
-            false => queue.push_scan(scan),
+        if !Rc::ptr_eq(&subscription.starts, &subscription.qos0_starts) && queue.has_backlog() {
+            queue.defer_scan(scan)
+        } else {
+            queue.push_scan(scan)
         }
     }
     hub.trie

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::peer::TreeQuery;
 use bytes::Bytes;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, TopicId};
@@ -13,6 +12,7 @@ use super::RetainedStore;
 use super::index::{Entry, RetainedIndex};
 use crate::browse::{LevelBuilder, Place, TURN_ENTRIES};
 use crate::mapping::remaining_seconds;
+use crate::peer::TreeQuery;
 
 /// The length of a preview, in bytes.
 const PREVIEW_BYTES: usize = 256;

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::{RetainedPage, RetainedQuery};
 use bytes::BytesMut;
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router, read_local};
@@ -16,12 +15,12 @@ use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::{FrameView, StagedBatch};
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, warn};
-use highwater_types::TopicIdPartition;
-use highwater_types::{LeaderEpoch, Offset, TopicId, plant};
+use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::skip::{SkipRequests, report_blocked};
+use crate::peer::{RetainedPage, RetainedQuery};
 use crate::source::{self, RecordMapper};
 use crate::topics::{self, RETRY_BACKOFF};
 use crate::{MqttFrontend, stats};

@@ -14,8 +14,7 @@
 use highwater_record::{
     BatchBuilder, Flags, FrameView, Headers, HeadersBuilder, MqttFields, NewRecord, StagedBatch,
 };
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, TopicId};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::mapping::Message;
 
@@ -182,9 +181,10 @@ mod tests {
             let batches = round.finish(source, is_truncated, 0);
             assert_eq!(batches.len(), 2);
             let bytes = [batches[0].bytes(), batches[1].bytes()].concat();
-            let last = match is_truncated {
-                true => RetainedRecord::Truncated(source),
-                false => RetainedRecord::Checkpoint(source),
+            let last = if is_truncated {
+                RetainedRecord::Truncated(source)
+            } else {
+                RetainedRecord::Checkpoint(source)
             };
             let mut rest = &bytes[..];
             for expected in [

@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::peer::RetainedQuery;
 use highwater_protocol_mqtt::topic;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::format::{RetainedRecord, Source};
+use crate::peer::RetainedQuery;
 
 /// One lookup visits at most this many names, because it runs under a lock.
 const VISITED_MAX: usize = 4_096;
@@ -115,12 +114,13 @@ impl RetainedIndex {
             // A partition that was added to one of the topics is read from its start.
             let starts = &query.starts;
             let at = starts.partition_point(|(key, _)| *key <= source.partition);
-            starts[..at]
-                .last()
-                .is_some_and(|(key, start)| match *key == source.partition {
-                    true => source.offset >= *start,
-                    false => key.topic == source.partition.topic,
-                })
+            starts[..at].last().is_some_and(|(key, start)| {
+                if *key == source.partition {
+                    source.offset >= *start
+                } else {
+                    key.topic == source.partition.topic
+                }
+            })
         };
         let candidates = self.messages.range::<str, _>((from, Bound::Unbounded));
         let candidates = candidates.take_while(|(name, _)| match wildcard {

@@ -16,19 +16,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::{CopiedOffsets, RetainedPage, RetainedQuery, SkipCopy};
 use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
 use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_record::FrameView;
 use highwater_runtime::Lock;
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, Position, TopicId};
+use highwater_types::{Offset, Position, TopicId, TopicIdPartition};
 
 use crate::mapping::Message;
 use crate::message_set::MessageSetBuilder;
 use crate::offsets::StartOffsets;
+use crate::peer::{CopiedOffsets, RetainedPage, RetainedQuery, SkipCopy};
 use crate::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
 use crate::{Hub, MqttFrontend, stats, topics};
 use copier::RetainedCopier;

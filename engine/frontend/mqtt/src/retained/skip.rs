@@ -5,16 +5,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::peer::SkipCopy;
 use highwater_broker::access::Router;
 use highwater_protocol_admin::SkipRetained;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime, warn};
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::{RESPONSE_TIMEOUT, sources};
+use crate::peer::SkipCopy;
 use crate::topics;
 
 /// How long a request waits for the copier. It has no effect afterwards.

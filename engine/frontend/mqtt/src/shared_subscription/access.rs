@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::peer::SharedSubscriptionMember;
 use highwater_metadata::acl::Identity;
 use highwater_types::TopicId;
 
 use crate::MqttFrontend;
 use crate::authorization::AclSnapshot;
+use crate::peer::SharedSubscriptionMember;
 
 /// The rights of one group's members under the current ACLs. Do not hold it across an await.
 pub(super) struct MemberAccess<'a> {

@@ -9,20 +9,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::{
-    MemberReport, SharedSubscriptionAction, SharedSubscriptionRequest, SharedSubscriptionResponse,
-};
 use highwater_broker::access::{ReadFailure, Records, Router};
 use highwater_protocol_mqtt::topic;
 use highwater_runtime::task::{oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, error};
-use highwater_types::TopicIdPartition;
-use highwater_types::{ConnectionEnd, Offset, SessionUser, plant};
+use highwater_types::{ConnectionEnd, Offset, SessionUser, TopicIdPartition, plant};
 
 use super::access::MemberAccess;
 use super::group::{SharedSubscription, StoredMember};
 use super::{is_coordinator, key_of, topic_filter};
 use crate::MqttFrontend;
+use crate::peer::{
+    MemberReport, SharedSubscriptionAction, SharedSubscriptionRequest, SharedSubscriptionResponse,
+};
 use crate::source::{self, RecordMapper};
 use crate::store::format::{Progress, Source, decode_subscriptions};
 use crate::store::{self, SessionHandle, Snapshot};

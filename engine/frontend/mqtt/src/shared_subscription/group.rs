@@ -15,11 +15,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::peer::{Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::offsets::StartOffsets;
+use crate::peer::{Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
 use member::{Assigned, Member, Offer};
 
 /// Every round of assignments writes all members, which limits their number.
@@ -261,9 +260,10 @@ impl SharedSubscription {
             })
             .collect();
         for (id, handed_below, has_ended) in silent {
-            match has_ended {
-                true => self.remove(id),
-                false => self.take_back(id, handed_below),
+            if has_ended {
+                self.remove(id)
+            } else {
+                self.take_back(id, handed_below)
             }
         }
     }

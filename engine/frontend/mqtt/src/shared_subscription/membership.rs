@@ -7,10 +7,6 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use crate::peer::{
-    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
-    SharedSubscriptionRequest, SharedSubscriptionResponse,
-};
 use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
 use highwater_runtime::task::{Either, select_biased};
 use highwater_types::plant;
@@ -18,6 +14,10 @@ use highwater_types::plant;
 use super::key_of;
 use crate::Hub;
 use crate::offsets::StartOffsets;
+use crate::peer::{
+    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
+    SharedSubscriptionRequest, SharedSubscriptionResponse,
+};
 use crate::references::{Reference, Ticket};
 use crate::session::Session;
 use crate::topics::RETRY_BACKOFF;

@@ -17,17 +17,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse};
 use highwater_broker::access::Router;
 use highwater_coordinator::sessions::INTERNAL_KEY_PREFIX;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use crate::MqttFrontend;
+use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse};
 use dispatcher::Dispatcher;
 pub(crate) use membership::{JoinError, Membership};
 

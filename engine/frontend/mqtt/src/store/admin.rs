@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::ListStoredSessions;
-use highwater_broker::access::{self, ReadFailure, Router};
+use highwater_broker::access::{ReadFailure, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::SESSIONS_TOPIC;
@@ -14,12 +13,12 @@ use highwater_protocol_mqtt::QoS;
 use highwater_protocol_peer::{Handlers, PeerRejection};
 use highwater_runtime::info;
 use highwater_runtime::task::{timeout, yield_now};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, SessionInfo, SessionUser};
+use highwater_types::{Offset, SessionInfo, SessionUser, TopicIdPartition};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use super::{SessionHandle, describe};
 use crate::mapping::Message;
+use crate::peer::ListStoredSessions;
 use crate::source::{self, RecordMapper};
 use crate::trie::{Matches, SubscriptionTrie, filter_cost};
 use crate::{MqttFrontend, rules, takeover, topics};

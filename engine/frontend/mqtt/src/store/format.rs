@@ -9,8 +9,7 @@ use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
-use highwater_types::TopicIdPartition;
-use highwater_types::{Offset, TopicId};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use super::ledger::Ledger;
 use crate::mapping::OwnedPublish;

@@ -4,16 +4,15 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::SessionOperation;
 use bytes::Bytes;
 use highwater_broker::access::Router;
-use highwater_types::TopicIdPartition;
 use highwater_types::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionRequest,
-    SessionResponse, SessionUser, SessionWill,
+    SessionResponse, SessionUser, SessionWill, TopicIdPartition,
 };
 
 use super::SessionStore;
+use crate::peer::SessionOperation;
 
 /// How long the coordinator may take to respond. It gives up on a write after five seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);

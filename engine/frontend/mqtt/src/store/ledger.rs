@@ -16,8 +16,7 @@ use bytes::{BufMut, BytesMut};
 use highwater_coordinator::coding::Input;
 use highwater_coordinator::machine::RecordError;
 use highwater_record::Producer;
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::format::{partition, put_list, put_partition};
 
@@ -165,9 +164,12 @@ impl Ledger {
             next,
         } = *self.producers.get(&partition)?;
         let numbered = || packet_ids.iter().zip(stored_below..);
-        let fits = |(id, number): (&u16, i32)| match number < next {
-            true => self.state(*id) == Some(State::Numbered(partition, number)),
-            false => true,
+        let fits = |(id, number): (&u16, i32)| {
+            if number < next {
+                self.state(*id) == Some(State::Numbered(partition, number))
+            } else {
+                true
+            }
         };
         if !numbered().all(fits) || stored_below >= SEQUENCE_MAX && stored_below == next {
             return None;

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::peer::{ListStoredSessions, SessionOperation};
 use highwater_broker::coordinator::{CoordinatorError, Coordinators, Service};
 use highwater_broker::{Broker, Security};
 use highwater_coordinator::machine::Signal;
@@ -27,6 +26,8 @@ use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::info;
 use highwater_runtime::task::yield_now;
 use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest, plant};
+
+use crate::peer::{ListStoredSessions, SessionOperation};
 
 pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
 use wills::WillPublisher;

@@ -10,8 +10,7 @@ use highwater_coordinator::sessions::PreparedWills;
 use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, StagedBatch};
 use highwater_runtime::{Lock, LogLimiter, debug, error, warn};
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition};
 
 use super::format::{StoredWill, decode_will};
 use super::ledger::SEQUENCE_MAX;

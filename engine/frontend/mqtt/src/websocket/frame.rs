@@ -158,9 +158,10 @@ impl FrameDecoder {
             TEXT => Err(FrameError::Text),
             opcode @ (CONTINUATION | BINARY) => {
                 let continues = std::mem::replace(&mut self.is_fragmented, !is_final);
-                match continues == (opcode == CONTINUATION) {
-                    true => Ok(()),
-                    false => Err(FrameError::Fragmentation),
+                if continues == (opcode == CONTINUATION) {
+                    Ok(())
+                } else {
+                    Err(FrameError::Fragmentation)
                 }
             }
             CLOSE..=PONG if !is_final => Err(FrameError::Fragmentation),

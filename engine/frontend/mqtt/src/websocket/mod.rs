@@ -73,9 +73,10 @@ async fn upgrade(
         has_tls: listener.security.has_tls(),
         allowed: &settings.websocket_origins,
     };
-    let len_max = match origins.has_sasl {
-        true => handshake::REQUEST_BYTES_MAX.min(settings.login_bytes_max),
-        false => handshake::REQUEST_BYTES_MAX,
+    let len_max = if origins.has_sasl {
+        handshake::REQUEST_BYTES_MAX.min(settings.login_bytes_max)
+    } else {
+        handshake::REQUEST_BYTES_MAX
     };
     let limit = connection::connect_timeout(hub);
     let request = timeout(runtime, limit, read_request(reader, len_max, origins)).await;

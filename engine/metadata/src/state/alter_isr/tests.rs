@@ -1,7 +1,8 @@
 //! A leader whose disk failed resigns.
 
-use highwater_types::{LeaderEpoch, TopicId};
 use std::sync::Arc;
+
+use highwater_types::{LeaderEpoch, TopicId};
 
 use super::*;
 use crate::state::Loss;
@@ -135,9 +136,12 @@ fn a_resignation_is_rejected_while_the_other_brokers_are_silent() {
 }
 
 fn only(there: &'static [BrokerId]) -> impl Fn(BrokerId) -> BrokerStatus {
-    |broker| match there.contains(&broker) {
-        true => BrokerStatus::Live,
-        false => BrokerStatus::Gone,
+    |broker| {
+        if there.contains(&broker) {
+            BrokerStatus::Live
+        } else {
+            BrokerStatus::Gone
+        }
     }
 }
 

@@ -17,9 +17,12 @@ fn partition() -> PartitionState {
 }
 
 fn settled(state: &PartitionState, gone: &[BrokerId], min: usize) -> PartitionState {
-    let status = |broker: BrokerId| match gone.contains(&broker) {
-        true => BrokerStatus::Gone,
-        false => BrokerStatus::Live,
+    let status = |broker: BrokerId| {
+        if gone.contains(&broker) {
+            BrokerStatus::Gone
+        } else {
+            BrokerStatus::Live
+        }
     };
     let next = state.reconciled(&status, (min, false), None);
     next.unwrap_or_else(|| state.clone())

@@ -182,9 +182,10 @@ impl World {
                 base_sequence: *next - records.len() as i32,
             }
         });
-        let (flags, attributes) = match is_transactional {
-            true => (Flags::TRANSACTIONAL, BatchFacts::TRANSACTIONAL),
-            false => (0, 0),
+        let (flags, attributes) = if is_transactional {
+            (Flags::TRANSACTIONAL, BatchFacts::TRANSACTIONAL)
+        } else {
+            (0, 0)
         };
         let mut builder = BatchBuilder::new(Flags(flags), attributes, place, 0);
         for (key, value) in &records {

@@ -124,9 +124,10 @@ impl Member {
             self.has_late_request = has_duplicates || self.has_late_join;
             self.draw_subscription();
             self.draw_interruption();
-            match self.is_classic {
-                true => Box::pin(classic::run(&mut self)).await,
-                false => Box::pin(heartbeat::run(&mut self, process)).await,
+            if self.is_classic {
+                Box::pin(classic::run(&mut self)).await
+            } else {
+                Box::pin(heartbeat::run(&mut self, process)).await
             }
             if self.is_done() {
                 return;
@@ -154,9 +155,10 @@ impl Member {
 
     /// How long the next revocation takes.
     pub fn draw_revocation_time(&mut self) -> Duration {
-        match self.has_faults() {
-            true => self.draw_time(self.plan.revocation_max),
-            false => Duration::ZERO,
+        if self.has_faults() {
+            self.draw_time(self.plan.revocation_max)
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -323,9 +325,10 @@ impl Member {
                 (*own, all.overlapping(*partition, *index))
             };
             for other in others {
-                let [first, second] = match own.start < other.start {
-                    true => [own, other],
-                    false => [other, own],
+                let [first, second] = if own.start < other.start {
+                    [own, other]
+                } else {
+                    [other, own]
                 };
                 let exemptions = &self.workload.exemptions;
                 if exemptions.excuses(Exemption::LateGroupRequest, first.has_late_request) {

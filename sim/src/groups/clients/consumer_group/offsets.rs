@@ -100,9 +100,10 @@ impl Member {
         };
         let epoch = holding.epoch;
         let may_transact = self.plan.is_transactional && self.workload.plan.keyed.is_some();
-        let result = match may_transact && chance(&mut self.rng, 400) {
-            true => Box::pin(self.commit_in_transaction(place, offset, epoch)).await,
-            false => self.commit_directly(place, offset, epoch).await,
+        let result = if may_transact && chance(&mut self.rng, 400) {
+            Box::pin(self.commit_in_transaction(place, offset, epoch)).await
+        } else {
+            self.commit_directly(place, offset, epoch).await
         };
         let result = result.unwrap_or_else(|error| {
             self.workload.log_error(&member::name(self.number), &error);

@@ -1,8 +1,7 @@
 //! Log truncation detection in Fetch (KIP-595): a consumer sends the leader epoch of its last
 //! record, and the leader reports whether its own log diverges from that.
 
-use highwater_types::TopicIdPartition;
-use highwater_types::{BrokerId, Offset};
+use highwater_types::{BrokerId, Offset, TopicIdPartition};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::EpochEndOffset;
 

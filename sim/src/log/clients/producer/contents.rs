@@ -104,9 +104,10 @@ impl Producer {
 /// keeps its [`SentRecord::id`].
 fn clear_fields(record: &mut SentRecord, rng: &mut ChaCha8Rng) {
     let null_or_empty = |rng: &mut ChaCha8Rng| chance(rng, 500).then(Bytes::new);
-    match chance(rng, 700) {
-        true => record.key = std::mem::replace(&mut record.value, null_or_empty(rng)),
-        false => record.key = null_or_empty(rng),
+    if chance(rng, 700) {
+        record.key = std::mem::replace(&mut record.value, null_or_empty(rng))
+    } else {
+        record.key = null_or_empty(rng)
     }
     if chance(rng, 500) {
         let name = if chance(rng, 200) { "" } else { "n" };

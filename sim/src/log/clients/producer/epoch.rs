@@ -68,9 +68,10 @@ impl Producer {
         // As in librdkafka, the queues drain first: a retry in a new epoch would be a duplicate.
         let is_drained = self.queues.values().all(|lane| lane.batches.is_empty());
         if is_drained && chance(&mut self.rng, percent * 10) {
-            match chance(&mut self.rng, 800) {
-                true => self.bump_epoch(),
-                false => self.init_id().await,
+            if chance(&mut self.rng, 800) {
+                self.bump_epoch()
+            } else {
+                self.init_id().await
             }
         } else if chance(&mut self.rng, 200)
             && let Err(error) = self.send_late_batch().await

@@ -59,9 +59,10 @@ impl ClientConnection<'_> {
             // A session may be resumed with less room than it has messages in flight.
             let may_shrink =
                 self.state.session.is_some() && cx.workload.phase.get() == Phase::Faults;
-            receive_max = match may_shrink && chance(cx.rng, 300) {
-                true => one_of(cx.rng, &[1, 2]),
-                false => plan.receive_max,
+            receive_max = if may_shrink && chance(cx.rng, 300) {
+                one_of(cx.rng, &[1, 2])
+            } else {
+                plan.receive_max
             };
             Property::ReceiveMaximum(receive_max).encode(&mut properties);
             let alias_max = one_of(cx.rng, &[0, TOPIC_ALIAS_MAX]);

@@ -181,17 +181,19 @@ impl Balancer<'_> {
     /// The other end of `edge`, if a partition can move there from `node`.
     fn follow(&self, node: usize, edge: usize) -> Option<usize> {
         let (share, first_pool) = (&self.shares[edge], self.loads.len());
-        match node < first_pool {
-            true => (self.movable(edge) > 0).then_some(first_pool + share.pool),
-            false => Some(share.member),
+        if node < first_pool {
+            (self.movable(edge) > 0).then_some(first_pool + share.pool)
+        } else {
+            Some(share.member)
         }
     }
 
     fn movable(&self, edge: usize) -> usize {
         let share = &self.shares[edge];
-        match self.may_revoke {
-            true => share.count,
-            false => share.count - share.previous_count,
+        if self.may_revoke {
+            share.count
+        } else {
+            share.count - share.previous_count
         }
     }
 }

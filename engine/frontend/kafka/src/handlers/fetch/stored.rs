@@ -52,9 +52,10 @@ impl StoredRead<'_> {
         counters: &CoreCounters,
     ) -> Result<(Bytes, Option<Remainder>), Corrupt> {
         // Simulates a read that is large enough to be streamed.
-        let (at_once_max, window_len) = match runtime.buggify("fetch.small-windows") {
-            true => (0, 1),
-            false => (AT_ONCE_BYTES_MAX, WINDOW_BYTES),
+        let (at_once_max, window_len) = if runtime.buggify("fetch.small-windows") {
+            (0, 1)
+        } else {
+            (AT_ONCE_BYTES_MAX, WINDOW_BYTES)
         };
         let mut at_once = skip_placeholders(self.bytes, self.seed);
         let mut remainder = None;

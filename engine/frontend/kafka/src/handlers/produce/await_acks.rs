@@ -9,8 +9,7 @@ use highwater_protocol_kafka::message::RequestHeader;
 use highwater_protocol_kafka::message::messages::ProduceResponse;
 use highwater_protocol_kafka::message::messages::produce_response::TopicProduceResponse;
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_types::TopicId;
-use highwater_types::TopicIdPartition;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use super::rejected;
 use crate::deadline::TIMEOUT_MIN;

@@ -9,8 +9,7 @@ use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerIdAndEpoch, plant};
+use highwater_types::{ProducerIdAndEpoch, TopicIdPartition, plant};
 
 use crate::KafkaFrontend;
 use crate::compression::codec_of;

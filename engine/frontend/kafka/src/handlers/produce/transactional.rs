@@ -7,8 +7,7 @@ use highwater_protocol_kafka::batch;
 use highwater_protocol_kafka::message::messages::ProduceRequest;
 use highwater_record::{BatchFacts, Producer};
 use highwater_runtime::task::timeout;
-use highwater_types::ProducerIdAndEpoch;
-use highwater_types::TopicIdPartition;
+use highwater_types::{ProducerIdAndEpoch, TopicIdPartition};
 
 use super::batch::Shared;
 use crate::deadline::time_limit;

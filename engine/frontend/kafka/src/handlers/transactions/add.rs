@@ -77,9 +77,10 @@ async fn add(
     let producer = producer(transaction.producer_id, transaction.producer_epoch);
     let missing = match keys.collect::<Result<BTreeSet<_>, _>>() {
         Ok(keys) if id_denied.is_none() => {
-            let request = match transaction.verify_only {
-                true => Request::Verify(producer, keys.into_iter().collect()),
-                false => Request::Add(producer, keys.into_iter().collect()),
+            let request = if transaction.verify_only {
+                Request::Verify(producer, keys.into_iter().collect())
+            } else {
+                Request::Add(producer, keys.into_iter().collect())
             };
             let granted = submit(frontend, &transaction.transactional_id, request).await;
             granted.map(|granted| BTreeSet::from_iter(granted.missing))

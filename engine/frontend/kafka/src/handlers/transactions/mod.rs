@@ -13,8 +13,7 @@ use highwater_broker::access;
 use highwater_coordinator::transactions::{Event, Granted, Request, TransactionError};
 use highwater_metadata::state::MetadataState;
 use highwater_protocol_kafka::message::messages::{self, EndTxnRequest, EndTxnResponse};
-use highwater_types::TopicIdPartition;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, plant};
+use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicIdPartition, plant};
 
 use crate::KafkaFrontend;
 use crate::context::Context;

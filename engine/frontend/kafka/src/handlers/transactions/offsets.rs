@@ -65,9 +65,10 @@ pub(crate) async fn commit(
             })
         });
     let offsets: Vec<_> = offsets.collect();
-    let mut codes = match offsets.is_empty() {
-        true => Ok(Vec::new()),
-        false => verify_and_commit(frontend, context.version(), &request, offsets).await,
+    let mut codes = if offsets.is_empty() {
+        Ok(Vec::new())
+    } else {
+        verify_and_commit(frontend, context.version(), &request, offsets).await
     }
     .map(Vec::into_iter);
     let topics = request

@@ -2,11 +2,10 @@
 
 use std::ops::Bound;
 
-use crate::peer::SharedSubscriptionMember;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::{Assigned, Member, Offer, SharedSubscription};
+use crate::peer::SharedSubscriptionMember;
 
 /// Records that only full or offline members may read are set aside, so that the other members
 /// continue. At this many the whole group waits, because every round of assignments writes them.

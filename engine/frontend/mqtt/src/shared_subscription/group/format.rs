@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use crate::peer::SharedSubscriptionMember;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::{Assigned, Member, Offer, SharedSubscription};
+use crate::peer::SharedSubscriptionMember;
 use crate::store::format::{
     host, list, offsets, partition, put_host, put_list, put_offsets, put_partition, text,
 };

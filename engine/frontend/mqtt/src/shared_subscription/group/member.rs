@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_types::{Offset, TopicIdPartition};
+
 use crate::peer::SharedSubscriptionMember;
-use highwater_types::Offset;
-use highwater_types::TopicIdPartition;
 
 #[derive(Debug)]
 pub(super) struct Member {
