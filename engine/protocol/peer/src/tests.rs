@@ -199,7 +199,7 @@ fn records_are_not_copied_by_encode_or_decode() {
     let sent = parts
         .iter()
         .filter(|part| part.as_ptr() == records.as_ptr());
-    assert_eq!((parts.len(), sent.count()), (4, 2));
+    assert_eq!((parts.len(), sent.count()), (5, 2));
 
     let bytes = without_prefix(Ok(parts));
     let place = bytes.as_ptr_range();
