@@ -334,7 +334,12 @@ async fn heal_and_check(
     workload.reassignments_stopped.set(true);
     if !is_single_node {
         workload.probe().await?;
-        converge::await_full_isr(workload).await?;
+        let mut recovered = converge::await_full_isr(workload).await;
+        if recovered.is_err() && crate::workload::reconfigurer::raise_low_throttles(workload).await
+        {
+            recovered = converge::await_full_isr(workload).await;
+        }
+        recovered?;
     }
     workload.phase.set(Phase::Drain);
     let until = exec::now() + DRAIN_LIMIT;

@@ -5,7 +5,7 @@ pub(crate) mod deposed;
 pub(crate) mod direct;
 mod finals;
 mod inspector;
-mod reconfigurer;
+pub(crate) mod reconfigurer;
 pub(crate) mod records;
 pub(crate) mod route;
 pub(crate) mod single;

@@ -38,6 +38,8 @@ struct State {
     last_active: BTreeMap<Scope, Duration>,
     /// The number of failed operations of each disk at the last look.
     failed_operations: BTreeMap<u8, u64>,
+    /// When each broker was last seen to be fenced.
+    last_fenced: BTreeMap<u8, Duration>,
     /// The controller at the last look.
     controller: Option<u8>,
     /// When the controller last changed or was missing.
@@ -98,11 +100,22 @@ impl FaultActivity {
                 (state.last_active).insert(Scope::Machine(node.number()), now);
             }
         }
+        let metadata = world.latest_metadata();
+        let brokers = metadata.iter().flat_map(|it| it.brokers());
+        let fenced = brokers
+            .filter(|it| it.fenced)
+            .map(|it| (it.id.0 as u8, now));
+        state.last_fenced.extend(fenced);
         let controller = world.controller();
         let before = std::mem::replace(&mut state.controller, controller);
         if before.is_some() && before != controller || controller.is_none() {
             state.controller_changed_at = Some(now);
         }
+    }
+
+    /// Whether the broker `node` was seen to be fenced after `time`.
+    pub fn was_fenced_after(&self, node: u8, time: Duration) -> bool {
+        self.0.borrow().last_fenced.get(&node) > Some(&time)
     }
 
     /// Counts an injected fault.

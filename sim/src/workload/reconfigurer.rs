@@ -30,6 +30,10 @@ const INVALID_REPLICATION_FACTOR: i16 = 38;
 /// How many partitions the client adds in a run, at most.
 const ADDED_PARTITIONS_MAX: usize = 3;
 
+/// A replication throttle of at most this many bytes per second may be below the rate at which the
+/// clients write.
+const LOW_THROTTLE: u64 = 200_000;
+
 struct Reconfigurer {
     workload: Rc<Workload>,
     route: Router,
@@ -57,6 +61,30 @@ pub(crate) async fn run(workload: Rc<Workload>) {
         }
         exec::sleep(Duration::from_millis(50 + client.rng.next_u64() % 700)).await;
     }
+}
+
+/// Raises the replication throttles with which a follower may never catch up, as an operator must.
+/// Returns whether there were any.
+pub(crate) async fn raise_low_throttles(workload: &Rc<Workload>) -> bool {
+    let mut low = Vec::new();
+    for (node, broker) in workload.cluster.brokers() {
+        let quotas = &broker.settings().quotas;
+        let rates = [
+            ("leader.replication.throttled.rate", quotas.leader_rate),
+            ("follower.replication.throttled.rate", quotas.follower_rate),
+        ];
+        let rates = rates
+            .into_iter()
+            .filter(|(_, rate)| rate.is_some_and(|it| it <= LOW_THROTTLE));
+        low.extend(rates.map(|(key, _)| (node.number().to_string(), key)));
+    }
+    let mut route = Router::new(workload, NAME);
+    for (node, key) in &low {
+        let rate = Some((100 * LOW_THROTTLE).to_string());
+        // If this fails, the caller's next wait for the ISR does.
+        let _ = alter_resource(&mut route, (BROKER, node), key, rate).await;
+    }
+    !low.is_empty()
 }
 
 impl Reconfigurer {

@@ -139,6 +139,9 @@ impl Admin {
                 workload.log(NAME, format!("{what}: acknowledged"));
                 let has_waited = exec::now() - began < PROPAGATION_TIMEOUT
                     && workload.cluster.quorum().leader_term() == term;
+                // The controller does not wait for a broker while it is fenced.
+                let mut live_before = live_before;
+                live_before.retain(|(node, _)| !workload.faults.was_fenced_after(*node, began));
                 self.acknowledgement(if has_waited { &live_before } else { &[] })
             }
             Ok(code) => {
