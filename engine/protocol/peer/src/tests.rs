@@ -143,8 +143,11 @@ fn random_messages_round_trip_and_corrupt_ones_neither_panic_nor_allocate_much()
         let both = || (Frame::decode(bytes.clone()).is_ok(), decode(bytes.clone()));
         let outcome = std::panic::catch_unwind(|| peak_bytes(both));
         let replay = format!("HIGHWATER_FUZZ_SEED={round} HIGHWATER_FUZZ_ROUNDS=1");
-        let (_, peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
+        let ((_, decoded), peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
         assert!(peak <= 6 * len + 256, "{replay}: {len} bytes take {peak}");
+        if let Ok(round_trips) = decoded {
+            assert!(round_trips(), "{replay}");
+        }
     }
 }
 

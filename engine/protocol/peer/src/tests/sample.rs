@@ -11,8 +11,8 @@ use highwater_protocol_peer::{BadReason, DecodeError, Field, Input, Output, Requ
 pub(crate) struct Sample {
     pub name: String,
     pub bytes: Bytes,
-    /// Decodes bytes as a value of the same type.
-    pub decode: fn(Bytes) -> Result<(), DecodeError>,
+    /// Decodes bytes as a value of the same type. The result tests whether that value round-trips.
+    pub decode: fn(Bytes) -> Result<Box<dyn FnOnce() -> bool>, DecodeError>,
 }
 
 pub(crate) fn encoded(value: &impl Field) -> Bytes {
@@ -23,10 +23,16 @@ pub(crate) fn encoded(value: &impl Field) -> Bytes {
 
 impl Sample {
     /// Panics unless `value` round-trips.
-    pub(crate) fn of<T: Field + PartialEq + Debug>(name: impl Into<String>, value: T) -> Self {
+    pub(crate) fn of<T: Field + PartialEq + Debug + 'static>(
+        name: impl Into<String>,
+        value: T,
+    ) -> Self {
         let (name, bytes) = (name.into(), encoded(&value));
         assert_eq!(Input::decode(bytes.clone(), T::take), Ok(value), "{name}");
-        let decode = |bytes| Input::decode(bytes, T::take).map(drop);
+        let decode = |bytes| {
+            let value = Input::decode(bytes, T::take)?;
+            Ok(Box::new(move || Input::decode(encoded(&value), T::take) == Ok(value)) as _)
+        };
         Self {
             name,
             bytes,
@@ -59,7 +65,7 @@ pub(crate) fn check(samples: &[Sample], golden: &str) {
         decode,
     } in samples
     {
-        let reason = |bytes| decode(bytes).map_err(|error| error.reason);
+        let reason = |bytes| decode(bytes).map(drop).map_err(|error| error.reason);
         for len in 0..bytes.len() {
             assert_eq!(
                 reason(bytes.slice(..len)),
