@@ -5,7 +5,7 @@ mod range;
 
 use highwater_log::{LogCheckpoint, is_packed};
 use highwater_record::{Flags, FrameView, SegmentHeader};
-use highwater_runtime::DiskBackend;
+use highwater_runtime::{BLOCK_BYTES, DiskBackend};
 use highwater_sim_runtime::SimDisk;
 use highwater_types::{Offset, Position, SegmentNo};
 use serde::{Deserialize, Serialize};
@@ -110,6 +110,43 @@ pub fn corrupt_tail(disk: &SimDisk, dir: &str, checkpoint: &LogCheckpoint) -> Op
         let Extent { at, len, .. } = batches.find(|batch| (no, batch.at) >= synced)?;
         CorruptRange::flip(disk, &path, at + len as u64 / 2, 3)
     })
+}
+
+/// The positions of the commits in a journal file: the blocks with the salt of the first one.
+/// Source: `docs/format/journal.md`.
+fn journal_commits(bytes: &[u8]) -> Vec<u64> {
+    let salt = bytes.get(4..12).filter(|salt| *salt != [0; 8]);
+    let blocks = (0..)
+        .step_by(BLOCK_BYTES)
+        .zip(bytes.chunks_exact(BLOCK_BYTES));
+    blocks
+        .filter(|(_, block)| block.get(4..12) == salt)
+        .map(|(at, _)| at)
+        .collect()
+}
+
+/// Flips a bit in the last commits of the journal file with the fewest commits. That is usually the
+/// active one, where replay mistakes them for a torn write.
+pub fn corrupt_journal_tail(disk: &SimDisk) -> Vec<CorruptRange> {
+    let dir = highwater_journal::DIR;
+    let files = disk
+        .list(dir)
+        .unwrap_or_default()
+        .into_iter()
+        .filter_map(|entry| {
+            let path = format!("{dir}/{}", entry.name);
+            Some((
+                disk.peek(&path, journal_commits)
+                    .filter(|it| !it.is_empty())?,
+                path,
+            ))
+        });
+    let (commits, path) = files
+        .min_by_key(|(commits, _)| commits.len())
+        .unwrap_or_default();
+    let last = commits.iter().rev().take(8);
+    last.filter_map(|at| CorruptRange::flip(disk, &path, at + 40, 3))
+        .collect()
 }
 
 /// Sector size in bytes: the unit in which a device reads.

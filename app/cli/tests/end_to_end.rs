@@ -4,7 +4,9 @@
 use serde_json::Value;
 
 use crate::harness::member::Member;
-use crate::harness::{Broker, eventually, run, run_with_input, stdout_of, succeeded};
+use crate::harness::{
+    Broker, eventually, failure_of, run, run_with_input, stdout_of, succeeded, text,
+};
 
 fn produce(broker: &Broker, topic: &str, more: &[&str], input: &str) -> Value {
     let mut args = vec!["produce", topic, "-b", &broker.addr, "-o", "json"];
@@ -68,6 +70,45 @@ fn records_survive_a_kill() {
             "{said}"
         );
     }
+}
+
+#[test]
+fn records_that_only_the_journal_has_stop_the_tools_until_a_broker_has_replayed_them() {
+    let (dir, out) = (
+        tempfile::tempdir().expect("a directory"),
+        tempfile::tempdir().expect("another"),
+    );
+    let (log, manifest) = (dir.path().join("t-0"), dir.path().join("journal.manifest"));
+    let broker = Broker::start(dir.path(), &[]);
+    eventually("a record is in the journal", || {
+        produce(&broker, "t", &[], "needle\n");
+        let journal = std::fs::read(dir.path().join("journal/0.wal")).unwrap_or_default();
+        journal.windows(6).any(|bytes| bytes == b"needle")
+    });
+    let expected = consume(&broker, "t", &[]);
+    broker.kill();
+    // As after a reboot, at first with everything written back.
+    std::fs::remove_file(dir.path().join("no-failed-sync")).expect("it exists");
+    let (data, out) = (text(dir.path()), text(&out.path().join("kafka")));
+    stdout_of(&["log", "verify", &data]);
+    let segment = std::fs::read(log.join("0.msg")).expect("it exists");
+    std::fs::write(log.join("0.msg"), &segment[..segment.len() - 10]).expect("space");
+    for args in [
+        &["log", "verify", &data][..],
+        &["log", "dump", &text(&log)],
+        &["log", "scrub", &data],
+        &["export", "--data-dir", &data, "--kafka-log-dir", &out],
+    ] {
+        let (_, said) = failure_of(args);
+        assert!(
+            said.contains("journal has not been replayed"),
+            "{args:?}: {said}"
+        );
+    }
+
+    let broker = Broker::start(dir.path(), &["-c", "journal.bytes=0"]);
+    assert_eq!(consume(&broker, "t", &[]), expected);
+    assert!(!manifest.exists());
 }
 
 #[test]

@@ -43,6 +43,7 @@ impl Logs {
     /// If `dir` cannot be read, contains no log, or is the parent of several data directories.
     pub fn open(dir: &Path) -> Result<Self, ToolError> {
         reject_cluster_directory(dir)?;
+        reject_unreplayed(dir)?;
         Self::list(dir).map_err(|error| {
             let text = match &error {
                 // The error's own message mentions a flag that only `start` has.
@@ -106,6 +107,31 @@ pub(crate) fn data_directory_in(dir: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(dir).ok()?.flatten();
     let dirs = entries.map(|entry| dir.join(entry.file_name()));
     dirs.filter(|inner| is_data(inner)).min()
+}
+
+/// Fails if `dir`, a data directory or a partition directory, may lack records that only the journal
+/// holds. If `dir` cannot be opened, the caller reports that.
+pub(crate) fn reject_unreplayed(dir: &Path) -> Result<(), ToolError> {
+    let dir = fs::canonicalize(dir).unwrap_or_default();
+    let root = dir
+        .ancestors()
+        .take(2)
+        .find(|it| it.join(META_FILE).is_file());
+    let Some((root, Ok(disk))) = root.map(|it| (it.display(), RealDisk::open_read_only(it))) else {
+        return Ok(());
+    };
+    match highwater_log::needs_replay(&Disk::new(disk)) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(ToolError::failed(format!(
+            "the logs in {root} may lack acknowledged records, because its journal has not been \
+             replayed since a power loss or a disk error. Run `highwater start --data-dir {root}` \
+             with the broker's usual settings, which replays it even if the other brokers are down. \
+             Then stop the broker and try again."
+        ))),
+        Err(error) => Err(ToolError::failed(format!(
+            "cannot read the journal of {root}: {error}."
+        ))),
+    }
 }
 
 /// Rejects a parent directory of several data directories, and suggests one of them.

@@ -10,7 +10,7 @@ use highwater_runtime::Disk;
 
 use crate::ToolError;
 use crate::diff::check_same_cluster;
-use crate::logs::reject_cluster_directory;
+use crate::logs::{reject_cluster_directory, reject_unreplayed};
 use crate::sealed::{Compared, Sealed, SealedError, copy};
 
 /// The result of [`repair`].
@@ -49,6 +49,7 @@ pub enum RepairError {
 /// If the directory or its metadata cannot be read.
 pub fn scrub(dir: &Path) -> Result<Vec<Compared>, ToolError> {
     reject_cluster_directory(dir)?;
+    reject_unreplayed(dir)?;
     let sealed = Sealed::open(dir).map_err(|error| failure(dir, error))?;
     sealed
         .compare()
@@ -62,6 +63,7 @@ pub fn scrub(dir: &Path) -> Result<Vec<Compared>, ToolError> {
 pub fn repair(dir: &Path, source: &Path) -> Result<Repaired, ToolError> {
     // Open read-only first: opening for writing would create the directory and its lock file.
     reject_cluster_directory(dir)?;
+    reject_unreplayed(dir)?;
     reject_cluster_directory(source)?;
     drop(Sealed::open(dir).map_err(|error| failure(dir, error))?);
     let from = RealDisk::open_read_only(source)

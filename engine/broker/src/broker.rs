@@ -197,6 +197,11 @@ impl Broker {
         &self.ctx.disk_space
     }
 
+    /// The metrics of the write-ahead journal.
+    pub fn journal_sample(&self) -> highwater_log::JournalSample {
+        self.ctx.data_dir.journal().sample()
+    }
+
     /// Whether the tail cache is enabled.
     pub fn has_tail_cache(&self) -> bool {
         self.logs.has_tail_cache()

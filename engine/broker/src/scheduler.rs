@@ -112,6 +112,7 @@ impl Scheduler {
         let replica_count = ctx.catalog().partitions().count();
         ctx.disk_space.set_replica_count(replica_count);
         ctx.disk_space.check(&ctx.runtime);
+        self.logs.maintain_journal();
         if ctx.metadata.has_waiting_changes() {
             self.publisher.publish().await;
         }

@@ -8,6 +8,7 @@
 //! no-failed-sync    exists while the page cache can be trusted
 //! starts            this broker's recent incarnation ids
 //! possible-loss     partitions that may have lost acknowledged records, until that is reported
+//! journal/, journal.manifest   the write-ahead journal; absent after a clean shutdown
 //! {topic}-{n}/      a partition            ~{topic id}-{n}/   a deleted partition, being removed
 //!                                          +{topic id}-{n}/   of an unknown topic; kept
 //! ```
@@ -26,6 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_journal::{Journal, ReplayReport};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Lock, Runtime};
 use highwater_types::{BrokerId, TopicId, TopicIdPartition, TopicPartition, plant};
 
@@ -136,21 +138,26 @@ pub struct DataDir {
     checkpoints: Arc<Lock<BTreeMap<TopicIdPartition, LogCheckpoint>>>,
     possible_losses: Arc<Lock<PossibleLosses>>,
     published: Arc<Lock<Bytes>>,
+    journal: Journal,
+    replayed: ReplayReport,
 }
 
 impl DataDir {
     /// Opens the data directory, and initializes it if it is empty. The clean-shutdown marker is
-    /// read and durably removed; only a clean shutdown of this run writes it again.
+    /// read and durably removed; only a clean shutdown of this run writes it again. The journal is
+    /// replayed.
     ///
     /// # Errors
-    /// See [`DataDirError`]; nothing was changed.
+    /// See [`DataDirError`]; nothing was lost.
     pub async fn open(rt: &Runtime, options: DataDirOptions) -> Result<Self, DataDirError> {
         let disk = rt.disk().clone();
         let entries = disk.list("")?;
         let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
         let has = |name| entries.iter().any(|entry| entry.name == name);
         let clean = has(MARKER);
-        let page_cache_trusted = has(page_cache::FILE);
+        let distrust = || drop(disk.remove(page_cache::FILE));
+        let (journal, replayed) = Journal::open(rt, &distrust).await?;
+        let page_cache_trusted = has(page_cache::FILE) && replayed.failed_files == 0;
         plant!(PageCacheTrusted => let page_cache_trusted = true);
         let same_boot = page_cache::same_boot(&disk);
         let (checkpoints, is_damaged) = read_checkpoints(&disk)?;
@@ -173,8 +180,22 @@ impl DataDir {
             checkpoints: Arc::new(Lock::new(checkpoints)),
             possible_losses: Arc::new(Lock::new(possible_loss::load(&disk))),
             published: Arc::default(),
+            journal,
+            replayed,
             disk,
         })
+    }
+
+    /// The write-ahead journal. Await [`Journal::restore`] before a log is opened or created.
+    #[must_use]
+    pub fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// What was replayed from the journal when the directory was opened.
+    #[must_use]
+    pub fn replayed(&self) -> ReplayReport {
+        self.replayed
     }
 
     /// The id of the cluster that the directory belongs to.
@@ -294,6 +315,7 @@ impl DataDir {
         &self,
         logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint)>,
     ) -> Result<(), DiskError> {
+        self.journal.close().await?;
         self.publish_checkpoint(logs).await?;
         self.disk
             .publish(MARKER, Bytes::from_static(b"clean\n"))
@@ -347,6 +369,15 @@ impl DataDir {
         &self,
         partitions: &[(TopicPartition, TopicId)],
     ) -> Vec<(TopicPartition, DiskError)> {
+        let dirs = Vec::from_iter(partitions.iter().map(|(name, _)| name.to_string()));
+        dirs.iter().for_each(|dir| self.journal.discard(dir));
+        for dir in &dirs {
+            // Replay would report the missing files. After an error, `Journal::restore` still keeps
+            // it from writing to a new log of the same name.
+            if self.journal.release(dir).await.is_err() {
+                break;
+            }
+        }
         let mut failed = Vec::new();
         for (name, topic_id) in partitions {
             // If the replica is assigned to this broker again, it starts empty. With the old
@@ -389,6 +420,15 @@ impl DataDir {
         }
         Ok(count)
     }
+}
+
+/// Whether the logs on `disk` may lack acknowledged records until a broker has replayed the journal.
+/// A broker may be running on `disk`.
+///
+/// # Errors
+/// The journal cannot be read.
+pub fn needs_replay(disk: &Disk) -> Result<bool, DiskError> {
+    Ok(!page_cache::same_boot(disk) && highwater_journal::needs_replay(disk)?)
 }
 
 /// Durably removes `file` from the data directory, if it exists. This also works on a full disk.

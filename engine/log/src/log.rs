@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Each operation is implemented in its own file under `log/`. What is durable and what is not is
-//! tracked by `SyncProgress`, `MetaFile`, `DirtyFiles` and `PendingRemovals`.
+//! tracked by `SyncProgress`, `Journaled`, `MetaFile`, `DirtyFiles` and `PendingRemovals`.
 
 mod active;
 mod append;
@@ -21,6 +21,7 @@ mod describe;
 mod dirty_files;
 mod follow;
 mod index_store;
+mod journaled;
 mod leftovers;
 mod meta_file;
 mod offsets;
@@ -78,6 +79,7 @@ use active::Active;
 use compaction::Compaction;
 use dirty_files::DirtyFiles;
 use index_store::IndexStore;
+use journaled::Journaled;
 use meta_file::MetaFile;
 use pending_removals::PendingRemovals;
 use snapshots::Snapshots;
@@ -105,6 +107,7 @@ pub struct Log {
     snapshots: Snapshots,
     compaction: Compaction,
     sync: SyncProgress,
+    journaled: Journaled,
     meta: MetaFile,
     dirty: DirtyFiles,
     removals: PendingRemovals,
@@ -148,6 +151,7 @@ impl Log {
         assert!(start <= end, "log start {start} is past log end {end}");
         let synced = self.sync.point().offset;
         assert!(synced <= end, "synced {synced} is past log end {end}");
+        self.journaled.check(self.sync.point());
         let first = self.segments[0].start;
         assert!(
             first <= start,

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use highwater_journal::Journal;
 use highwater_log::{Log, LogCheckpoint, LogConfig, PageCacheTrust};
 use highwater_runtime::{Kv, Lock, Runtime};
 use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
@@ -22,7 +23,7 @@ use crate::suspect_segments::SuspectSegments;
 use crate::sync_state::SyncState;
 use crate::tail::{TailBudget, TailCache};
 use crate::verification::Verifications;
-use crate::{AckError, AppendCounts, Offsets, PartitionCounters};
+use crate::{AckError, AppendCounts, GroupCommit, Offsets, PartitionCounters};
 
 /// The settings of a partition; changed at run time by [`Partition::reconfigure`].
 #[derive(Clone, Debug)]
@@ -48,6 +49,18 @@ pub struct PartitionConfig {
     pub page_cache: Arc<PageCacheTrust>,
     /// The counters for metrics, shared by all partitions of this broker.
     pub counters: Arc<PartitionCounters>,
+    /// The writer of the broker's journal; with `None`, every sync is an fsync. Must not change.
+    pub group_commit: Option<Arc<GroupCommit>>,
+}
+
+impl PartitionConfig {
+    /// The journal for new records. It is not worth a second write if nothing waits for the fsync.
+    pub(crate) fn journal(&self) -> Option<&Journal> {
+        self.group_commit
+            .as_deref()
+            .filter(|_| self.fsync)
+            .map(GroupCommit::journal)
+    }
 }
 
 /// This broker's replica of one topic partition. Shared by all cores.
@@ -106,7 +119,7 @@ impl Partition {
         me: BrokerId,
         runtime: &Runtime,
         kv: Option<&Kv>,
-        log: Log,
+        mut log: Log,
         config: PartitionConfig,
     ) -> Arc<Self> {
         // The high watermark is not persisted: it starts at the log start and replication advances
@@ -116,6 +129,8 @@ impl Partition {
         let (name, topic_id) = (log.name().clone(), log.topic_id());
         let mut suspects = SuspectSegments::default();
         suspects.on_open(log.segments());
+        log.set_journal(config.journal());
+        let group_commit = config.group_commit.clone();
         let state = State {
             lifecycle: Lifecycle::default(),
             epoch: LeaderEpoch(0),
@@ -139,14 +154,18 @@ impl Partition {
             log,
         };
         let (runtime, kv) = (runtime.clone(), kv.cloned());
-        Arc::new(Self {
+        let partition = Arc::new(Self {
             me: (me, runtime.incarnation()),
             name,
             topic_id,
             runtime,
             kv,
             state: Lock::new(state),
-        })
+        });
+        if let Some(group_commit) = group_commit {
+            group_commit.register(&partition);
+        }
+        partition
     }
 
     /// The topic name and partition index.
@@ -189,6 +208,7 @@ impl Partition {
     pub fn reconfigure(self: &Arc<Self>, config: PartitionConfig) {
         let mut state = self.lock();
         state.log.reconfigure(config.log.clone());
+        state.log.set_journal(config.journal());
         let is_promoted = config.fsync && !state.config.fsync;
         state.config = config;
         if is_promoted {
@@ -202,10 +222,19 @@ impl Partition {
     pub fn delete(&self) {
         let mut state = self.lock();
         state.lifecycle.delete();
+        if let Some(group_commit) = &state.config.group_commit {
+            group_commit.unregister(self);
+        }
         state.delayed_fetches.wake();
         state.delayed_produces.fail_all(&AckError::Deleted);
         state.tail.clear();
         state.subscribers.notify(self.key());
+    }
+
+    /// Starts the fsync that [`Partition::close`] waits for, so that those of many partitions overlap.
+    pub fn prepare_close(self: &Arc<Self>) {
+        self.lock().log.set_journal(None);
+        self.flush();
     }
 
     /// Syncs and closes the log for a clean shutdown. Later appends and replication are rejected,
@@ -220,6 +249,7 @@ impl Partition {
         /// shutdown marker, the next startup and offset commits need them.
         const RESERVE: u64 = 48;
 
+        self.prepare_close();
         self.sync_now().await;
         let limits = self.runtime.limits();
         let has_space = limits.is_none_or(|it| it.free_inodes.min(it.free_bytes >> 20) > RESERVE);

@@ -430,7 +430,7 @@ impl State {
     }
 
     /// Returns the watermarks if this broker serves reads and the caller's leader epoch is current
-    /// (KIP-320). An offline leader still serves committed records.
+    /// (KIP-320). An offline leader still serves committed records, if they are fsynced.
     pub(crate) fn readable(
         &self,
         fence: EpochFence,
@@ -457,7 +457,7 @@ impl State {
         if !serves {
             return Err(OffsetError::NotLeader);
         }
-        if self.sync.blocks_reads() {
+        if self.sync.blocks_reads() || self.log.awaits_replay() {
             return Err(OffsetError::HighWatermarkUnknown(self.offsets));
         }
         Ok(self.offsets)

@@ -1,5 +1,6 @@
-//! Group commit, and recovery from disk failures. One task per partition fsyncs until no sync is
-//! due. All batches appended during a sync share the next one, and no append blocks on a sync.
+//! Syncs, and recovery from disk failures. A partition has one sync at a time: a commit of the
+//! journal (`group_commit`), or else a job with its own fsyncs. All batches appended during a sync
+//! share the next one, and no append blocks on a sync.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -34,15 +35,27 @@ enum ReopenError {
 }
 
 impl Partition {
-    /// Starts the sync task unless it is running, so that everything appended so far gets synced.
+    /// Starts syncing unless a sync is running, so that everything appended so far gets synced.
     pub(crate) fn start_sync(self: &Arc<Self>, state: &mut State) {
-        if !state.sync.request() {
-            return;
+        if state.sync.request() {
+            self.continue_sync(state);
         }
-        let partition = Arc::clone(self);
-        self.runtime.spawn("partition-sync", async move {
-            partition.sync_until_clean().await
-        });
+    }
+
+    /// Begins the next sync, or stops syncing if none is due.
+    pub(crate) fn continue_sync(self: &Arc<Self>, state: &mut State) {
+        if let Some(group_commit) = &state.config.group_commit
+            && state.lifecycle.is_online()
+            && state.log.may_commit()
+        {
+            state.sync.begin_job(self.runtime.mono());
+            group_commit.enqueue(self);
+        } else if state.log.needs_sync() || state.log.failure().is_some() {
+            self.runtime
+                .spawn("partition-sync", Arc::clone(self).run_sync());
+        } else {
+            state.sync.stop();
+        }
     }
 
     /// Starts a sync of everything appended so far, even with `durability=replicated`.
@@ -59,7 +72,7 @@ impl Partition {
         self.syncs_ended().await;
     }
 
-    /// Waits until the sync task has exited.
+    /// Waits until no sync or flush is running.
     async fn syncs_ended(&self) {
         let Some(ended) = self.lock().sync.wait() else {
             return;
@@ -83,70 +96,66 @@ impl Partition {
         self.syncs_ended().await;
     }
 
-    async fn sync_until_clean(self: Arc<Self>) {
-        self.run_syncs().await;
-        let waiters = self.lock().sync.take_waiters();
-        for waiter in waiters {
-            // The waiter may have given up.
-            let _ = waiter.send(());
-        }
-    }
-
-    /// Syncs until no further sync is due, or the disk failed.
-    async fn run_syncs(self: &Arc<Self>) {
-        loop {
-            let job = {
-                let mut state = self.lock();
-                if state.lifecycle.is_deleted() {
-                    // The directory may soon belong to a new topic with the same name.
-                    state.sync.stop();
-                    return;
-                }
-                // With `durability=replicated`, records appended during a sync wait for the next
-                // flush. Otherwise a busy partition would fsync without pause.
-                let is_due = state.sync.take_request()
-                    || state.config.fsync
-                    || state.log.has_unsynced_structure();
-                let job = is_due.then(|| state.log.begin_sync()).flatten();
-                match job {
-                    Some(_) => state.sync.begin_job(self.runtime.mono()),
-                    None => state.sync.stop(),
-                }
-                if job.is_none()
-                    && state.lifecycle.is_online()
-                    && let Some(failure) = state.log.failure().cloned()
-                {
-                    self.disk_failed(&mut state, failure);
-                }
-                job
-            };
-            let Some(job) = job else { return };
-            let result = self.run_job(job).await;
-            let mut state = self.lock();
-            let duration = state.sync.end_job(self.runtime.mono());
-            state.config.counters.fsyncs.observe(duration);
-            if state.lifecycle.is_deleted() {
-                continue;
+    /// Runs one sync job, if one is due.
+    async fn run_sync(self: Arc<Self>) {
+        let Some(job) = self.begin_job(&mut self.lock()) else {
+            return;
+        };
+        let result = self.run_job(job).await;
+        let state = &mut *self.lock();
+        let duration = state.sync.end_job(self.runtime.mono());
+        state.config.counters.fsyncs.observe(duration);
+        match result {
+            _ if state.lifecycle.is_deleted() => state.sync.stop(),
+            Ok(done) => {
+                state.log.finish_sync(done);
+                self.on_synced(state);
+                self.continue_sync(state);
             }
-            let finished = result.map(|done| state.log.finish_sync(done));
-            match finished {
-                Ok(()) if state.lifecycle.is_online() => {
-                    self.advance_high_watermark(&mut state);
-                    // A follower reports its new synced offset to its leader.
-                    state.subscribers.notify(self.key());
-                }
-                Ok(()) => {}
-                Err(failure) => {
-                    state.sync.stop();
-                    state.log.fail(failure.clone());
-                    self.disk_failed(&mut state, failure);
-                    return;
-                }
+            Err(failure) => {
+                state.sync.stop();
+                self.sync_failed(state, failure);
             }
         }
     }
 
-    async fn run_job(&self, job: SyncJob) -> Result<SyncDone, DiskError> {
+    fn begin_job(self: &Arc<Self>, state: &mut State) -> Option<SyncJob> {
+        if state.sync.defer_during_flush() {
+            return None;
+        }
+        // With `durability=replicated`, records appended during a sync wait for the next flush
+        // interval. Otherwise a busy partition would fsync without pause.
+        let is_due =
+            state.sync.take_request() || state.config.fsync || state.log.has_unsynced_structure();
+        // The directory of a deleted partition may soon belong to a new topic with the same name.
+        let is_due = is_due && !state.lifecycle.is_deleted();
+        let job = is_due.then(|| state.log.begin_sync()).flatten();
+        match job {
+            Some(_) => state.sync.begin_job(self.runtime.mono()),
+            None => state.sync.stop(),
+        }
+        if state.lifecycle.is_online()
+            && let Some(failure) = state.log.failure().cloned()
+        {
+            self.disk_failed(state, failure);
+        }
+        job
+    }
+
+    pub(crate) fn on_synced(self: &Arc<Self>, state: &mut State) {
+        if state.lifecycle.is_online() {
+            self.advance_high_watermark(state);
+            // A follower reports its new synced offset to its leader.
+            state.subscribers.notify(self.key());
+        }
+    }
+
+    pub(crate) fn sync_failed(self: &Arc<Self>, state: &mut State, failure: DiskError) {
+        state.log.fail(failure.clone());
+        self.disk_failed(state, failure);
+    }
+
+    pub(crate) async fn run_job(&self, job: SyncJob) -> Result<SyncDone, DiskError> {
         let mut run = pin!(job.run());
         if let Either::First(result) =
             select_biased(run.as_mut(), self.runtime.sleep(SLOW_SYNC)).await
@@ -233,14 +242,36 @@ impl Partition {
         loop {
             self.runtime.sleep(pause).await;
             pause = (pause * 2).min(RECOVERY_PAUSE_MAX);
+            let group_commit = {
+                let mut state = self.lock();
+                if !state.lifecycle.is_offline() {
+                    return;
+                }
+                if state.sync.is_running() {
+                    continue;
+                }
+                // Keeps sync jobs, other recoveries and the removal of the directory away.
+                state.sync.begin_flush(self.runtime.mono());
+                state.config.group_commit.clone()
+            };
+            let mut restored = Ok(());
+            if let Some(group_commit) = group_commit {
+                // Records that a corrupt journal has lost are found missing when the log is opened.
+                restored = group_commit
+                    .journal()
+                    .restore(&self.name().to_string())
+                    .await
+                    .map(drop);
+            }
             let mut state = self.lock();
-            if !state.lifecycle.is_offline() {
+            if state.sync.end_flush() {
+                state.sync.stop();
+            }
+            if state.lifecycle.is_deleted() {
                 return;
             }
-            if state.sync.is_running() {
-                continue;
-            }
-            match self.reopen(&mut state) {
+            let restored = restored.map_err(|error| LogError::Disk(error).into());
+            match restored.and_then(|()| self.reopen(&mut state)) {
                 Ok(()) => {
                     self.runtime.mark("partition.recovered");
                     state.lifecycle.set_online();
@@ -295,7 +326,7 @@ impl Partition {
             return Err(ReopenError::NoSpace);
         }
         let (start, end, had) = (log.start(), log.end(), state.log.end());
-        let synced = state.log.synced();
+        log.set_journal(state.config.journal());
         log.inherit_from(&state.log);
         state.log = log;
         state.suspects.on_open(state.log.segments());
@@ -327,12 +358,7 @@ impl Partition {
         let start = start.expect("the offset is at most the log end");
         state.append_sizes.truncate(end);
         if end < committed {
-            // The topic may have had `durability=replicated` until a moment ago. Then committed
-            // records may be lost, but never synced ones.
-            assert!(
-                !state.config.fsync || end >= synced,
-                "recovery truncated synced records: end {end} is below {synced}"
-            );
+            // The records were committed with `durability=replicated`, or the journal is corrupt.
             self.report_unsynced_loss(state, end);
             state.offsets = Offsets::at(start, end);
             state.sync.block_reads_until(None);

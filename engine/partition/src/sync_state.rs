@@ -1,4 +1,4 @@
-//! The state of a partition's sync task, and the detection of a hung disk.
+//! The state of a partition's syncs, and the detection of a hung disk.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use highwater_types::Offset;
 /// The minimum time between first seeing a slow disk operation and declaring the disk hung.
 const HANG_PAUSE: Duration = Duration::from_millis(200);
 
-/// A partition has at most one sync task, which runs sync jobs until none is due.
+/// A partition runs one sync job or commit at a time, until none is due. A flush may run beside a
+/// commit but not beside a sync job, because of two concurrent fsyncs only one would see an error.
 ///
 /// ```text
 ///           request            begin_job
@@ -23,9 +24,13 @@ pub(crate) struct SyncState {
     is_requested: bool,
     /// When the job in progress began.
     job_began: Option<Duration>,
+    /// When the flush in progress began.
+    flush_began: Option<Duration>,
+    /// Whether a sync job waits for that flush.
+    is_deferred: bool,
     /// When [`SyncState::disk_health`] first found the disk slow.
     slow_since: Option<Duration>,
-    /// Callers waiting for the task to exit.
+    /// Callers waiting until nothing runs.
     waiters: Vec<oneshot::Sender<()>>,
     /// Recovered records must be synced up to this offset before any read is served. A previous
     /// incarnation may have served them, and clients must never see the high watermark move back.
@@ -44,10 +49,33 @@ pub(crate) enum DiskHealth {
 
 impl SyncState {
     pub(crate) fn is_running(&self) -> bool {
-        self.is_running
+        self.is_running || self.is_flushing()
     }
 
-    /// Requests a sync. Returns whether the caller must spawn the task.
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.flush_began.is_some()
+    }
+
+    pub(crate) fn begin_flush(&mut self, now: Duration) {
+        assert_eq!(self.flush_began, None, "a flush is in progress");
+        self.flush_began = Some(now);
+    }
+
+    /// Returns whether the next sync job must wait for [`SyncState::end_flush`].
+    pub(crate) fn defer_during_flush(&mut self) -> bool {
+        self.is_deferred = self.is_flushing();
+        self.check();
+        self.is_deferred
+    }
+
+    /// Returns whether the caller must begin a deferred sync.
+    pub(crate) fn end_flush(&mut self) -> bool {
+        self.flush_began = None;
+        self.wake_waiters();
+        std::mem::take(&mut self.is_deferred)
+    }
+
+    /// Requests a sync. Returns whether the caller must begin it.
     pub(crate) fn request(&mut self) -> bool {
         self.is_requested = true;
         !std::mem::replace(&mut self.is_running, true)
@@ -66,31 +94,32 @@ impl SyncState {
     /// Returns the duration of the job.
     pub(crate) fn end_job(&mut self, now: Duration) -> Duration {
         let began = self.job_began.take();
-        now.saturating_sub(began.expect("only the sync task begins and ends jobs"))
+        now.saturating_sub(began.expect("a job has begun"))
     }
 
-    /// Records that the task exits. The next request starts another one.
+    /// Records that no further sync is due.
     pub(crate) fn stop(&mut self) {
         self.is_running = false;
+        self.wake_waiters();
         self.check();
     }
 
-    /// Returns a channel that completes when the task has exited; `None` if none is running.
+    /// Returns a channel that completes when nothing runs any more; `None` if nothing does.
     pub(crate) fn wait(&mut self) -> Option<oneshot::Receiver<()>> {
-        self.is_running.then(|| {
+        self.is_running().then(|| {
             let (sender, ended) = oneshot::channel();
             self.waiters.push(sender);
             ended
         })
     }
 
-    /// Returns the waiters that a stopped task must wake. If another core has started a new task
-    /// meanwhile, they keep waiting for that one.
-    pub(crate) fn take_waiters(&mut self) -> Vec<oneshot::Sender<()>> {
-        if self.is_running {
-            return Vec::new();
+    fn wake_waiters(&mut self) {
+        if !self.is_running() {
+            for waiter in self.waiters.drain(..) {
+                // The waiter may have given up.
+                let _ = waiter.send(());
+            }
         }
-        std::mem::take(&mut self.waiters)
     }
 
     /// Rates the older of the job in progress and the read that began at `read_began` against
@@ -104,7 +133,10 @@ impl SyncState {
         limit: Option<Duration>,
         now: Duration,
     ) -> DiskHealth {
-        let began = self.job_began.into_iter().chain(read_began).min();
+        let began = [self.job_began, self.flush_began, read_began]
+            .into_iter()
+            .flatten()
+            .min();
         let is_slow = |(began, limit): &(Duration, Duration)| now >= *began + *limit / 2;
         let Some((began, limit)) = began.zip(limit).filter(is_slow) else {
             self.slow_since = None;
@@ -138,7 +170,11 @@ impl SyncState {
     fn check(&self) {
         assert!(
             self.is_running || self.job_began.is_none(),
-            "a sync job runs without the sync task"
+            "a sync job runs without a request"
+        );
+        assert!(
+            self.is_running || !self.is_deferred,
+            "a sync job is deferred without a request"
         );
     }
 }
@@ -159,16 +195,16 @@ mod tests {
     }
 
     #[test]
-    fn waiters_pass_to_a_task_that_starts_before_they_are_woken() {
+    fn a_sync_job_waits_for_a_flush_and_waiters_for_both() {
         let mut sync = SyncState::default();
         assert!(sync.wait().is_none());
-        sync.request();
-        let _ended = sync.wait();
+        sync.begin_flush(Duration::ZERO);
+        let mut ended = sync.wait().expect("a flush is running");
+        assert!(sync.request() && sync.defer_during_flush());
+        assert!(sync.end_flush());
+        assert_eq!(ended.try_recv(), Ok(None));
         sync.stop();
-        sync.request();
-        assert!(sync.take_waiters().is_empty());
-        sync.stop();
-        assert_eq!(sync.take_waiters().len(), 1);
+        assert_eq!(ended.try_recv(), Ok(Some(())));
     }
 
     #[test]

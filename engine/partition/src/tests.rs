@@ -3,6 +3,7 @@
 mod compaction;
 mod disks;
 mod flush;
+mod journal;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ fn config() -> PartitionConfig {
         corruption: ReadySet::new(),
         disk_full: Arc::new(AtomicBool::new(false)),
         page_cache: Arc::default(),
+        group_commit: None,
         counters: Arc::default(),
     }
 }

@@ -29,6 +29,14 @@ handle! {
     File: FileBackend
 }
 
+handle! {
+    /// An open file that is read and written in whole blocks, bypassing the page cache.
+    DirectFile: DirectFileBackend
+}
+
+/// Positions and lengths in a [`DirectFile`] are multiples of this.
+pub const BLOCK_BYTES: usize = 4096;
+
 /// A disk operation that waits for the device.
 pub type DiskFuture = LocalBoxFuture<'static, Result<(), DiskError>>;
 
@@ -39,6 +47,12 @@ pub trait DiskBackend: Send + Sync + 'static {
     /// # Errors
     /// `NotFound` if the file does not exist; otherwise see [`DiskErrorKind`].
     fn open(&self, path: &str) -> Result<File, DiskError>;
+
+    /// Opens the file at `path` for direct I/O. No [`File`] may be used for it at the same time.
+    ///
+    /// # Errors
+    /// `NotFound` if the file does not exist; otherwise see [`DiskErrorKind`].
+    fn open_direct(&self, path: &str) -> Result<DirectFile, DiskError>;
 
     /// Creates and opens an empty file at `path`. The file is durable after [`DiskBackend::sync_dir`] on
     /// its parent directory.
@@ -139,7 +153,16 @@ pub trait FileBackend: Send + Sync + 'static {
     /// # Errors
     /// `Full`, which only copy-on-write file systems return, changes nothing; otherwise see
     /// [`DiskErrorKind`].
-    fn rewrite(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError>;
+    fn rewrite(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.write_at(position, bytes)
+    }
+
+    /// Writes `bytes` at `position`, which is at most [`FileBackend::len`], and extends the file if
+    /// necessary. Views of the range may show the old or the new bytes.
+    ///
+    /// # Errors
+    /// See [`DiskErrorKind`]. Any part of `bytes` may have been written; the call may be repeated.
+    fn write_at(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
     /// Reads into `into` from `position` and returns the number of bytes read, which is short only
     /// at the end of the file.
@@ -190,6 +213,22 @@ pub trait FileBackend: Send + Sync + 'static {
     /// # Errors
     /// See [`DiskErrorKind`].
     fn seal(&self) -> Result<(), DiskError>;
+}
+
+/// The operations of a [`DirectFile`].
+pub trait DirectFileBackend: Send + Sync + 'static {
+    /// Durably writes `blocks` at `position`, and extends the file if necessary. The write does not
+    /// queue behind fsyncs. A power loss may tear it, but changes no other block.
+    ///
+    /// # Errors
+    /// See [`DiskErrorKind`]. The content of the blocks is unknown until they are written again.
+    fn write(&self, position: u64, blocks: Bytes) -> DiskFuture;
+
+    /// Returns `len` bytes from `position`, or fewer at the end of the file. Blocks on the device.
+    ///
+    /// # Errors
+    /// See [`DiskErrorKind`].
+    fn read(&self, position: u64, len: usize) -> Result<Bytes, DiskError>;
 }
 
 /// One entry of a directory.

@@ -21,7 +21,8 @@ mod socket;
 pub mod task;
 
 pub use disk::{
-    DirEntry, Disk, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend,
+    BLOCK_BYTES, DirEntry, DirectFile, DirectFileBackend, Disk, DiskBackend, DiskError,
+    DiskErrorKind, DiskFuture, File, FileBackend,
 };
 pub use kv::{Kv, KvBackend, KvError, KvOp};
 pub use limits::{ProcessLimit, ResourceLimits};

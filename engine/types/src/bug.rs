@@ -122,6 +122,10 @@ bugs! {
     InitialUsersKept = "initial-users-kept",
     /// KAFKA-7128: a replica joins the ISR before it reaches the leader epoch's start offset.
     IsrExpandsTooEarly = "isr-expands-too-early",
+    /// The journal drops the entries of a segment whose fsync failed.
+    JournalDropsFailedRun = "journal-drops-failed-run",
+    /// Journal entries are dropped before their segment is fsynced (compare BookKeeper PR 3329).
+    JournalReclaimsBeforeFsync = "journal-reclaims-before-fsync",
     /// A silent connection is closed after one keep alive instead of 1.5.
     KeepAliveEarly = "keep-alive-early",
     /// `replica.lag.time.max.ms` is read as seconds.
@@ -200,6 +204,8 @@ bugs! {
     /// KIP-516: replicas are matched by topic name, so a recreated topic has the records of the
     /// deleted one.
     RecreatedTopicKeepsLog = "recreated-topic-keeps-log",
+    /// Replay accepts a commit from before its journal file was reused.
+    RecycledCommitAccepted = "recycled-commit-accepted",
     /// Unacknowledged messages are resent in reverse order.
     ResendOutOfOrder = "resend-out-of-order",
     /// A resend has no DUP flag.
@@ -220,6 +226,8 @@ bugs! {
     RetryRenumbered = "retry-renumbered",
     /// SCRAM's server nonce is constant.
     ScramNonceRepeats = "scram-nonce-repeats",
+    /// A segment is truncated, replaced or removed while replay can still apply its entries.
+    SealedSegmentNotReleased = "sealed-segment-not-released",
     /// A fetch session with topic ids looks up forgotten partitions by name.
     SessionForgetsByName = "session-forgets-by-name",
     /// KAFKA-9338: only the first fetch of a session is fenced.

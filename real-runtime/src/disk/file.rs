@@ -219,19 +219,24 @@ impl FileBackend for RealFile {
         Ok(start)
     }
 
-    fn rewrite(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    fn write_at(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let inner = &*self.inner;
-        inner.check_writable("rewrite")?;
+        inner.check_writable("write")?;
         let _writer = inner.writer();
         let (end, len) = (position + bytes.len() as u64, self.len());
         assert!(
-            end <= len,
-            "rewrite end {end} is past the file's {len} bytes"
+            position <= len,
+            "position {position} is past the file's {len} bytes"
         );
         let written = inner
             .descriptor
             .write(|file| file.write_all_at(bytes, position));
-        written.map_err(|error| inner.error("rewrite", &error))
+        match written {
+            Ok(()) => inner.len.store(len.max(end), Ordering::Release),
+            Err(_) if end > len => inner.failed.store(true, Ordering::Release),
+            Err(_) => {}
+        }
+        written.map_err(|error| inner.error("write", &error))
     }
 
     fn read_at(&self, position: u64, into: &mut [u8]) -> Result<usize, DiskError> {

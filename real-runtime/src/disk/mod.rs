@@ -4,6 +4,7 @@
 //! for the device (fsyncs, publishes, prefetches) run on [`Blocking`] pools.
 
 mod descriptor;
+mod direct;
 pub(crate) mod error;
 mod file;
 mod files;
@@ -19,7 +20,9 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use highwater_log::PAGE_CACHE_TRUST_FILE;
-use highwater_runtime::{DirEntry, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File};
+use highwater_runtime::{
+    DirEntry, DirectFile, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File,
+};
 
 use crate::blocking::{Blocking, JobLost};
 
@@ -43,6 +46,9 @@ const READERS_MAX: usize = 4;
 /// Maximum concurrent fsyncs of the metadata quorum.
 const QUORUM_MAX: usize = 2;
 
+/// Maximum concurrent direct writes: a commit of the journal, and its background work.
+const DIRECT_MAX: usize = 2;
+
 /// A data directory. Clones share it; it stays locked until the last clone and file are dropped.
 #[derive(Clone)]
 pub struct RealDisk {
@@ -57,6 +63,8 @@ struct Inner {
     /// Runs the metadata quorum's syncs: elections must not queue behind the syncs of a thousand
     /// partitions.
     quorum: Blocking,
+    /// Runs the writes of direct files.
+    direct: Blocking,
     /// Frees the blocks of removed files.
     closer: Blocking,
     writeback: Writeback,
@@ -98,6 +106,7 @@ impl RealDisk {
             descriptors,
             pool: Blocking::new(),
             quorum: Blocking::with_threads(QUORUM_MAX),
+            direct: Blocking::named("wal", DIRECT_MAX),
             closer: Blocking::with_threads(1),
             writeback: Writeback::new(),
             readers: Blocking::with_threads(READERS_MAX),
@@ -238,6 +247,10 @@ impl DiskBackend for RealDisk {
     fn open(&self, path: &str) -> Result<File, DiskError> {
         let opened = descriptor::open_existing(&self.absolute(path), self.is_read_only());
         self.opened("open", path, opened).map(File::new)
+    }
+
+    fn open_direct(&self, path: &str) -> Result<DirectFile, DiskError> {
+        direct::RealDirectFile::open(self, path).map(DirectFile::new)
     }
 
     fn create(&self, path: &str) -> Result<File, DiskError> {

@@ -122,6 +122,11 @@ impl SimDisk {
         self.lock().crash_point = trap;
     }
 
+    /// Sets a crash point after the next `count` writes, fsyncs and changes of directories.
+    pub fn crash_after_operations(&self, count: u64) {
+        self.lock().operations_left.set(count);
+    }
+
     /// Whether the crash point has been reached.
     pub fn is_crash_point_reached(&self) -> bool {
         self.lock().crash_point_reached.get()
@@ -137,6 +142,7 @@ impl SimDisk {
         state.incarnation += 1;
         state.alive = true;
         state.crash_point = None;
+        state.operations_left.set(0);
         state.crash_point_reached.set(false);
         Self {
             state: self.state.clone(),

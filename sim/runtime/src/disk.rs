@@ -4,9 +4,11 @@ use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use highwater_runtime::{
-    DirEntry, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend, Lock,
+    DirEntry, DirectFile, DiskBackend, DiskError, DiskErrorKind, DiskFuture, File, FileBackend,
+    Lock,
 };
 
+use crate::direct::SimDirectFile;
 use crate::faults::{DiskOp, Latency};
 use crate::inode::Inode;
 use crate::namespace::{Dir, Ino};
@@ -121,6 +123,10 @@ impl DiskBackend for SimDisk {
             .filter(|ino| state.files.contains_key(ino));
         let ino = ino.ok_or_else(|| error("open", path, DiskErrorKind::NotFound))?;
         Ok(File::new(self.handle(&mut state, path, ino)))
+    }
+
+    fn open_direct(&self, path: &str) -> Result<DirectFile, DiskError> {
+        self.open(path).map(SimDirectFile).map(DirectFile::new)
     }
 
     fn create(&self, path: &str) -> Result<File, DiskError> {
@@ -455,6 +461,32 @@ impl FileBackend for SimFile {
             state.violations.push(violation);
         }
         state.report("rewrite", path, position, bytes.len() as u64, true);
+        Ok(())
+    }
+
+    fn write_at(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        let (path, len) = (&self.open.path, bytes.len() as u64);
+        let state = &mut *self.enter("write")?;
+        state.writable("write", path)?;
+        let added = (position + len).saturating_sub(inode(state, self.open.ino).len());
+        if added > state.free() {
+            state.counts.rejected_full += 1;
+            state.report("write", path, position, len, false);
+            return Err(error("write", path, DiskErrorKind::Full));
+        }
+        let rate = state.faults.append_fail_permille;
+        if state.append_fails_next > 0 || chance(&mut state.fault_rng, rate) {
+            state.append_fails_next = state.append_fails_next.saturating_sub(1);
+            state.counts.appends_failed += 1;
+            let written = between(&mut state.fault_rng, 0, len) as usize;
+            inode(state, self.open.ino).write_at(position, &bytes[..written]);
+            state.shrank();
+            state.report("write", path, position, len, false);
+            return Err(self.fail("write", "input/output error (simulated)"));
+        }
+        inode(state, self.open.ino).write_at(position, bytes);
+        state.grew(added);
+        state.report("write", path, position, len, true);
         Ok(())
     }
 

@@ -93,11 +93,22 @@ impl Inode {
         let there = self.cache.get(position as usize..end as usize);
         let is_equal = there == Some(bytes);
         if is_equal {
-            self.dirty.add(position, end);
-            self.lost.remove(position, end);
-            self.unreadable.remove(position, end);
+            self.write_at(position, bytes);
         }
         is_equal
+    }
+
+    /// Writes to the page cache, and extends the file if necessary.
+    pub fn write_at(&mut self, position: u64, bytes: &[u8]) {
+        let end = position + bytes.len() as u64;
+        if end > self.len() {
+            self.cache.resize(end as usize, 0);
+            self.version += 1;
+        }
+        self.cache[position as usize..end as usize].copy_from_slice(bytes);
+        self.dirty.add(position, end);
+        self.lost.remove(position, end);
+        self.unreadable.remove(position, end);
     }
 
     /// Reads `[start, end)`. Returns `None` if any part is unreadable.

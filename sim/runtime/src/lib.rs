@@ -7,6 +7,7 @@
 //! is a minimal [`highwater_runtime::Runtime`] built on them, for the engine's unit tests.
 
 mod control;
+mod direct;
 mod disk;
 mod executor;
 mod faults;
@@ -30,5 +31,5 @@ pub use faults::{
 };
 pub use kv::SimKv;
 pub use net::{Delivery, Framing, InFlightMessage, Interceptor, NetFaults, SimNet, VirtualClock};
-pub use rng::{chance, stream};
+pub use rng::{between, chance, stream};
 pub use test_runtime::TestRuntime;

@@ -24,7 +24,7 @@ pub fn chance(rng: &mut ChaCha8Rng, permille: u32) -> bool {
 }
 
 /// A number in `[low, high]`.
-pub(crate) fn between(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
+pub fn between(rng: &mut ChaCha8Rng, low: u64, high: u64) -> u64 {
     assert!(low <= high, "empty range [{low}, {high}]");
     low + rng.next_u64() % (high - low + 1)
 }

@@ -50,6 +50,8 @@ pub(crate) struct State {
     pub crash_point: Option<CrashPoint>,
     /// Whether the crash point was reached. From then on every call fails without effect.
     pub crash_point_reached: Cell<bool>,
+    /// The number of operations until the crash point is reached; 0 for no limit.
+    pub operations_left: Cell<u64>,
     /// The content to which the disk returns when the process dies.
     pub frozen: Option<Image>,
     used: Option<u64>,
@@ -89,6 +91,7 @@ impl State {
             observer: None,
             crash_point: None,
             crash_point_reached: Cell::new(false),
+            operations_left: 0.into(),
             frozen: None,
             used: None,
             dirs_synced: 0,
@@ -198,7 +201,9 @@ impl State {
     /// Reports an operation to the observer, and triggers the crash point if it matches.
     pub fn report(&self, op: &'static str, path: &str, at: u64, len: u64, ok: bool) {
         let is_meant = |trap: &CrashPoint| trap.op == op && path.contains(&trap.file) && at == 0;
-        if ok && self.crash_point.as_ref().is_some_and(is_meant) {
+        let left = self.operations_left.get();
+        self.operations_left.set(left.saturating_sub(1));
+        if left == 1 || ok && self.crash_point.as_ref().is_some_and(is_meant) {
             self.crash_point_reached.set(true);
         }
         if let Some(observer) = &self.observer {

@@ -22,7 +22,8 @@ pub struct FileCorruption {
     /// Selects one of the kinds of files that match, and then one file of that kind.
     #[serde(default)]
     pub pick: u64,
-    /// The number of bytes after the corrupt one, modulo the length of the file.
+    /// The number of bytes after the corrupt one, modulo the length of the file. In a journal file
+    /// it counts commits.
     #[serde(default)]
     pub from_end: u64,
     /// Whether the sector becomes unreadable. Otherwise a bit is flipped.
@@ -65,7 +66,14 @@ impl FileCorruption {
     /// Corrupts `path`, one of the candidates.
     pub(crate) fn apply(&self, disk: &SimDisk, path: &str) -> Option<CorruptRange> {
         let len = disk.peek(path, <[u8]>::len)? as u64;
-        let at = len - 1 - self.from_end % len;
+        // Most of a journal file is padding, so the header or first entry of a commit is chosen.
+        let commits = path
+            .ends_with(".wal")
+            .then(|| disk.peek(path, super::journal_commits));
+        let at = match commits.flatten().filter(|it| !it.is_empty()) {
+            Some(all) => all[all.len() - 1 - self.from_end as usize % all.len()] + self.pick % 64,
+            None => len - 1 - self.from_end % len,
+        };
         if self.unreadable {
             CorruptRange::unreadable(disk, path, at)
         } else {

@@ -26,7 +26,7 @@ pub enum DiskChange {
 }
 
 /// `*` matches every file. The other patterns give more weight to the files with most state.
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     "*",
     "*",
     "*.msg",
@@ -35,6 +35,7 @@ const FILES: [&str; 8] = [
     "*.journal",
     "*.producers",
     "*/partition.meta",
+    "*.wal",
 ];
 
 impl Plan {

@@ -43,6 +43,10 @@ impl Plan {
                 self.settings.insert(name, value.to_owned());
             }
         }
+        // The journal is on the path of every acknowledgement, so most seeds vary its size.
+        if let Some(bytes) = table::JOURNAL_BYTES.get(pick(rng, 0, 4) as usize) {
+            self.settings.insert("journal.bytes", (*bytes).to_owned());
+        }
     }
 }
 

@@ -24,9 +24,16 @@ impl SimCluster {
         struck.map(|range| self.track(node, range)).is_some()
     }
 
-    /// Flips a bit after the checkpoint of every log of `node`.
+    /// Flips a bit after the checkpoint of every log of `node`, and in the last commits of its
+    /// journal, whose replay would repair the logs.
     pub fn corrupt_tails(&self, node: u8) {
         let disk = self.node(node).disk().reboot();
+        if self.allows(node, Damage::Disk) {
+            for range in corruption::corrupt_journal_tail(&disk) {
+                self.track(node, range);
+                self.node(node).note_disk_loss();
+            }
+        }
         for place in self.damageable_replicas(node) {
             if let Some(checkpoint) = self.checkpoint(&disk, place)
                 && let Some(range) =
@@ -140,6 +147,7 @@ impl SimCluster {
 fn damage_of(path: &str) -> Damage<'_> {
     match path.split_once('/') {
         Some((crate::process::KV_DIR, _)) => Damage::DerivedFiles,
+        Some((highwater_journal::DIR, _)) => Damage::Disk,
         Some((dir, _)) if !corruption::is_needed_to_start(path) => Damage::Replica(dir),
         _ => Damage::Disk,
     }

@@ -335,6 +335,18 @@ fn step_on_file<W: World>(
                 .filter(|other| other.file == file)
                 .for_each(|o| o.sealed = true);
         }
+        9 if draws.below(2) == 0 => {
+            let (from, bytes) = (draws.below(content.len() + 1), draws.some_bytes(5000));
+            for other in open.iter_mut().filter(|other| other.file == file) {
+                other
+                    .views
+                    .retain(|(position, view)| position + view.len() <= from);
+            }
+            handle
+                .write_at(from as u64, &bytes)
+                .expect("a healthy disk takes it");
+            content.splice(from..content.len().min(from + bytes.len()), bytes);
+        }
         _ => {
             let from = draws.below(content.len() + 1);
             let to = from + draws.below(content.len() - from + 1);

@@ -3,6 +3,7 @@
 //! Each takes a seed and compares random steps with a model; a failure names the seed. Every member
 //! of these traits should have a test here.
 
+pub mod direct;
 pub mod disk;
 pub mod kv;
 pub mod net;

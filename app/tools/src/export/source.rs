@@ -222,6 +222,7 @@ impl BrokerDir {
             }));
         };
         let locks = lock(dir)?;
+        crate::logs::reject_unreplayed(dir)?;
         let unreadable = |kind, error: &dyn std::fmt::Display| {
             let why = error.to_string();
             let message = format!("cannot read {shown}: {}.", why.trim_end_matches('.'));

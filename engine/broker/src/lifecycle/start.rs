@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::{DataDir, DataDirError, DataDirOptions};
+use highwater_log::{DataDir, DataDirError, DataDirOptions, ReplayReport};
 use highwater_metadata::settings::Layers;
 use highwater_metadata::{Metadata, MetadataOptions, OpenError, read_state};
 use highwater_protocol_peer::Notice;
 use highwater_quorum::Transport;
-use highwater_runtime::{DiskError, Kv, KvError, NetError, Runtime, warn};
+use highwater_runtime::{DiskError, Kv, KvError, NetError, Runtime, error, info, warn};
 use highwater_types::BrokerId;
 
 use crate::Broker;
@@ -192,6 +192,7 @@ impl Broker {
                  logs have lost records at their end"
             );
         }
+        log_replay(&runtime, &data_dir);
         let kv = open_kv(&runtime, &mut report);
         let opened = open_metadata(&runtime, me, &config, &mut report).await?;
         let (dispatcher, peers, metadata) = opened;
@@ -205,6 +206,26 @@ impl Broker {
             cluster: config.cluster,
             report,
         })
+    }
+}
+
+fn log_replay(runtime: &Runtime, data_dir: &DataDir) {
+    let ReplayReport { files, bytes, .. } = data_dir.replayed();
+    if files > 0 {
+        runtime.mark("journal.replayed");
+        info!(
+            runtime,
+            "replayed {bytes} bytes of the journal into {files} segments"
+        );
+    }
+    if data_dir.journal().is_corrupt() {
+        runtime.mark("journal.corrupt");
+        error!(
+            runtime,
+            "the journal is corrupt, or files that it refers to are missing: any partition may have \
+             lost its last records. They are fetched from other replicas where those exist. Check \
+             the disk"
+        );
     }
 }
 

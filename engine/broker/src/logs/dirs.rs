@@ -26,6 +26,7 @@ impl LogManager {
         config: LogConfig,
     ) -> Result<(Log, RecoveryReport), LogError> {
         let ctx = &self.ctx;
+        self.restore_from_journal(name, topic_id).await?;
         let (runtime, kv, now_ms) = (&ctx.runtime, ctx.kv.as_ref(), ctx.runtime.wall_ms());
         let create = || {
             let log = Log::create(runtime, kv, name, topic_id, config.clone(), now_ms);
@@ -70,6 +71,22 @@ impl LogManager {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Replays any entries that the journal still holds for the directory of `name`.
+    pub(super) async fn restore_from_journal(
+        &self,
+        name: &TopicPartition,
+        topic_id: TopicId,
+    ) -> Result<(), DiskError> {
+        let data_dir = &self.ctx.data_dir;
+        let restored = data_dir.journal().restore(&name.to_string()).await;
+        if !restored.inspect_err(|_| self.page_cache.sync_failed(self.ctx.runtime.disk()))? {
+            data_dir
+                .record_possible_loss(topic_id, name.partition)
+                .await;
+        }
+        Ok(())
     }
 
     fn topic_id_exists(&self, topic: TopicId) -> bool {

@@ -13,7 +13,7 @@ use highwater_log::{
     SegmentCompression,
 };
 use highwater_metadata::settings::{Compression, Durability, TopicSettings};
-use highwater_partition::{Partition, PartitionConfig, ReadySet, TailBudget};
+use highwater_partition::{GroupCommit, Partition, PartitionConfig, ReadySet, TailBudget};
 use highwater_runtime::{DiskError, warn};
 use highwater_types::{TopicId, TopicPartition};
 
@@ -26,6 +26,7 @@ pub(crate) struct LogManager {
     tails: Arc<TailBudget>,
     blocks: BlockCache,
     page_cache: Arc<PageCacheTrust>,
+    group_commit: Arc<GroupCommit>,
     /// Notified by partitions with a sealed segment that may be corrupt.
     corruption: Arc<ReadySet>,
 }
@@ -42,6 +43,7 @@ impl LogManager {
             tails: TailBudget::new(tail_bytes),
             blocks: BlockCache::for_broker(),
             page_cache: Arc::default(),
+            group_commit: GroupCommit::new(&ctx.runtime, ctx.data_dir.journal()),
             corruption: Arc::clone(corruption),
         })
     }
@@ -56,6 +58,15 @@ impl LogManager {
             partition.release_tail();
         }
         self.blocks.release_idle();
+    }
+
+    /// Applies `journal.bytes`, and starts the fsyncs that reclaim old entries.
+    pub(crate) fn maintain_journal(&self) {
+        self.ctx
+            .data_dir
+            .journal()
+            .set_limit(self.ctx.settings().journal_bytes);
+        self.group_commit.reclaim();
     }
 
     pub(crate) fn partition_config(&self, settings: &TopicSettings) -> PartitionConfig {
@@ -97,6 +108,7 @@ impl LogManager {
             disk_full: Arc::clone(&ctx.disk_space.critical),
             page_cache: Arc::clone(&self.page_cache),
             counters: Arc::clone(&ctx.counters.partitions),
+            group_commit: Some(Arc::clone(&self.group_commit)),
         }
     }
 
@@ -161,7 +173,7 @@ impl LogManager {
     /// Fsyncs and closes every log, and returns their final checkpoints.
     pub(crate) async fn close(&self) -> Vec<(TopicId, u32, LogCheckpoint)> {
         let catalog = self.ctx.catalog();
-        catalog.partitions().for_each(Partition::flush);
+        catalog.partitions().for_each(Partition::prepare_close);
         let mut checkpoints = self.offline_checkpoints(&catalog);
         for partition in catalog.partitions() {
             let checkpoint = partition.close().await;

@@ -26,6 +26,7 @@ impl LogManager {
     /// Opens every partition of which this broker has a replica.
     pub(crate) async fn open_topics(&self, report: &mut StartReport) {
         let ctx = &self.ctx;
+        self.maintain_journal();
         let mut rested = ctx.runtime.mono();
         let state = ctx.metadata.state();
         let mut catalog = Catalog::default();
@@ -149,6 +150,9 @@ impl LogManager {
     ) -> Result<(Log, RecoveryReport), LogError> {
         let ctx = &self.ctx;
         let (runtime, kv) = (&ctx.runtime, ctx.kv.as_ref());
+        let key = TopicIdPartition::new(options.topic_id, name.partition);
+        ctx.data_dir.record_journal_loss(key);
+        self.restore_from_journal(name, options.topic_id).await?;
         let now_ms = runtime.wall_ms();
         match Log::open(runtime, kv, name, options.clone(), now_ms) {
             Ok((log, recovery)) => {

@@ -78,7 +78,10 @@ impl LossReporter {
             .collect();
         let lost: Vec<TopicIdPartition> = lost.into_iter().collect();
         let count = lost.len();
-        if count > 0 && self.report_until_committed(&ReportLost(lost)).await {
+        if count == 0 {
+            // The journal may be corrupt although this broker has no replica any more.
+            let _ = ctx.data_dir.clear_possible_losses().await;
+        } else if self.report_until_committed(&ReportLost(lost)).await {
             self.client
                 .retry_disk_write(|| ctx.data_dir.clear_possible_losses())
                 .await;

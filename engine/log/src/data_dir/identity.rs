@@ -1,7 +1,7 @@
 //! `highwater.meta`: the node id and cluster id of a data directory. Kafka: `meta.properties`.
 //!
 //! ```text
-//! "HWDD" | version u8 (5) | node_id u32 | cluster_len u16 | cluster_id | crc u32
+//! "HWDD" | version u8 (6) | node_id u32 | cluster_len u16 | cluster_id | crc u32
 //! ```
 
 use bytes::{BufMut, Bytes};
@@ -13,7 +13,7 @@ use crate::coding::{self, Decoder, Opened};
 
 const MAGIC: [u8; 4] = *b"HWDD";
 /// The format version of the whole directory. No other version is read.
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -36,6 +36,14 @@ impl DataDir {
         let _ = self.disk.publish(FILE, content).await;
     }
 
+    /// Counts this partition among the possible losses if the journal is corrupt. The journal itself
+    /// remembers that until [`DataDir::clear_possible_losses`], which needs no free space.
+    pub fn record_journal_loss(&self, partition: TopicIdPartition) {
+        if self.journal.is_corrupt() {
+            self.possible_losses.lock().insert(partition);
+        }
+    }
+
     /// The partitions that may have lost acknowledged records, found at this or an earlier startup.
     #[must_use]
     pub fn possible_losses(&self) -> BTreeSet<TopicIdPartition> {
@@ -53,7 +61,7 @@ impl DataDir {
             remove_durably(&self.disk, FILE).await?;
             self.possible_losses.lock().clear();
         }
-        Ok(())
+        self.journal.clear_corrupt().await
     }
 }
 

@@ -94,6 +94,7 @@ impl Log {
             facts: batch.facts().clone(),
         };
         self.active.last_fingerprint = Some(fingerprint(batch.bytes()));
+        self.journaled.on_append(batch.bytes());
         self.on_appended(&head, position, now_ms);
         self.check();
         Ok(Appended {

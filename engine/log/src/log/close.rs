@@ -18,11 +18,15 @@ impl Log {
         }
     }
 
-    /// Returns this log's entry for the checkpoint file: the point up to which the log is durable,
+    /// Returns this log's entry for the checkpoint file: the point up to which the log is fsynced,
     /// where recovery begins.
     #[must_use]
     pub fn checkpoint(&self) -> LogCheckpoint {
-        if let Some(opened) = self.sync.pinned_checkpoint() {
+        if let Some(opened) = self
+            .sync
+            .pinned_checkpoint()
+            .or(self.journaled.checkpoint())
+        {
             return LogCheckpoint {
                 clean: false,
                 log_start: opened.log_start.max(self.meta.durable_start()),
@@ -30,6 +34,11 @@ impl Log {
                 ..opened
             };
         }
+        self.checkpoint_at_sync_point()
+    }
+
+    /// The checkpoint that holds once the records in the journal are fsynced too.
+    pub(super) fn checkpoint_at_sync_point(&self) -> LogCheckpoint {
         let point = self.sync.recovery_point();
         let last = self.last();
         let is_whole = point.segment == last.no

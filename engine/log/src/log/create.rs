@@ -5,8 +5,8 @@ use highwater_runtime::{DiskError, DiskErrorKind, Kv, Runtime};
 use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition, plant};
 
 use super::{
-    Active, Compaction, DirtyFiles, IndexStore, Log, MetaFile, PendingRemovals, Snapshots,
-    SyncPoint, SyncProgress, dir_of,
+    Active, Compaction, DirtyFiles, IndexStore, Journaled, Log, MetaFile, PendingRemovals,
+    Snapshots, SyncPoint, SyncProgress, dir_of,
 };
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
@@ -94,6 +94,7 @@ impl Log {
             snapshots: Snapshots::default(),
             compaction: Compaction::default(),
             sync: SyncProgress::default(),
+            journaled: Journaled::default(),
             meta: MetaFile::default(),
             dirty: DirtyFiles::default(),
             removals: PendingRemovals::default(),

@@ -77,6 +77,11 @@ impl MetaFile {
         self.is_dirty && !self.is_stalled
     }
 
+    /// Whether the next sync job writes the file.
+    pub(super) fn is_due(&self) -> bool {
+        self.is_dirty || self.is_epoch_deferred
+    }
+
     pub(super) fn is_stalled(&self) -> bool {
         self.is_stalled
     }
@@ -138,7 +143,7 @@ impl MetaFile {
     /// Returns the log start offset that a new sync job must write, or `None` if the file is up to
     /// date. `start` is the current log start offset.
     pub(super) fn begin_write(&mut self, start: Offset) -> Option<Offset> {
-        let is_due = self.is_dirty || self.is_epoch_deferred;
+        let is_due = self.is_due();
         (self.is_dirty, self.is_epoch_deferred) = (false, false);
         self.exists |= is_due;
         is_due.then(|| self.start_before_loss.unwrap_or(start))

@@ -133,6 +133,7 @@ impl Log {
                 .map_err(|error| self.on_replica_append_error(error))?;
             let (name, len) = (self.last().name(), self.last().len);
             assert_eq!(position, len, "{name} was modified outside this log");
+            self.journaled.on_append(bytes);
             for head in &heads {
                 self.on_appended(head, position, now_ms);
                 position += head.len() as u64;

@@ -155,6 +155,8 @@ impl Log {
     fn delete_first(&mut self, now_ms: i64) {
         let first = self.segments.remove(0);
         let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
+        // The removal counts sync jobs, so one of them must fsync the snapshot.
+        self.snapshots.flushing = None;
         let awaits_snapshot = !self.snapshots.pending.is_empty();
         self.removals.add_delete(PendingDelete {
             path: first.path(&self.dir),

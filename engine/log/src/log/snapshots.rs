@@ -1,7 +1,7 @@
 //! Producer state snapshots, which let recovery avoid replaying the whole log.
 //!
-//! A snapshot is taken at a segment roll, at a clean shutdown, and in a sync job once enough bytes
-//! were appended since the last one. A failed snapshot write is not an error; it only lengthens the
+//! A snapshot is taken at a segment roll, at a clean shutdown, and in a sync job or flush once enough
+//! bytes were appended since the last one. A failed snapshot write is not an error; it only lengthens the
 //! replay.
 
 use highwater_runtime::{DiskErrorKind, File};
@@ -27,6 +27,16 @@ pub(crate) struct Snapshots {
     pub(crate) pending: Vec<(Offset, File)>,
     /// Bytes appended since the last snapshot.
     pub(crate) since_bytes: u64,
+    /// The pending snapshot that a background flush makes durable, so that it needs no sync job.
+    pub(crate) flushing: Option<Offset>,
+}
+
+impl Snapshots {
+    pub(super) fn needs_sync(&self) -> bool {
+        self.pending
+            .iter()
+            .any(|(offset, _)| Some(*offset) != self.flushing)
+    }
 }
 
 impl Log {
@@ -155,14 +165,16 @@ impl Log {
             Some(**offset) >= newest || is_border(**offset) || oldest.contains(&Some(offset))
         });
         for offset in old {
+            // The removal need not be durable: the snapshot stays valid until a truncation, which
+            // fsyncs the directory.
             let _ = self.disk.remove(&self.snapshot_path(offset));
-            self.dirty.mark_dir();
         }
         self.snapshots.durable = kept;
     }
 
     /// Removes the snapshots whose offset satisfies `is_past`. Durable after the next sync job.
     pub(super) fn drop_snapshots(&mut self, is_past: impl Fn(&Offset) -> bool) {
+        self.snapshots.flushing = None;
         let durable = std::mem::take(&mut self.snapshots.durable);
         let pending = std::mem::take(&mut self.snapshots.pending);
         let pending_offsets = pending.iter().map(|(offset, _)| offset);

@@ -5,15 +5,20 @@
 //! entries of new files and of the partition directory, producer snapshots and `partition.meta`.
 //! `synced` advances only when all of these are durable, so it never includes data that a power
 //! loss could drop.
+//!
+//! If only a few appended bytes are unsynced, a commit of the journal takes the place of the job. A
+//! later job, or a flush that runs beside further commits, then fsyncs the segment: see `journaled`.
 
 use bytes::Bytes;
+use highwater_journal::{Commit, Journal};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend, Kv, KvOp};
 use highwater_types::{Offset, SegmentNo};
 
+use super::journaled::Reclaim;
 use super::meta_file::MetaWrite;
 use super::{DirtyFiles, Log, SyncPoint};
-use crate::SegmentFile;
 use crate::meta::PartitionMeta;
+use crate::{LogCheckpoint, SegmentFile};
 
 /// The I/O that must finish before `synced` may advance. A log has at most one job in progress.
 #[must_use = "appended records are durable only after the job has run"]
@@ -28,7 +33,10 @@ pub struct SyncJob {
     /// error.
     needs_meta: bool,
     index_writes: Option<(Kv, Vec<KvOp>)>,
+    reclaim: Option<Reclaim>,
     point: SyncPoint,
+    /// The checkpoint after a flush.
+    checkpoint: Option<LogCheckpoint>,
 }
 
 /// The proof that a [`SyncJob`] succeeded, for [`Log::finish_sync`].
@@ -37,6 +45,7 @@ pub struct SyncDone {
     point: SyncPoint,
     snapshots: Vec<Offset>,
     meta: MetaWrite,
+    checkpoint: Option<LogCheckpoint>,
 }
 
 impl SyncDone {
@@ -68,6 +77,9 @@ impl SyncJob {
         for file in &self.files {
             file.sync().await?;
         }
+        if let Some(reclaim) = self.reclaim {
+            reclaim.finish(&self.dir).await?;
+        }
         for (_, file) in &self.snapshots {
             file.sync().await?;
         }
@@ -98,6 +110,7 @@ impl SyncJob {
                 .map(|(offset, _)| offset)
                 .collect(),
             meta,
+            checkpoint: self.checkpoint,
         })
     }
 }
@@ -111,18 +124,20 @@ impl Log {
     }
 
     /// Whether a sync job would make more durable than appended records: a truncation, directory
-    /// entries, a snapshot or `partition.meta`. [`Log::finish_sync`] may cause such changes.
+    /// entries, a snapshot, `partition.meta`, or a segment whose journal entries must end.
+    /// [`Log::finish_sync`] may cause such changes.
     #[must_use]
     pub fn has_unsynced_structure(&self) -> bool {
         !self.dirty.is_empty()
             || self.removals.has_leftovers()
             || self.meta.needs_sync()
-            || !self.snapshots.pending.is_empty()
+            || self.snapshots.needs_sync()
+            || self.journaled.needs_fsync()
     }
 
     /// Returns a job that makes everything appended so far durable. Returns `None` if there is
     /// nothing to sync, the log is offline, or another job is in progress; in the last case call it
-    /// again after [`Log::finish_sync`].
+    /// again after [`Log::finish_sync`]. No flush may be in progress.
     pub fn begin_sync(&mut self) -> Option<SyncJob> {
         if self.failed.is_some() || !self.sync.may_begin_job() || !self.needs_sync() {
             return None;
@@ -130,9 +145,12 @@ impl Log {
         if self.snapshot_is_due() {
             self.take_snapshot();
         }
-        let mut files = Vec::new();
+        self.journaled.clear_buffer();
+        let (journaled, file) = self.journaled.take_dirty().unzip();
+        let mut files = Vec::from_iter(file);
         for segment in &self.segments {
-            if !self.sync.is_behind(segment) && !self.dirty.has_truncated(segment.no) {
+            let is_dirty = self.sync.is_behind(segment) || self.dirty.has_truncated(segment.no);
+            if !is_dirty || journaled == Some(segment.no) {
                 continue;
             }
             match segment.file(&self.disk, &self.dir) {
@@ -158,17 +176,27 @@ impl Log {
         });
         self.sync.begin_job();
         Some(SyncJob {
+            meta,
+            needs_meta: self.sync.has_pending_reset()
+                || (self.sync.blocks_appends() && self.compaction.is_overstated()),
+            ..self.job_for(files)
+        })
+    }
+
+    fn job_for(&mut self, files: Vec<SegmentFile>) -> SyncJob {
+        SyncJob {
             disk: self.disk.clone(),
             dir: self.dir.clone(),
             dirty: self.dirty.take(),
             files,
             snapshots: self.snapshots.pending.clone(),
-            meta,
-            needs_meta: self.sync.has_pending_reset()
-                || (self.sync.blocks_appends() && self.compaction.is_overstated()),
+            meta: None,
+            needs_meta: false,
             index_writes: self.index_store.take_pending(),
+            reclaim: self.journaled.begin_fsync(&self.dir, self.last().no),
             point: self.point_at_end(),
-        })
+            checkpoint: None,
+        }
     }
 
     /// Completes a sync job, and advances `synced` to the log end at the job's creation.
@@ -182,10 +210,101 @@ impl Log {
             MetaWrite::NoSpace => self.free_space_for_meta(),
         }
         if has_advanced {
+            self.journaled.finish_fsync(None);
             self.remove_leftovers();
             self.snapshots_synced(&done.snapshots);
         }
         self.check();
+    }
+
+    /// Lets commits of `journal` replace sync jobs. With `None`, the next sync job fsyncs what the
+    /// journal holds.
+    pub fn set_journal(&mut self, journal: Option<&Journal>) {
+        self.journaled.set_journal(journal);
+    }
+
+    /// Whether a commit of the journal would make all changes durable.
+    #[must_use]
+    pub fn may_commit(&self) -> bool {
+        let (last, synced) = (self.last(), self.sync.point());
+        last.no == synced.segment
+            && self
+                .journaled
+                .has_buffered(last.len.saturating_sub(synced.position))
+            && self.failed.is_none()
+            && self.sync.is_settled()
+            && !self.meta.is_due()
+            && !self.has_unsynced_structure()
+    }
+
+    /// Like [`Log::begin_sync`], but adds the unsynced records to `commit`. Returns the argument for
+    /// [`Log::finish_commit`], or `None` if they need a sync job.
+    pub fn begin_commit(&mut self, commit: &mut Commit) -> Option<SyncDone> {
+        if !self.may_commit() {
+            return None;
+        }
+        let checkpoint = self.checkpoint();
+        let file = self
+            .segments
+            .last_mut()
+            .and_then(|it| it.cache_mut().file.as_ref());
+        let file = file.expect("the active segment keeps its file open");
+        let is_added =
+            (self.journaled).add_to(commit, (&self.dir, file), self.sync.point(), checkpoint);
+        is_added.then(|| {
+            self.sync.begin_job();
+            SyncDone {
+                point: self.point_at_end(),
+                snapshots: Vec::new(),
+                meta: MetaWrite::Skipped,
+                checkpoint: None,
+            }
+        })
+    }
+
+    /// Advances `synced` if the commit `is_durable`. Otherwise its records need a sync job.
+    pub fn finish_commit(&mut self, done: SyncDone, is_durable: bool) {
+        if !is_durable {
+            self.sync.invalidate_job();
+        }
+        self.sync.finish_job(done.point);
+        self.check();
+    }
+
+    /// Returns a job that fsyncs the records in the journal, and writes a producer snapshot if one
+    /// is due. Commits may continue until [`Log::finish_flush`], but no sync job may begin.
+    ///
+    /// Returns `None` if the next sync job does this instead, as when another flush `is_running`.
+    pub fn begin_flush(&mut self, is_running: bool) -> Option<SyncJob> {
+        if is_running || self.failed.is_some() || self.has_unsynced_structure() {
+            self.journaled.request_fsync();
+            return None;
+        }
+        let (_, file) = self.journaled.take_dirty()?;
+        if self.snapshot_is_due() {
+            self.take_snapshot();
+            self.snapshots.flushing = self.snapshots.pending.last().map(|(offset, _)| *offset);
+        }
+        Some(SyncJob {
+            checkpoint: Some(self.checkpoint_at_sync_point()),
+            ..self.job_for(vec![file])
+        })
+    }
+
+    /// Completes a flush, and advances the checkpoint.
+    pub fn finish_flush(&mut self, done: SyncDone) {
+        self.journaled.finish_fsync(done.checkpoint);
+        if let Some(offset) = self.snapshots.flushing.take() {
+            self.snapshots_synced(&[offset]);
+        }
+        self.check();
+    }
+
+    /// Whether the log failed while it had records in the journal. The page cache may have lost
+    /// them, so they must not be read until [`Journal::restore`] has run and the log is reopened.
+    #[must_use]
+    pub fn awaits_replay(&self) -> bool {
+        self.failed.is_some() && self.journaled.checkpoint().is_some()
     }
 
     /// The sync point at the current log end.

@@ -112,6 +112,14 @@ impl SyncProgress {
         self.job == Job::Idle && !self.is_tail_unverified
     }
 
+    /// Whether no job is running, and nothing but appended records waits for one.
+    pub(super) fn is_settled(&self) -> bool {
+        self.may_begin_job()
+            && self.point.position > 0
+            && self.pinned_checkpoint.is_none()
+            && !self.blocks_appends
+    }
+
     /// Whether `segment` has bytes after the sync point.
     pub(super) fn is_behind(&self, segment: &Segment) -> bool {
         (segment.no, segment.len) > (self.point.segment, self.point.position)

@@ -267,11 +267,15 @@ impl Log {
         Ok(file.seal()?)
     }
 
-    /// Whether nothing after `border` was synced, so that no checkpoint can cover it.
+    /// Whether nothing after `border` was synced, so that no checkpoint can cover it and no replay
+    /// of the journal can restore it.
     fn is_unsynced_after(&self, border: TruncationPoint) -> bool {
         border.is_batch
             && border.at + 1 == self.segments.len()
             && border.offset >= self.sync.point().offset
+            && !self
+                .journaled
+                .has_entries_after(self.last().no, border.position)
     }
 
     /// Truncates the active segment's file in place. Appends are blocked until the next sync.

@@ -140,6 +140,10 @@ impl FileBackend for SegmentFile {
         }
     }
 
+    fn write_at(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.writable("write")?.write_at(position, bytes)
+    }
+
     fn read_at(&self, position: u64, into: &mut [u8]) -> Result<usize, DiskError> {
         let Format::Packed(packed) = &self.0 else {
             return self.on_disk().read_at(position, into);

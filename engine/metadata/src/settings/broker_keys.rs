@@ -149,6 +149,12 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     )
     .at_start(),
     key(
+        "journal.bytes",
+        long(0),
+        Some("268435456"),
+        "The maximum size of the write-ahead journal, which makes small batches for many partitions durable with one write. It grows with the load, and takes at most 2 % of the file system. With 0, or less than 65536, each partition is fsynced separately, which is as safe but slower.",
+    ),
+    key(
         "leader.imbalance.check.interval.seconds",
         int(1),
         Some("300"),
@@ -195,7 +201,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "log.flush.offset.checkpoint.interval.ms",
         int(1),
         Some("2000"),
-        "How often the broker checkpoints the durable offset of each log. Recovery after a crash scans the logs from the checkpoint.",
+        "How often the broker checkpoints the offset up to which each log is fsynced, if that has changed. Records in the journal are fsynced within three minutes. Recovery after a crash scans the logs from the checkpoint.",
     ),
     key("log.index.interval.bytes", int(0), Some("4096"), "Default of the topic setting `index.interval.bytes`."),
     key(

@@ -166,6 +166,8 @@ pub struct BrokerSettings {
     pub group_size_max: u32,
     /// `internal.listener`.
     pub internal_listener: Option<Address>,
+    /// `journal.bytes`.
+    pub journal_bytes: u64,
     /// `log.flush.interval.ms`.
     pub flush_interval_ms: u64,
     /// `log.flush.offset.checkpoint.interval.ms`.
@@ -396,6 +398,7 @@ impl Layers<'_> {
                 .parse()
                 .expect("values are checked when they are set"),
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
+            journal_bytes: count("journal.bytes"),
             flush_interval_ms: optional("log.flush.interval.ms").unwrap_or(FLUSH_INTERVAL_MS),
             initial_task_delay_ms: optional("log.initial.task.delay.ms"),
             checkpoint_interval_ms: count("log.flush.offset.checkpoint.interval.ms"),

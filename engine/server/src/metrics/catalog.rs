@@ -162,6 +162,14 @@ metrics! {
         "The size of all logs on this broker.";
     Fsyncs: Histogram "log_fsync_duration_seconds" []
         "The duration of a partition's group commit, including the wait for a thread.";
+    JournalBytes: Gauge "journal_size_bytes" []
+        "The size of the write-ahead journal.";
+    JournalCommits: Counter "journal_commits_total" []
+        "Writes to the journal, each of which replaces the fsyncs of one or more partitions.";
+    JournalRejected: Counter "journal_fallbacks_total" []
+        "Fsyncs of a partition that were needed because the journal was full or not created yet.";
+    JournalErrors: Counter "journal_failures_total" []
+        "Failed writes to the journal. They take no replica offline.";
     Recovery: Gauge "log_recovery_seconds" []
         "How long opening and recovering the logs took at startup.";
     RecoveryTruncated: Gauge "log_recovery_truncated_bytes" []

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_broker::BrokerCounters;
+use highwater_broker::{Broker, BrokerCounters};
 use highwater_metadata::MetadataState;
 use highwater_quorum::Status;
 use highwater_runtime::metrics::Counter;
@@ -74,4 +74,12 @@ pub(super) fn add_counters(scrape: &mut Scrape, counters: &BrokerCounters) {
     scrape.add(M::CompactionBusy, &[], seconds(&cleaner.busy_us));
     scrape.add(M::Recovery, &[], seconds(&counters.recovery_us));
     scrape.histogram(M::Fsyncs, &[], partitions.fsyncs.get());
+}
+
+pub(super) fn add_journal(scrape: &mut Scrape, broker: &Broker) {
+    let journal = broker.journal_sample();
+    scrape.count(M::JournalBytes, &[], journal.size_bytes);
+    scrape.count(M::JournalCommits, &[], journal.commits);
+    scrape.count(M::JournalRejected, &[], journal.rejected);
+    scrape.count(M::JournalErrors, &[], journal.errors);
 }

@@ -51,6 +51,7 @@ impl Collector {
         self.add_disk(scrape);
         cluster::add_health(scrape, &self.server.health());
         cluster::add_counters(scrape, broker.counters());
+        cluster::add_journal(scrape, broker);
         clients::add_connections(scrape, broker.counters(), self.server.security.counters());
         clients::add_kafka(scrape, kafka.counters());
         clients::add_mqtt(scrape, &mqtt.totals(), mqtt.publishes(), mqtt.stats());

@@ -9,6 +9,8 @@ const DELETE_DELAY: Draw = OneOf(&["0", "300"]);
 const SEGMENT_MS: Draw = OneOf(&["2000", "6000"]);
 const GZIP_LEVEL: Draw = OneOf(&["1", "9"]);
 const ZSTD_LEVEL: Draw = OneOf(&["-5", "1"]);
+/// Off, two sizes that wrap or fill up within a run, and one that grows.
+pub(super) const JOURNAL_BYTES: &[&str] = &["0", "65536", "262144", "4194304"];
 const REJECTS: Draw = Not("it only rejects requests, and the clients treat that as a violation");
 
 /// The broker settings.
@@ -32,6 +34,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     ("group.consumer.assignors", OneOf(&["range,uniform"])),
     ("group.initial.rebalance.delay.ms", OneOf(&["20", "200"])),
+    ("journal.bytes", OneOf(JOURNAL_BYTES)),
     ("log.cleaner.max.compaction.lag.ms log.roll.ms", SEGMENT_MS),
     ("log.cleaner.min.cleanable.ratio", OneOf(&["0", "0.9"])),
     ("log.cleaner.min.compaction.lag.ms", OneOf(&["300"])),

@@ -1,0 +1,117 @@
+//! One write to the journal, with entries of any number of files.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_runtime::{BLOCK_BYTES, DiskError};
+
+use crate::Journal;
+use crate::files::Active;
+use crate::format::{Entry, FRAME_BYTES_MAX, HEADER_BYTES, dir_of};
+
+/// A commit that collects entries. A journal has one at a time, until [`Commit::write`] returns.
+#[must_use = "entries are durable only after the commit is written"]
+pub struct Commit {
+    journal: Journal,
+    /// `None` if the journal has no file to write to.
+    active: Option<Active>,
+    frame: Vec<u8>,
+    began: Duration,
+}
+
+impl Journal {
+    /// Begins a commit, in a new file if the bytes of all append buffers may not fit in the active one.
+    ///
+    /// # Panics
+    /// If the previous commit has not been written.
+    pub async fn begin_commit(&self) -> Commit {
+        let (runtime, began) = (self.runtime(), self.runtime().mono());
+        // Entry headers and concurrent appends come on top.
+        let len = (self.buffered().load(Ordering::Relaxed) * 3 / 2 + 1).min(FRAME_BYTES_MAX);
+        let len = len.next_multiple_of(BLOCK_BYTES);
+        let rolls = {
+            let mut inner = self.lock();
+            assert!(!inner.is_committing, "a commit is in progress");
+            inner.is_committing = true;
+            let rolls = inner.state.should_roll(len as u64);
+            if rolls {
+                inner.state.roll(runtime.draw("journal.salt"), began);
+            }
+            rolls
+        };
+        if rolls {
+            runtime.mark("journal.rolled");
+            // After an error there is no active file.
+            let _ = self.write_manifest().await;
+        }
+        let mut inner = self.lock();
+        let active = inner.state.files.active().cloned();
+        if inner.state.request_spare(len as u64, began) {
+            self.start_store(inner);
+        }
+        let mut frame = Vec::with_capacity(len);
+        frame.resize(HEADER_BYTES, 0);
+        Commit {
+            journal: self.clone(),
+            active,
+            frame,
+            began,
+        }
+    }
+}
+
+impl Commit {
+    /// Adds the `bytes` that were appended at `position` of the file `path`. All bytes before them
+    /// must be fsynced or in the journal, and the file's directory entry must be durable.
+    ///
+    /// Returns false if the journal is absent or full: the caller fsyncs the file instead.
+    pub fn add(&mut self, path: &str, position: u64, bytes: &[u8]) -> bool {
+        let len = self.frame.len() + Entry::FIXED_BYTES + path.len() + bytes.len();
+        let room = self.active.as_ref().map_or(0, Active::free_bytes);
+        let mut inner = self.journal.lock();
+        let end = position + bytes.len() as u64;
+        let add = || {
+            inner
+                .state
+                .add_entry(dir_of(path), position, end, self.began)
+        };
+        let Some(run) = (len as u64 <= room && len <= FRAME_BYTES_MAX)
+            .then(add)
+            .flatten()
+        else {
+            inner.counts.rejected += 1;
+            return false;
+        };
+        drop(inner);
+        Entry {
+            run,
+            path,
+            position,
+            bytes,
+        }
+        .encode(&mut self.frame);
+        true
+    }
+
+    /// Makes the entries durable. The future must run to completion.
+    ///
+    /// # Errors
+    /// The entries may or may not be replayed. Their owners must fsync their files instead.
+    pub async fn write(self) -> Result<(), DiskError> {
+        let (journal, mut written) = (self.journal, Ok(()));
+        if let Some(active) = self.active.filter(|_| self.frame.len() > HEADER_BYTES) {
+            let frame = active.place.finish(self.frame);
+            let len = frame.len() as u64;
+            written = active.file.handle.write(active.place.position, frame).await;
+            if let Err(error) = &written {
+                journal.on_write_error(error);
+            } else {
+                let mut inner = journal.lock();
+                inner.state.files.advance(len);
+                inner.counts.commits += 1;
+            }
+        }
+        journal.lock().is_committing = false;
+        written
+    }
+}

@@ -1,0 +1,136 @@
+//! The three readers of the journal: startup, the recovery of a failed log, and offline tools.
+
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime, error};
+use highwater_types::plant;
+
+use crate::Journal;
+use crate::files::Files;
+use crate::format::{DIR, Entry, dir_of};
+use crate::manifest::{Manifest, ManifestFile};
+use crate::reader::scan;
+use crate::replay::Replay;
+use crate::runs::{RunId, Runs};
+use crate::state::State;
+use crate::store::Store;
+
+/// More runs than can begin between two writes of the manifest, because each takes an entry in the
+/// active file. Startup skips this many ids.
+const UNLISTED_RUNS_MAX: u64 = 1 << 32;
+
+/// What the replay at startup did.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplayReport {
+    /// The number of files with entries.
+    pub files: usize,
+    /// The bytes of those entries.
+    pub bytes: u64,
+    /// The number of files that could not be written or fsynced.
+    pub failed_files: usize,
+}
+
+impl Journal {
+    /// Opens the journal of the data directory, and replays and releases all runs. Afterwards each
+    /// file is as if its entries had been fsynced, unless [`Journal::is_corrupt`].
+    ///
+    /// A file that cannot be written does not fail the call: await [`Journal::restore`] before
+    /// using a directory. `on_sync_error` is called as soon as an fsync has failed.
+    ///
+    /// # Errors
+    /// The journal cannot be read, or its manifest not be changed. Nothing is lost; the operator
+    /// must repair the disk.
+    pub async fn open(
+        runtime: &Runtime,
+        on_sync_error: &dyn Fn(),
+    ) -> Result<(Self, ReplayReport), DiskError> {
+        let (file, manifest) = ManifestFile::open(runtime.disk())?.unzip();
+        let entries = match runtime.disk().list(DIR) {
+            Ok(entries) => entries,
+            Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
+            Err(_) if file.is_some() => Vec::new(),
+            Err(_) => {
+                let journal = Self::new(runtime, State::default(), Store::default());
+                return Ok((journal, ReplayReport::default()));
+            }
+        };
+        let manifest: Manifest = manifest.unwrap_or_default();
+        let replay = Replay::run(runtime, &manifest, on_sync_error).await?;
+        let mut report = ReplayReport {
+            files: replay.targets.len(),
+            bytes: replay.bytes,
+            failed_files: 0,
+        };
+        let mut runs = Runs::starting_at(RunId(manifest.next_run.0 + UNLISTED_RUNS_MAX));
+        for (path, target) in replay.targets.iter().filter(|(_, it)| it.file.is_err()) {
+            report.failed_files += 1;
+            for id in &target.runs {
+                runs.insert_failed(dir_of(path), *id, 0..=manifest.files.len() as u64 - 1);
+            }
+        }
+        let listed = Vec::from_iter(manifest.files.iter().map(|file| file.no));
+        let found = entries
+            .iter()
+            .filter_map(|it| it.name.strip_suffix(".wal")?.parse().ok());
+        let obsolete = Vec::from_iter(found.filter(|no| !listed.contains(no)));
+        let next_no = listed.iter().chain(&obsolete).max().map_or(0, |no| no + 1);
+        let files = Files::found(&manifest.files, obsolete);
+        let state = State::recovered(runs, files, manifest.is_corrupt || replay.is_corrupt);
+        let journal = Self::new(runtime, state, Store::found(file, next_no));
+        journal.write_manifest().await?;
+        Ok((journal, report))
+    }
+
+    /// Replays and releases the runs of `dir`, if it has any. Nothing else may use its files
+    /// meanwhile. Returns false if entries were lost, because the journal is corrupt.
+    ///
+    /// # Errors
+    /// An I/O error. The entries are kept, and the files must not be used until a retry succeeds.
+    pub async fn restore(&self, dir: &str) -> Result<bool, DiskError> {
+        let (runtime, mut is_intact) = (self.runtime(), true);
+        plant!(JournalDropsFailedRun => self.discard(dir));
+        let manifest = self.lock().state.manifest_of(dir);
+        if let Some(manifest) = manifest {
+            self.lock().state.runs.fail(dir);
+            let replay = Replay::run(runtime, &manifest, &|| {}).await?;
+            replay
+                .targets
+                .into_values()
+                .try_for_each(|it| it.file.map(drop))?;
+            runtime.mark("journal.restored");
+            is_intact = !replay.is_corrupt;
+            if !is_intact {
+                error!(
+                    runtime,
+                    "the journal is corrupt, so {dir} may have lost records"
+                );
+            }
+            self.discard(dir);
+        }
+        self.release(dir).await.map(|()| is_intact)
+    }
+}
+
+/// Whether the files on `disk` may lack bytes that only the journal holds, as after a power loss.
+/// Changes nothing, and is exact only if no broker runs on `disk`.
+///
+/// # Errors
+/// The journal cannot be read.
+pub fn needs_replay(disk: &Disk) -> Result<bool, DiskError> {
+    let Some((_, manifest)) = ManifestFile::open(disk)? else {
+        return Ok(false);
+    };
+    let is_applied = |entry: Entry<'_>| {
+        let mut found = vec![0; entry.bytes.len()];
+        let read = disk
+            .open(entry.path)
+            .and_then(|it| it.read_at(entry.position, &mut found));
+        read.is_ok_and(|len| found[..len] == *entry.bytes)
+    };
+    let mut is_complete = !manifest.is_corrupt;
+    for file in &manifest.files {
+        let is_intact = scan(disk, *file, |entry| {
+            is_complete = is_complete && (!manifest.is_live(entry.run) || is_applied(entry));
+        })?;
+        is_complete &= is_intact;
+    }
+    Ok(!is_complete)
+}

@@ -1,0 +1,125 @@
+//! Writes the entries of live runs to their files again, and fsyncs the files.
+//!
+//! Entries are written even over equal bytes: after a failed fsync, the page cache may hold bytes
+//! that it will never write. Replay creates and shortens no file, and may be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
+
+use crate::format::Entry;
+use crate::manifest::Manifest;
+use crate::reader::scan;
+use crate::runs::RunId;
+
+/// Adjacent entries are joined into writes of this size.
+const WRITE_BYTES: usize = 64 << 10;
+
+/// The result of a replay.
+#[derive(Default)]
+pub(crate) struct Replay {
+    /// The files with entries, by path.
+    pub(crate) targets: BTreeMap<String, Target>,
+    pub(crate) bytes: u64,
+    /// Whether commits, or files that they refer to, are missing.
+    pub(crate) is_corrupt: bool,
+}
+
+/// A file with entries.
+pub(crate) struct Target {
+    /// After an error, the journal must keep the `runs`.
+    pub(crate) file: Result<File, DiskError>,
+    pub(crate) runs: BTreeSet<RunId>,
+    /// Bytes that belong at `position` and are not written yet.
+    pending: Vec<u8>,
+    position: u64,
+    /// Whether an entry began after the end of the file, and was skipped.
+    has_gap: bool,
+}
+
+impl Replay {
+    /// Replays what `manifest` lists. Calls `on_sync_error` as soon as an fsync has failed.
+    ///
+    /// # Errors
+    /// The journal cannot be read; retry later. Errors of other files are in [`Target::file`].
+    pub(crate) async fn run(
+        runtime: &Runtime,
+        manifest: &Manifest,
+        on_sync_error: &dyn Fn(),
+    ) -> Result<Self, DiskError> {
+        let mut replay = Self::default();
+        for at in 0..manifest.files.len() {
+            let (disk, manifest) = (runtime.disk().clone(), manifest.clone());
+            replay = runtime
+                .compute(move || replay.apply(&disk, &manifest, at))
+                .await?;
+        }
+        replay.targets.retain(|_, target| {
+            let is_missing = matches!(&target.file, Err(it) if it.kind == DiskErrorKind::NotFound);
+            replay.is_corrupt |= is_missing || target.has_gap;
+            !is_missing
+        });
+        // All fsyncs start before the first is awaited.
+        let targets = replay.targets.values_mut();
+        let syncs = targets.filter_map(|it| Some((it.file.as_ref().ok()?.sync(), it)));
+        for (sync, target) in Vec::from_iter(syncs) {
+            if let Err(error) = sync.await {
+                on_sync_error();
+                target.file = Err(error);
+            }
+        }
+        Ok(replay)
+    }
+
+    /// Writes the live entries of the journal file with index `at`.
+    fn apply(mut self, disk: &Disk, manifest: &Manifest, at: usize) -> Result<Self, DiskError> {
+        let is_intact = scan(disk, manifest.files[at], |entry| {
+            if !manifest.is_live(entry.run) {
+                return;
+            }
+            self.bytes += entry.bytes.len() as u64;
+            if let Some(target) = self.targets.get_mut(entry.path) {
+                return target.push(entry);
+            }
+            let target = self.targets.entry(entry.path.to_owned());
+            target.or_insert(Target::open(disk, entry.path)).push(entry);
+        })?;
+        self.is_corrupt |= !is_intact;
+        self.targets.values_mut().for_each(Target::write);
+        Ok(self)
+    }
+}
+
+impl Target {
+    fn open(disk: &Disk, path: &str) -> Self {
+        Self {
+            file: disk.open(path),
+            runs: BTreeSet::new(),
+            pending: Vec::new(),
+            position: 0,
+            has_gap: false,
+        }
+    }
+
+    fn push(&mut self, entry: Entry<'_>) {
+        self.runs.insert(entry.run);
+        let len = self.pending.len();
+        if len >= WRITE_BYTES || entry.position.checked_sub(self.position) != Some(len as u64) {
+            self.write();
+            self.position = entry.position;
+        }
+        self.pending.extend_from_slice(entry.bytes);
+    }
+
+    fn write(&mut self) {
+        let pending = std::mem::take(&mut self.pending);
+        let Ok(file) = &self.file else { return };
+        if self.position > file.len() {
+            self.has_gap = true;
+        } else if !pending.is_empty()
+            && let Err(error) = file.write_at(self.position, &pending)
+        {
+            self.file = Err(error);
+        }
+    }
+}

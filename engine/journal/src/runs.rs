@@ -1,0 +1,247 @@
+//! The live runs: the entries that must be kept because their files have not been fsynced.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// Identifies a run. Later runs have higher ids.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RunId(pub(crate) u64);
+
+/// The consecutive entries of one file since one of its fsyncs began.
+#[derive(Debug)]
+struct Run {
+    id: RunId,
+    /// The sequence numbers of the journal files that hold the entries.
+    files: RangeInclusive<u64>,
+    status: Status,
+}
+
+/// ```text
+///  Open --begin_fsync--> Fsyncing --finish_fsync--> ended
+///  any status --fail--> Failed --end_all--> ended
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    /// The next entry must begin at this position.
+    Open {
+        end: u64,
+    },
+    Fsyncing,
+    /// No fsync counts until the entries have been replayed.
+    Failed,
+}
+
+/// An open run whose owner has not been asked to fsync yet.
+#[derive(Debug)]
+struct Queued {
+    dir: String,
+    first_file: u64,
+    began: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Runs {
+    /// Oldest first, and never empty.
+    by_dir: BTreeMap<String, Vec<Run>>,
+    queue: BTreeMap<RunId, Queued>,
+    count: usize,
+    next: RunId,
+}
+
+impl Runs {
+    pub(crate) fn starting_at(next: RunId) -> Self {
+        Self {
+            next,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn next_id(&self) -> RunId {
+        self.next
+    }
+
+    pub(crate) fn ids(&self) -> BTreeSet<RunId> {
+        self.by_dir.values().flatten().map(|run| run.id).collect()
+    }
+
+    /// The runs of `dir`, each with its journal files.
+    pub(crate) fn of(&self, dir: &str) -> impl Iterator<Item = (RunId, &RangeInclusive<u64>)> {
+        self.by_dir
+            .get(dir)
+            .into_iter()
+            .flatten()
+            .map(|run| (run.id, &run.files))
+    }
+
+    /// Whether journal file `file` holds entries of a live run.
+    pub(crate) fn needs(&self, file: u64) -> bool {
+        self.by_dir
+            .values()
+            .flatten()
+            .any(|run| run.files.contains(&file))
+    }
+
+    /// Whether journal file `file` holds entries of a failed run, which may be kept for long.
+    pub(crate) fn pins(&self, file: u64) -> bool {
+        let mut runs = self.by_dir.values().flatten();
+        runs.any(|run| run.status == Status::Failed && run.files.contains(&file))
+    }
+
+    /// Adds an entry in journal file `file` to the open run of `dir`, if there is one.
+    pub(crate) fn extend(&mut self, dir: &str, file: u64, start: u64, end: u64) -> Option<RunId> {
+        let run = self.by_dir.get_mut(dir)?.last_mut()?;
+        if run.status == Status::Fsyncing {
+            return None;
+        }
+        assert_eq!(
+            run.status,
+            Status::Open { end: start },
+            "a gap in the entries of {dir}"
+        );
+        run.status = Status::Open { end };
+        run.files = *run.files.start()..=file;
+        Some(run.id)
+    }
+
+    /// Begins a run with an entry in journal file `file` that ends at position `end`.
+    pub(crate) fn begin(&mut self, dir: &str, file: u64, end: u64, now: Duration) -> RunId {
+        let id = self.next;
+        self.next.0 += 1;
+        self.queue.insert(
+            id,
+            Queued {
+                dir: dir.to_owned(),
+                first_file: file,
+                began: now,
+            },
+        );
+        self.insert(
+            dir,
+            Run {
+                id,
+                files: file..=file,
+                status: Status::Open { end },
+            },
+        );
+        id
+    }
+
+    /// Adds a run that startup could not replay.
+    pub(crate) fn insert_failed(&mut self, dir: &str, id: RunId, files: RangeInclusive<u64>) {
+        self.insert(
+            dir,
+            Run {
+                id,
+                files,
+                status: Status::Failed,
+            },
+        );
+    }
+
+    fn insert(&mut self, dir: &str, run: Run) {
+        assert!(
+            run.id < self.next,
+            "{:?} would be reused: next is {:?}",
+            run.id,
+            self.next
+        );
+        self.by_dir.entry(dir.to_owned()).or_default().push(run);
+        self.count += 1;
+        self.check();
+    }
+
+    /// The first journal file and the start time of the oldest run that is still queued.
+    pub(crate) fn oldest(&self) -> Option<(u64, Duration)> {
+        self.queue
+            .values()
+            .next()
+            .map(|run| (run.first_file, run.began))
+    }
+
+    /// Takes that run off the queue, and returns its directory.
+    pub(crate) fn pop_oldest(&mut self) -> Option<String> {
+        self.queue.pop_first().map(|(_, run)| run.dir)
+    }
+
+    pub(crate) fn begin_fsync(&mut self, dir: &str) {
+        self.set_status(dir, Status::Fsyncing);
+    }
+
+    pub(crate) fn fail(&mut self, dir: &str) {
+        self.set_status(dir, Status::Failed);
+    }
+
+    fn set_status(&mut self, dir: &str, status: Status) {
+        for run in self.by_dir.get_mut(dir).into_iter().flatten() {
+            self.queue.remove(&run.id);
+            if run.status != Status::Failed {
+                run.status = status;
+            }
+        }
+    }
+
+    /// Ends the runs that the fsync covered. Returns whether there were any.
+    pub(crate) fn finish_fsync(&mut self, dir: &str) -> bool {
+        self.end(dir, |run| run.status == Status::Fsyncing)
+    }
+
+    /// Ends all runs of `dir`. Returns whether there were any.
+    pub(crate) fn end_all(&mut self, dir: &str) -> bool {
+        self.end(dir, |_| true)
+    }
+
+    fn end(&mut self, dir: &str, ends: fn(&mut Run) -> bool) -> bool {
+        let (Some(runs), before) = (self.by_dir.get_mut(dir), self.count) else {
+            return false;
+        };
+        for run in runs.extract_if(.., ends) {
+            self.queue.remove(&run.id);
+            self.count -= 1;
+        }
+        if runs.is_empty() {
+            self.by_dir.remove(dir);
+        }
+        self.check();
+        self.count < before
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let (queued, dirs, count) = (self.queue.len(), self.by_dir.len(), self.count);
+        assert!(queued <= dirs, "{dirs} directories have {queued} open runs");
+        assert!(dirs <= count, "{dirs} directories have {count} runs");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_fsync_does_not_cover_entries_that_were_added_after_it_began() {
+        let mut runs = Runs::default();
+        runs.begin("a", 0, 10, Duration::ZERO);
+        runs.begin_fsync("a");
+        assert_eq!(runs.extend("a", 1, 10, 20), None);
+        let later = runs.begin("a", 1, 20, Duration::ZERO);
+        assert!(runs.finish_fsync("a"));
+        assert_eq!(
+            (runs.ids(), runs.needs(0), runs.needs(1)),
+            ([later].into(), false, true)
+        );
+    }
+
+    #[test]
+    fn no_fsync_ends_a_failed_run() {
+        let mut runs = Runs::default();
+        runs.begin("a", 0, 10, Duration::ZERO);
+        runs.fail("a");
+        runs.begin_fsync("a");
+        assert!(!runs.finish_fsync("a") && runs.pins(0));
+    }
+}

@@ -1,0 +1,182 @@
+//! Group commit across partitions: one journal write makes the appends of many partitions durable.
+//!
+//! One task commits all queued partitions, without a linger timer: those that are appended to during
+//! a commit share the next one. A few other tasks fsync the partitions with the oldest entries, so
+//! that journal files can be reused. No acknowledgement waits for those fsyncs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+use highwater_journal::{Commit, Journal};
+use highwater_log::SyncDone;
+use highwater_runtime::task::yield_now;
+use highwater_runtime::{Lock, Runtime};
+
+use crate::Partition;
+
+/// The number of concurrent fsyncs that reclaim journal space. They share the device with commits.
+const RECLAIM_TASKS_MAX: usize = 4;
+
+/// The only writer of a broker's journal.
+pub struct GroupCommit {
+    runtime: Runtime,
+    journal: Journal,
+    state: Lock<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The partitions of the next commit.
+    queue: Vec<Weak<Partition>>,
+    is_committing: bool,
+    reclaim_tasks: usize,
+    /// All partitions, by directory.
+    partitions: BTreeMap<String, Weak<Partition>>,
+}
+
+impl GroupCommit {
+    /// Creates the writer of `journal`. It has no task while it is idle.
+    #[must_use]
+    pub fn new(runtime: &Runtime, journal: &Journal) -> Arc<Self> {
+        Arc::new(Self {
+            runtime: runtime.clone(),
+            journal: journal.clone(),
+            state: Lock::default(),
+        })
+    }
+
+    /// Starts the fsyncs that the journal asks for. Call it periodically, for idle partitions.
+    pub fn reclaim(self: &Arc<Self>) {
+        if self.journal.is_reclaim_due() {
+            let running =
+                std::mem::replace(&mut self.state.lock().reclaim_tasks, RECLAIM_TASKS_MAX);
+            for _ in running..RECLAIM_TASKS_MAX {
+                self.runtime
+                    .spawn("journal-reclaim", Arc::clone(self).run_reclaims());
+            }
+        }
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    pub(crate) fn register(&self, partition: &Arc<Partition>) {
+        let dir = partition.name().to_string();
+        self.state
+            .lock()
+            .partitions
+            .insert(dir, Arc::downgrade(partition));
+    }
+
+    pub(crate) fn unregister(&self, partition: &Partition) {
+        self.state
+            .lock()
+            .partitions
+            .remove(&partition.name().to_string());
+    }
+
+    /// Adds `partition` to the next commit, which includes what is appended until it begins.
+    pub(crate) fn enqueue(self: &Arc<Self>, partition: &Arc<Partition>) {
+        let mut state = self.state.lock();
+        state.queue.push(Arc::downgrade(partition));
+        if !std::mem::replace(&mut state.is_committing, true) {
+            self.runtime
+                .spawn("journal-commit", Arc::clone(self).run_commits());
+        }
+    }
+
+    async fn run_commits(self: Arc<Self>) {
+        let (mut queue, mut added) = (Vec::new(), Vec::new());
+        loop {
+            let mut commit = self.journal.begin_commit().await;
+            std::mem::swap(&mut queue, &mut self.state.lock().queue);
+            for partition in queue.drain(..).filter_map(|it| it.upgrade()) {
+                added.extend(add(&partition, &mut commit).map(|done| (partition, done)));
+            }
+            let is_durable = commit.write().await.is_ok();
+            for (partition, done) in added.drain(..) {
+                finish(&partition, done, is_durable);
+            }
+            self.reclaim();
+            // A commit that wrote nothing has not let any other task run.
+            yield_now().await;
+            let mut state = self.state.lock();
+            if state.queue.is_empty() {
+                state.is_committing = false;
+                return;
+            }
+        }
+    }
+
+    async fn run_reclaims(self: Arc<Self>) {
+        while let Some(dir) = self.journal.next_to_reclaim() {
+            let partition = self
+                .state
+                .lock()
+                .partitions
+                .get(&dir)
+                .and_then(Weak::upgrade);
+            if let Some(partition) = partition {
+                flush(&partition).await;
+            }
+        }
+        self.state.lock().reclaim_tasks -= 1;
+    }
+}
+
+impl fmt::Debug for GroupCommit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupCommit").finish_non_exhaustive()
+    }
+}
+
+/// Adds the unsynced records of `partition` to `commit`, or else starts a sync job for them.
+fn add(partition: &Arc<Partition>, commit: &mut Commit) -> Option<SyncDone> {
+    let state = &mut *partition.lock();
+    let is_online = state.lifecycle.is_online();
+    let done = is_online.then(|| state.log.begin_commit(commit)).flatten();
+    if done.is_none() {
+        state.sync.end_job(partition.runtime.mono());
+        partition.continue_sync(state);
+    }
+    done
+}
+
+fn finish(partition: &Arc<Partition>, done: SyncDone, is_durable: bool) {
+    let state = &mut *partition.lock();
+    let duration = state.sync.end_job(partition.runtime.mono());
+    state.config.counters.fsyncs.observe(duration);
+    state.log.finish_commit(done, is_durable);
+    partition.on_synced(state);
+    partition.continue_sync(state);
+}
+
+/// Fsyncs the journaled records of `partition`, while its commits continue if possible.
+async fn flush(partition: &Arc<Partition>) {
+    let job = {
+        let state = &mut *partition.lock();
+        if !state.lifecycle.is_online() {
+            // Recovery or deletion ends its entries.
+            return;
+        }
+        let Some(job) = state.log.begin_flush(state.sync.is_flushing()) else {
+            return partition.start_sync(state);
+        };
+        state.sync.begin_flush(partition.runtime.mono());
+        job
+    };
+    partition.runtime.mark("journal.reclaiming");
+    let result = partition.run_job(job).await;
+    partition.runtime.mark("journal.reclaimed");
+    let state = &mut *partition.lock();
+    match result {
+        _ if state.lifecycle.is_deleted() => {}
+        Ok(done) => state.log.finish_flush(done),
+        Err(failure) => partition.sync_failed(state, failure),
+    }
+    if state.sync.end_flush() {
+        partition.continue_sync(state);
+    }
+}

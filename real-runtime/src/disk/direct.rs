@@ -1,0 +1,83 @@
+//! A file that bypasses the page cache, and whose writes are durable when they complete.
+
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::sync::Arc;
+use std::{fs, io};
+
+use bytes::Bytes;
+use highwater_runtime::{BLOCK_BYTES, DirectFileBackend, DiskError, DiskFuture};
+
+use super::error::disk_error;
+use super::{RealDisk, lost_job};
+
+pub(super) struct RealDirectFile(Arc<Inner>);
+
+struct Inner {
+    file: fs::File,
+    path: String,
+    /// Keeps the data directory locked until the last write has run.
+    disk: RealDisk,
+}
+
+impl RealDirectFile {
+    /// Opens `path` with `O_DSYNC`, and with `O_DIRECT` if the file system supports it.
+    pub(super) fn open(disk: &RealDisk, path: &str) -> Result<Self, DiskError> {
+        let open = |flags| {
+            let mut options = fs::OpenOptions::new();
+            options.read(true).write(!disk.is_read_only());
+            options
+                .custom_flags(libc::O_DSYNC | flags)
+                .open(disk.absolute(path))
+        };
+        let file = match open(libc::O_DIRECT) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => open(0),
+            opened => opened,
+        };
+        Ok(Self(Arc::new(Inner {
+            file: file.map_err(|error| disk_error("open", path, &error))?,
+            path: path.to_owned(),
+            disk: disk.clone(),
+        })))
+    }
+}
+
+impl DirectFileBackend for RealDirectFile {
+    fn write(&self, position: u64, blocks: Bytes) -> DiskFuture {
+        let inner = Arc::clone(&self.0);
+        let done = self.0.disk.inner.direct.run(move || {
+            let mut buffer = aligned_end(blocks.len());
+            let start = buffer.len();
+            buffer.extend_from_slice(&blocks);
+            let written = inner.file.write_all_at(&buffer[start..], position);
+            written.map_err(|error| disk_error("write", &inner.path, &error))
+        });
+        Box::pin(async move {
+            done.await
+                .unwrap_or_else(|lost| Err(lost_job("write", lost)))
+        })
+    }
+
+    fn read(&self, position: u64, len: usize) -> Result<Bytes, DiskError> {
+        let mut buffer = aligned_end(len);
+        let (start, mut filled) = (buffer.len(), 0);
+        buffer.resize(start + len, 0);
+        // A partial block is the end of the file.
+        while filled < len && filled.is_multiple_of(BLOCK_BYTES) {
+            match (self.0.file).read_at(&mut buffer[start + filled..], position + filled as u64) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(disk_error("read", &self.0.path, &error)),
+            }
+        }
+        Ok(Bytes::from(buffer).slice(start..start + filled))
+    }
+}
+
+/// A vector that ends at a block boundary in memory, as `O_DIRECT` requires of a buffer's start,
+/// and that takes `len` more bytes without moving.
+fn aligned_end(len: usize) -> Vec<u8> {
+    let mut buffer = Vec::<u8>::with_capacity(len + BLOCK_BYTES);
+    buffer.resize(buffer.as_ptr().align_offset(BLOCK_BYTES), 0);
+    buffer
+}
