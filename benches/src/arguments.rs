@@ -183,6 +183,12 @@ pub struct ProduceArguments {
     /// Batch size in bytes before compression; 0 sends one record per batch
     #[arg(long, default_value_t = 65_536)]
     pub batch_bytes: usize,
+    /// Give each record a key, and each request batches for up to this many partitions
+    #[arg(long, value_name = "BATCHES", conflicts_with = "logs")]
+    pub keyed: Option<usize>,
+    /// Make each connection an idempotent producer
+    #[arg(long)]
+    pub idempotent: bool,
     /// Required acknowledgements
     #[arg(long, default_value = "1")]
     pub acks: Acks,
@@ -219,10 +225,14 @@ impl ProduceArguments {
             in_flight: self.in_flight,
             values: if self.logs {
                 Values::Logs
+            } else if self.keyed.is_some() {
+                Values::Keyed(self.record_bytes)
             } else {
                 Values::Fixed(self.record_bytes)
             },
             batch_bytes: self.batch_bytes,
+            batches_per_request: self.keyed.unwrap_or(1),
+            is_idempotent: self.idempotent,
             acks: self.acks.code(),
             codec: self.codec,
             bytes_max: self.bytes,
@@ -353,12 +363,18 @@ pub struct E2eArguments {
     /// Messages per second
     #[arg(long, default_value_t = 1_000.0)]
     pub rate: f64,
+    /// Messages that are due at the same time and share a request, each for another partition
+    #[arg(long, default_value_t = 1, value_name = "MESSAGES")]
+    pub per_request: usize,
     /// Record value size in bytes
     #[arg(long, default_value_t = 100)]
     pub record_bytes: usize,
     /// Required acknowledgements
     #[arg(long, default_value = "1")]
     pub acks: Acks,
+    /// Send as an idempotent producer
+    #[arg(long)]
+    pub idempotent: bool,
 }
 
 #[derive(Args, Clone, Debug)]

@@ -93,10 +93,15 @@ pub fn encode_records<'a>(
 /// Marks an encoded batch as the first one of a transaction, with base sequence 0.
 pub fn set_transactional(batch: &mut [u8], producer_id: i64, epoch: i16) {
     batch[ATTRIBUTES_AT + 1] |= TRANSACTIONAL;
+    set_producer(batch, producer_id, epoch, 0);
+}
+
+/// Sets the producer and the base sequence of an encoded batch.
+pub fn set_producer(batch: &mut [u8], producer_id: i64, epoch: i16, sequence: i32) {
     let producer = &mut batch[PRODUCER_AT..COUNT_AT];
     producer[..8].copy_from_slice(&producer_id.to_be_bytes());
     producer[8..10].copy_from_slice(&epoch.to_be_bytes());
-    producer[10..].fill(0);
+    producer[10..].copy_from_slice(&sequence.to_be_bytes());
     set_crc(batch);
 }
 

@@ -2,9 +2,10 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use highwater_client::kafka::Connection;
+use kafka_protocol::error::ResponseError;
 
 use crate::LoadError;
 
@@ -13,6 +14,9 @@ pub const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Maximum response size in bytes; the fetch limits keep valid responses below it.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
+
+/// The Java client's default `retry.backoff.ms`. Its exponential growth is omitted.
+const BACKOFF: Duration = Duration::from_millis(100);
 
 /// A connection that carries pre-encoded frames.
 #[derive(Debug)]
@@ -56,6 +60,32 @@ pub fn connect(address: SocketAddr) -> Result<Connection, LoadError> {
         socket,
         SILENCE_LIMIT,
     )?)
+}
+
+/// Repeats `attempt`, which returns an error code and a response, while the coordinator is busy or
+/// loading. Returns the response and the number of retries.
+pub(crate) fn retry<T>(
+    during: &'static str,
+    mut attempt: impl FnMut() -> Result<(i16, T), LoadError>,
+) -> Result<(T, u64), LoadError> {
+    let (began, mut retries) = (Instant::now(), 0);
+    loop {
+        let (code, response) = attempt()?;
+        let is_transient = matches!(
+            ResponseError::try_from_code(code),
+            Some(
+                ResponseError::ConcurrentTransactions
+                    | ResponseError::CoordinatorLoadInProgress
+                    | ResponseError::CoordinatorNotAvailable
+                    | ResponseError::NotCoordinator
+            )
+        );
+        if !is_transient || began.elapsed() > SILENCE_LIMIT {
+            return LoadError::check(during, code).map(|()| (response, retries));
+        }
+        retries += 1;
+        std::thread::sleep(BACKOFF);
+    }
 }
 
 impl FrameConnection {

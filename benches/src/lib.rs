@@ -13,6 +13,7 @@ pub mod compaction;
 pub mod e2e;
 pub mod error;
 pub mod fetch;
+pub mod idempotence;
 pub mod logs;
 pub mod mqtt;
 pub mod payload;

@@ -132,14 +132,22 @@ fn run_tail(load: &TailArguments) -> Result<Report, LoadError> {
 fn run_e2e(load: &E2eArguments) -> Result<Report, LoadError> {
     let topic = &load.target.topic;
     let led = cluster::leaders(&load.target.bootstrap, topic)?;
+    let copies = load.per_request.clamp(1, led.len());
     let plan = e2e::Plan {
-        rate: load.rate,
+        rate: load.rate / copies as f64,
         record_bytes: load.record_bytes,
         span: load.span.span(),
     };
     let mut producer = Producer::connect(topic, &led, None, load.acks.code())?;
+    if load.idempotent {
+        producer.enable_idempotence()?;
+    }
     let mut consumer = Consumer::connect(topic, &led)?;
-    let outcome = e2e::run(&plan, &mut producer, &mut consumer)?;
+    (producer.copies, consumer.copies) = (copies, copies);
+    let mut outcome = e2e::run(&plan, &mut producer, &mut consumer)?;
+    if let Some(cpu) = &mut outcome.cpu_seconds_per_message {
+        *cpu /= copies as f64;
+    }
     Ok(e2e_report("e2e", &outcome))
 }
 
@@ -147,6 +155,9 @@ fn e2e_report(title: &'static str, outcome: &e2e::Outcome) -> Report {
     let mut report = Report::new(title);
     report.count("messages", outcome.arrivals.count());
     latencies(&mut report, PLAIN, &outcome.arrivals);
+    report
+        .number("p90_ms", outcome.arrivals.percentile_ms(0.9), "ms")
+        .number("late_p90_ms", outcome.lateness.percentile_ms(0.9), "ms");
     latencies(
         &mut report,
         ["ack_p50_ms", "ack_p99_ms", "ack_p999_ms", "ack_max_ms"],

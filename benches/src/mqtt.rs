@@ -1,5 +1,5 @@
 //! Workloads for any MQTT broker. All clients use MQTT 3.1.1, with a clean session except in
-//! [`sessions`].
+//! [`sessions`] and [`sensor`].
 
 pub mod client;
 pub mod e2e;
@@ -7,4 +7,5 @@ pub mod fan_out;
 pub mod idle;
 pub mod poll;
 pub mod publish;
+pub mod sensor;
 pub mod sessions;

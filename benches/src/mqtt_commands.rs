@@ -9,7 +9,7 @@ use highwater_benches::e2e::{Receiver, Sender};
 use highwater_benches::mqtt::e2e::{
     Publisher, StalledSubscriber, Subscribers, TOPIC, publish_backlog,
 };
-use highwater_benches::mqtt::{fan_out, idle, publish, sessions};
+use highwater_benches::mqtt::{fan_out, idle, publish, sensor, sessions};
 use highwater_benches::report::Report;
 use highwater_benches::throughput::Throughput;
 use highwater_benches::{LoadError, cluster, e2e};
@@ -69,6 +69,18 @@ enum MqttLoad {
     Store(SessionArguments),
     /// Resume the sessions of `store`, given the same arguments, and count their messages
     Resume(SessionArguments),
+    /// Publish one message a second to one subscriber
+    Sensor(SensorArguments),
+}
+
+#[derive(Args, Debug)]
+struct SensorArguments {
+    /// Number of messages
+    #[arg(long, default_value_t = 60)]
+    messages: u64,
+    /// Send retained QoS 1 messages to a stored session in an empty broker, instead of QoS 0
+    #[arg(long)]
+    retained: bool,
 }
 
 #[derive(Args, Debug)]
@@ -169,6 +181,7 @@ impl MqttArguments {
                 broker: broker_pid,
             }),
             MqttLoad::E2e(ref load) => load.run(address, payload_bytes),
+            MqttLoad::Sensor(ref load) => load.run(address, payload_bytes),
             MqttLoad::Store(ref load) => {
                 let plan = load.plan(address, payload_bytes);
                 let created = sessions::store(&plan, &load.broker_pids)?;
@@ -180,6 +193,20 @@ impl MqttArguments {
                 Ok(throughput_report("mqtt resume", &delivered))
             }
         }
+    }
+}
+
+impl SensorArguments {
+    fn run(&self, address: SocketAddr, payload_bytes: usize) -> Result<Report, LoadError> {
+        sensor::run(&sensor::Plan {
+            address,
+            messages: self.messages,
+            is_retained: self.retained,
+            payload_bytes,
+        })?;
+        let mut report = Report::new("mqtt sensor");
+        report.count("messages", self.messages);
+        Ok(report)
     }
 }
 

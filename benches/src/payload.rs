@@ -14,6 +14,8 @@ const LOGS_BYTES: usize = 32 << 20;
 pub enum Values {
     /// Values of this many bytes; the same batch is sent again and again.
     Fixed(usize),
+    /// As `Fixed`, with an 8-byte key in each record, which the batch size does not include.
+    Keyed(usize),
     /// JSON log lines; 32 MiB of distinct batches are sent in turn.
     Logs,
 }
@@ -36,15 +38,20 @@ impl Values {
     /// As [`batch::encode`].
     pub fn encode(self, batch_bytes: usize, codec: Codec) -> Result<Vec<Payload>, LoadError> {
         let encode = |values: Vec<Vec<u8>>| {
-            let slices: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
-            batch::encode(&slices, codec).map(|batch| Payload {
+            let keys: Vec<_> = (0..values.len() as u64).map(u64::to_be_bytes).collect();
+            let is_keyed = matches!(self, Self::Keyed(_));
+            let pairs = keys.iter().zip(&values);
+            let pairs = pairs.map(|(key, value)| (is_keyed.then_some(&key[..]), &value[..]));
+            batch::encode_records(pairs, codec).map(|batch| Payload {
                 batch,
                 records: values.len() as u64,
                 value_bytes: values.iter().map(|value| value.len() as u64).sum(),
             })
         };
         match self {
-            Self::Fixed(len) => Ok(vec![encode(batch::values_for(len, batch_bytes))?]),
+            Self::Fixed(len) | Self::Keyed(len) => {
+                Ok(vec![encode(batch::values_for(len, batch_bytes))?])
+            }
             Self::Logs => {
                 let mut logs = Logs::default();
                 let count = LOGS_BYTES.div_ceil(batch_bytes.max(512));

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use crate::client::{SILENCE_LIMIT, answer_len};
 use crate::cluster::Led;
 use crate::codec::Codec;
+use crate::idempotence::Idempotence;
 use crate::payload::{Payload, Values};
 use crate::transport::{self, Reader, Tls, Writer};
 use crate::window::Progress;
@@ -33,6 +34,10 @@ pub struct Plan {
     pub values: Values,
     /// Bytes of a batch, before compression; 0 sends one record a batch.
     pub batch_bytes: usize,
+    /// Batches in a request, each for another partition; at most the connection's partitions.
+    pub batches_per_request: usize,
+    /// Whether each connection is an idempotent producer.
+    pub is_idempotent: bool,
     /// 0, 1 or -1 (all).
     pub acks: i16,
     /// The compression.
@@ -173,6 +178,8 @@ struct Flow<'a> {
     open: Semaphore,
     /// The in-flight requests with their send times, in order.
     sent: RefCell<VecDeque<(Instant, &'a Payload)>>,
+    /// Copies of the payload in each request.
+    batch_count: u64,
 }
 
 struct Connection<'a> {
@@ -204,6 +211,13 @@ impl<'a> Connection<'a> {
 
     async fn run(self) -> Result<(), LoadError> {
         let own = self.share();
+        // This blocks, but the thread's other connections are not yet sending either.
+        let idempotence = self
+            .plan
+            .is_idempotent
+            .then(|| Idempotence::init(own[0].leader));
+        let idempotence = idempotence.transpose()?;
+        let partitions = vec![0; self.plan.batches_per_request.clamp(1, own.len())];
         let (reader, writer) = transport::connect(own[0].leader, self.plan.tls.as_ref())
             .await
             .map_err(LoadError::io("connect"))?;
@@ -217,7 +231,7 @@ impl<'a> Connection<'a> {
         let payloads = self.payloads.iter().skip(self.number % self.payloads.len());
         let frames = payloads.step_by(self.plan.connections).map(|payload| {
             (
-                wire::produce_frame(topic, 0, *acks, &payload.batch),
+                wire::produce_frame_to(topic, &partitions, *acks, &payload.batch),
                 payload,
             )
         });
@@ -226,8 +240,9 @@ impl<'a> Connection<'a> {
             permits: Semaphore::new(*in_flight),
             open: Semaphore::new(0),
             sent: RefCell::new(VecDeque::with_capacity(*in_flight)),
+            batch_count: partitions.len() as u64,
         };
-        let send = self.send(writer, &own, frames, &flow);
+        let send = self.send(writer, &own, idempotence, frames, &flow);
         if *acks == 0 {
             return send.await.map(drop);
         }
@@ -240,14 +255,16 @@ impl<'a> Connection<'a> {
         &self,
         mut writer: Writer,
         own: &[Led],
+        mut idempotence: Option<Idempotence>,
         mut frames: Vec<(Vec<u8>, &'a Payload)>,
         flow: &Flow<'a>,
     ) -> Result<Writer, LoadError> {
         let mut next_at = tokio::time::Instant::now();
+        let mut turns = own.iter().cycle();
         for number in 0.. {
             let at = number % frames.len();
             let (frame, payload) = &mut frames[at];
-            let value_bytes = payload.value_bytes;
+            let value_bytes = payload.value_bytes * flow.batch_count;
             if let Some(rate) = self.plan.bytes_per_second {
                 tokio::time::sleep_until(next_at).await;
                 let connections = self.plan.connections as f64;
@@ -265,11 +282,14 @@ impl<'a> Connection<'a> {
                 break;
             }
             wire::set_correlation(frame, number as i32);
-            wire::set_partition(
-                frame,
-                payload.batch.len(),
-                own[number % own.len()].partition,
-            );
+            let entries =
+                wire::partitions_mut(frame, flow.batch_count as usize, payload.batch.len());
+            for ((index, batch), led) in entries.zip(&mut turns) {
+                index.copy_from_slice(&led.partition.to_be_bytes());
+                if let Some(idempotence) = &mut idempotence {
+                    idempotence.assign(led.partition, batch, payload.records);
+                }
+            }
             if self.plan.acks != 0 {
                 flow.sent.borrow_mut().push_back((Instant::now(), *payload));
                 flow.open.add_permits(1);
@@ -279,7 +299,8 @@ impl<'a> Connection<'a> {
                 .await
                 .map_err(LoadError::io("send a batch"))?;
             if self.plan.acks == 0 {
-                self.progress.count(payload.records, value_bytes);
+                self.progress
+                    .count(payload.records * flow.batch_count, value_bytes);
             }
         }
         // A permit without an entry in `sent` signals to the receiver that no responses remain.
@@ -313,7 +334,10 @@ impl<'a> Connection<'a> {
             if self.progress.measuring.load(Ordering::Relaxed) {
                 self.latencies.borrow_mut().record(at.elapsed());
             }
-            self.progress.count(payload.records, payload.value_bytes);
+            self.progress.count(
+                payload.records * flow.batch_count,
+                payload.value_bytes * flow.batch_count,
+            );
             flow.permits.add_permits(1);
         }
         Ok(())

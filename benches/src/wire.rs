@@ -15,17 +15,26 @@ const CORRELATION_AT: usize = 8;
 /// Encodes a Produce request with one batch; only the correlation id changes between sends.
 #[must_use]
 pub fn produce_frame(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Vec<u8> {
+    produce_frame_to(topic, &[partition], acks, batch)
+}
+
+/// Encodes a Produce request with a copy of `batch` for each of `partitions`.
+#[must_use]
+pub fn produce_frame_to(topic: &str, partitions: &[i32], acks: i16, batch: &[u8]) -> Vec<u8> {
     let mut out = begin(PRODUCE);
     out.push(0); // no transactional id
     out.extend(acks.to_be_bytes());
     out.extend(30_000i32.to_be_bytes());
     push_len(&mut out, 1);
     push_string(&mut out, topic.as_bytes());
-    push_len(&mut out, 1);
-    out.extend(partition.to_be_bytes());
-    push_len(&mut out, batch.len());
-    out.extend(batch);
-    out.extend([0, 0, 0]); // tags of the partition, the topic and the request
+    push_len(&mut out, partitions.len());
+    for partition in partitions {
+        out.extend(partition.to_be_bytes());
+        push_len(&mut out, batch.len());
+        out.extend(batch);
+        out.push(0); // tags of the partition
+    }
+    out.extend([0, 0]); // tags of the topic and the request
     end(out)
 }
 
@@ -86,12 +95,21 @@ pub fn set_correlation(frame: &mut [u8], id: i32) {
     frame[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&id.to_be_bytes());
 }
 
-/// Sets the partition in a [`produce_frame`] whose batch has `batch_len` bytes.
-pub fn set_partition(frame: &mut [u8], batch_len: usize, partition: i32) {
-    // The partition is followed by the batch's length as a varint, the batch and three tag counts.
+/// Iterates over the partition index and the batch of each of the `count` partitions in a
+/// [`produce_frame_to`] whose batches have `batch_len` bytes.
+pub fn partitions_mut(
+    frame: &mut [u8],
+    count: usize,
+    batch_len: usize,
+) -> impl Iterator<Item = (&mut [u8], &mut [u8])> {
+    // The index is followed by the batch's length as a varint, the batch and a tag count.
     let varint_len = (batch_len + 1).ilog2() as usize / 7 + 1;
-    let end = frame.len() - 3 - batch_len - varint_len;
-    frame[end - 4..end].copy_from_slice(&partition.to_be_bytes());
+    let (entry_len, end) = (4 + varint_len + batch_len + 1, frame.len() - 2);
+    let entries = frame[end - count * entry_len..end].chunks_exact_mut(entry_len);
+    entries.map(move |entry| {
+        let (index, rest) = entry.split_at_mut(4);
+        (index, &mut rest[varint_len..][..batch_len])
+    })
 }
 
 fn begin((key, version): (i16, i16)) -> Vec<u8> {
@@ -126,10 +144,10 @@ fn push_string(out: &mut Vec<u8>, text: &[u8]) {
     out.extend(text);
 }
 
-/// Parses the response to [`produce_frame`] and returns its correlation id.
+/// Parses the response to [`produce_frame_to`] and returns its correlation id.
 ///
 /// # Errors
-/// [`LoadError::Refused`] with the partition's error; [`LoadError::Malformed`].
+/// [`LoadError::Refused`] with the first partition's error; [`LoadError::Malformed`].
 pub fn read_produced(answer: &[u8]) -> Result<i32, LoadError> {
     let mut input = Input {
         bytes: answer,
@@ -143,11 +161,21 @@ pub fn read_produced(answer: &[u8]) -> Result<i32, LoadError> {
     }
     let topic = input.len()?;
     input.take(topic)?;
-    if input.len()? != 1 {
+    let count = input.len()?;
+    if count == 0 {
         return Err(input.malformed());
     }
-    input.int32()?;
-    input.no_error()?;
+    for _ in 0..count {
+        input.int32()?;
+        input.no_error()?;
+        input.take(24)?; // base offset, append time, log start
+        if input.len()? != 0 {
+            return Err(input.malformed()); // record errors without an error code
+        }
+        let message = input.len()?;
+        input.take(message)?;
+        input.tags()?;
+    }
     Ok(correlation)
 }
 
@@ -262,21 +290,39 @@ impl<'a> Input<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::{Buf, Bytes};
-    use kafka_protocol::messages::{FetchRequest, ProduceRequest, RequestHeader};
-    use kafka_protocol::protocol::Decodable;
+    use bytes::{Buf, Bytes, BytesMut};
+    use kafka_protocol::messages::produce_response::{
+        PartitionProduceResponse, TopicProduceResponse,
+    };
+    use kafka_protocol::messages::{FetchRequest, ProduceRequest, ProduceResponse, RequestHeader};
+    use kafka_protocol::protocol::{Decodable, Encodable};
 
     #[test]
-    fn set_partition_gives_the_frame_of_that_partition() {
-        for batch_len in [0, 126, 127, 16_382, 16_383, 65_536] {
-            let batch = vec![1; batch_len];
-            let mut frame = produce_frame("topic", 0, 1, &batch);
-            set_partition(&mut frame, batch_len, 999);
-            assert!(
-                frame == produce_frame("topic", 999, 1, &batch),
-                "{batch_len} bytes"
-            );
+    fn partitions_mut_finds_every_index_and_batch() {
+        for len in [0, 126, 127, 16_382, 16_383, 65_536] {
+            let mut frame = produce_frame_to("topic", &[0; 3], 1, &vec![1; len]);
+            for ((index, batch), partition) in partitions_mut(&mut frame, 3, len).zip(997i32..) {
+                index.copy_from_slice(&partition.to_be_bytes());
+                batch.fill(2);
+            }
+            let expected = produce_frame_to("topic", &[997, 998, 999], 1, &vec![2; len]);
+            assert!(frame == expected, "{len} bytes");
         }
+    }
+
+    #[test]
+    fn read_produced_reports_the_error_of_a_later_partition() {
+        let partition = |code| PartitionProduceResponse::default().with_error_code(code);
+        let topic = TopicProduceResponse::default()
+            .with_partition_responses([0, 0, 45].map(partition).to_vec());
+        let response = ProduceResponse::default().with_responses(vec![topic]);
+        let mut bytes = BytesMut::zeroed(5); // the header
+        response.encode(&mut bytes, 9).expect("encodes");
+        let result = read_produced(&bytes);
+        assert!(
+            matches!(result, Err(LoadError::Refused { code: 45, .. })),
+            "{result:?}"
+        );
     }
 
     #[test]

@@ -7,6 +7,7 @@ use super::{AwaitAck, Receiver, Sender};
 use crate::client::FrameConnection;
 use crate::cluster::{LATEST, Led, offsets};
 use crate::codec::Codec;
+use crate::idempotence::Idempotence;
 use crate::wire::{self, FetchLimits, Place};
 use crate::{LoadError, batch};
 
@@ -17,7 +18,7 @@ const LIMITS: FetchLimits = FetchLimits {
     partition_max_bytes: 1 << 20,
 };
 
-/// Sends one record in each request, to the partitions in turn.
+/// Sends one message in each request, to the partitions in turn.
 #[derive(Debug)]
 pub struct Producer {
     client: FrameConnection,
@@ -25,6 +26,9 @@ pub struct Producer {
     led: Vec<Led>,
     key: Option<&'static str>,
     acks: i16,
+    /// The partitions that get a record for each message; 1 by default, at most all.
+    pub copies: usize,
+    idempotence: Option<Idempotence>,
     frame: Vec<u8>,
 }
 
@@ -45,16 +49,36 @@ impl Producer {
             led: led.to_vec(),
             key,
             acks,
+            copies: 1,
+            idempotence: None,
             frame: Vec::new(),
         })
+    }
+
+    /// Obtains a producer id, which all later batches carry.
+    ///
+    /// # Errors
+    /// As [`Idempotence::init`].
+    pub fn enable_idempotence(&mut self) -> Result<(), LoadError> {
+        self.idempotence = Some(Idempotence::init(only_leader(&self.led)?)?);
+        Ok(())
     }
 }
 
 impl Sender for Producer {
     fn encode(&mut self, number: u64, value: &[u8]) -> Result<(), LoadError> {
-        let partition = self.led[number as usize % self.led.len()].partition;
+        let turns = (number as usize * self.copies..).take(self.copies);
+        let partitions: Vec<_> = turns
+            .map(|turn| self.led[turn % self.led.len()].partition)
+            .collect();
         let batch = batch::encode_with_key(self.key.map(str::as_bytes), &[value], Codec::None)?;
-        self.frame = wire::produce_frame(&self.topic, partition, self.acks, &batch);
+        self.frame = wire::produce_frame_to(&self.topic, &partitions, self.acks, &batch);
+        if let Some(idempotence) = &mut self.idempotence {
+            let entries = wire::partitions_mut(&mut self.frame, self.copies, batch.len());
+            for ((_, batch), partition) in entries.zip(partitions) {
+                idempotence.assign(partition, batch, 1);
+            }
+        }
         wire::set_correlation(&mut self.frame, number as i32);
         Ok(())
     }
@@ -79,6 +103,8 @@ pub struct Consumer {
     topic: String,
     places: Vec<Place>,
     response: Vec<u8>,
+    /// As [`Producer::copies`].
+    pub copies: usize,
 }
 
 impl Consumer {
@@ -94,13 +120,14 @@ impl Consumer {
             topic: topic.to_owned(),
             places: ends.into_iter().map(place).collect(),
             response: Vec::new(),
+            copies: 1,
         })
     }
 }
 
 impl Receiver for Consumer {
     fn copies(&self) -> u64 {
-        1
+        self.copies as u64
     }
 
     fn receive(&mut self, see: &mut dyn FnMut(Instant, &[u8])) -> Result<(), LoadError> {

@@ -28,7 +28,18 @@ const INPUT_BYTES: usize = 4_096;
 
 /// Appends a PUBLISH to `out`. At QoS 1, its packet identifier is [`packet_id`] of `number`.
 pub fn encode_publish(topic: &str, qos: QoS, number: u64, payload: &[u8], out: &mut BytesMut) {
-    let publish = Publish {
+    Packet::Publish(publish(topic, qos, number, payload)).encode(VERSION, out);
+}
+
+/// As [`encode_publish`], with the retain flag.
+pub fn encode_retained(topic: &str, qos: QoS, number: u64, payload: &[u8], out: &mut BytesMut) {
+    let mut retained = publish(topic, qos, number, payload);
+    retained.retain = true;
+    Packet::Publish(retained).encode(VERSION, out);
+}
+
+fn publish<'a>(topic: &'a str, qos: QoS, number: u64, payload: &'a [u8]) -> Publish<'a> {
+    Publish {
         dup: false,
         qos,
         retain: false,
@@ -39,8 +50,7 @@ pub fn encode_publish(topic: &str, qos: QoS, number: u64, payload: &[u8], out: &
         },
         properties: Properties::EMPTY,
         payload,
-    };
-    Packet::Publish(publish).encode(VERSION, out);
+    }
 }
 
 /// Appends the PUBACK for `packet` to `out`.

@@ -3,11 +3,8 @@
 //! Produce v12 adds the partition to the transaction implicitly, and EndTxn v5 returns the producer
 //! epoch of the next transaction. Source: KIP-890.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use highwater_client::kafka::Connection;
-use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     ApiVersionsRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
@@ -15,13 +12,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::client::{SILENCE_LIMIT, connect, resolve};
+use crate::client::{connect, resolve, retry};
 use crate::cluster::{Led, topic_name};
 use crate::codec::Codec;
 use crate::{LoadError, batch};
-
-/// The Java client's default `retry.backoff.ms`. Its exponential growth is omitted.
-const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The Java client's default `transaction.timeout.ms`.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
@@ -121,31 +115,5 @@ impl Producer {
         })?;
         (self.producer_id, self.epoch) = (ended.producer_id, ended.producer_epoch);
         Ok(produce_retries + end_retries)
-    }
-}
-
-/// Repeats `attempt`, which returns an error code and a response, while the coordinator is busy or
-/// loading. Returns the response and the number of retries.
-fn retry<T>(
-    during: &'static str,
-    mut attempt: impl FnMut() -> Result<(i16, T), LoadError>,
-) -> Result<(T, u64), LoadError> {
-    let (began, mut retries) = (Instant::now(), 0);
-    loop {
-        let (code, response) = attempt()?;
-        let is_transient = matches!(
-            ResponseError::try_from_code(code),
-            Some(
-                ResponseError::ConcurrentTransactions
-                    | ResponseError::CoordinatorLoadInProgress
-                    | ResponseError::CoordinatorNotAvailable
-                    | ResponseError::NotCoordinator
-            )
-        );
-        if !is_transient || began.elapsed() > SILENCE_LIMIT {
-            return LoadError::check(during, code).map(|()| (response, retries));
-        }
-        retries += 1;
-        std::thread::sleep(BACKOFF);
     }
 }
