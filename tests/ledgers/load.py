@@ -79,8 +79,8 @@ class Load:
 
     # Producers
 
-    def produce(self, name, extra, codec):
-        """Sends to every partition in turn; the delivery report writes the ledger."""
+    def produce(self, name, extra, codec, places=PARTITIONS):
+        """Sends keyed records to each of `places` in turn; the delivery report writes the ledger."""
         settings = self.settings(compression_type=codec, linger_ms=5, message_timeout_ms=60_000,
                                  request_timeout_ms=5_000, queue_buffering_max_messages=20_000,
                                  # Only these timeouts let a client detect that a hung broker is no longer the
@@ -103,10 +103,10 @@ class Load:
 
         number, begun = 0, time.monotonic()
         while not self.end.is_set():
-            for topic, partition in PARTITIONS:
+            for topic, partition in places:
                 value = f"{name}-{number}" + "." * (number * 7 % 300)
                 try:
-                    producer.produce(topic, value.encode(), partition=partition, on_delivery=delivered)
+                    producer.produce(topic, value.encode(), str(partition), partition=partition, on_delivery=delivered)
                     number += 1
                 except BufferError:
                     producer.poll(0.05)
