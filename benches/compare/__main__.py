@@ -3,6 +3,7 @@
     cargo build --release -p highwater -p highwater-benches
     python3 benches/compare --publish                 # measures, and writes docs/users/benchmarks.md
     python3 benches/compare --publish --from-json     # writes it again from the last results
+    python3 benches/compare --publish --rows installed   # measures some rows, and keeps the others' results
     python3 benches/compare --rows produce,e2e        # some rows, printed as a table
     python3 benches/compare --rows produce,fetch --quick --baseline OLD   # against another build
 
@@ -19,6 +20,7 @@ import sys
 import tempfile
 
 import facts
+import installed
 import mqtt
 import publish
 import rows
@@ -29,7 +31,9 @@ from run import Run
 
 # Sizes for --smoke.
 SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "starts": 1,
-         "behind_mb": 50, "compaction_mb": 20}
+         "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5}
+# Names that stand for several rows.
+GROUPS = {"installed": installed.ROWS, "mqtt": mqtt.ROWS}
 
 
 def arguments():
@@ -38,9 +42,9 @@ def arguments():
     )
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
     parser.add_argument("--publish", action="store_true",
-                        help="run the published rows and write benchmarks.md; resumes an earlier run of the same "
-                             "binary, in which --rows are measured again")
-    parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs/users", help="where --publish writes")
+                        help="run the published rows that this binary has no results for, or else --rows, and write "
+                             "the pages; other rows keep their earlier results")
+    parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs", help="where --publish writes")
     parser.add_argument("--highwater", default=str(target / "highwater"))
     parser.add_argument("--load", default=str(target / "highwater-load"))
     parser.add_argument("--no-kafka", dest="kafka", action="store_false", help="measure Highwater only")
@@ -48,7 +52,7 @@ def arguments():
     parser.add_argument("--mosquitto", default=shutil.which("mosquitto") or shutil.which("/usr/sbin/mosquitto"),
                         help="the broker that the MQTT rows compare with (default: the installed one, if any)")
     parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
-    parser.add_argument("--rows", help="comma-separated names; see --list; mqtt stands for all MQTT rows")
+    parser.add_argument("--rows", help="comma-separated names; see --list; installed and mqtt stand for groups of rows")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
     parser.add_argument("--quick", action="store_true", help="shorter and fewer bursts")
     parser.add_argument("--smoke", action="store_true", help="tiny sizes and a cold Kafka, to check that rows work")
@@ -61,12 +65,15 @@ def arguments():
     parser.add_argument("--behind-mb", type=int, default=5369, help="follower lag in MB for the catch-up row")
     parser.add_argument("--compaction-mb", type=int, default=1000,
                         help="MB of values in the compaction row, with 1,000 keys per MB")
+    parser.add_argument("--journal-mib", type=int, default=256,
+                        help="size of a full journal; a burst with default settings writes a multiple of it")
+    parser.add_argument("--device-seconds", type=int, default=300, help="time for which device writes are counted")
     parser.add_argument("--starts", type=int, default=3, help="cold starts per broker")
     parser.add_argument("--nice", type=int, default=0,
                         help="priority of both brokers and the generator on a shared machine; "
                              "below 0 needs root")
     parser.add_argument("--json", type=pathlib.Path,
-                        help="write every measurement here (with --publish: DOCS/benchmarks/results.json)")
+                        help="write every measurement here (with --publish: DOCS/users/benchmarks/results.json)")
     parser.add_argument("--markdown", help="write the table here")
     parser.add_argument("--from-json", nargs="?", const=True, metavar="FILE",
                         help="render the results of an earlier run without running anything")
@@ -79,10 +86,10 @@ def arguments():
         parser.error("--publish compares with Kafka")
     if options.publish and not options.from_json and not options.mosquitto:
         parser.error("--publish compares with mosquitto, which is not installed; run tests/clients/setup")
-    if options.publish and options.quick and options.docs == ROOT / "docs/users":
+    if options.publish and options.quick and options.docs == ROOT / "docs":
         parser.error("a quick run must not replace the published page; name another directory with --docs")
     if options.publish or options.from_json is True:
-        options.json = options.json or options.docs / "benchmarks/results.json"
+        options.json = options.json or options.docs / "users/benchmarks/results.json"
     return options
 
 
@@ -103,9 +110,7 @@ def prefer(nice):
 
 def row_names(options):
     names = options.rows.split(",") if options.rows else list(publish.ROWS if options.publish else rows.ROWS)
-    if "mqtt" in names:
-        names.remove("mqtt")
-        names += [row.__name__ for row in mqtt.ROWS]
+    names = [one for name in names for one in [row.__name__ for row in GROUPS.get(name, ())] or [name]]
     if unknown := [name for name in names if name not in rows.ROWS]:
         sys.exit(f"unknown rows: {', '.join(unknown)}; --list shows all")
     return names
@@ -120,9 +125,9 @@ def measure(options):
     with tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-") as directory:
         bench = Bench(options, pathlib.Path(directory))
         try:
-            if options.rows:
-                run.forget(names)
             for name in names:
+                if options.rows:
+                    run.forget(name)
                 run.step(bench, name)
             if options.publish and not options.rows and not options.quick:
                 run.repeat(bench, publish.REPEATED, publish.REPEATS_MAX, publish.SECONDS_MAX)
@@ -135,7 +140,7 @@ def main():
     options = arguments()
     if options.list:
         for name, row in rows.ROWS.items():
-            print(f"{name:18} {row.__doc__.splitlines()[0]}")
+            print(f"{name:20} {row.__doc__.splitlines()[0]}")
         return
     if options.from_json:
         result = json.loads(pathlib.Path(options.json if options.from_json is True else options.from_json).read_text())

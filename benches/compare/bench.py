@@ -20,7 +20,7 @@ WARM_PASSES_MIN = 8
 WARM_SECONDS_MAX = 120
 
 # The figures that a run prints after each measurement.
-SHOWN = {"mb_s", "mb_cpu_s", "broker_cpu_s_mreq",
+SHOWN = {"mb_s", "mb_cpu_s", "broker_cpu_s_mreq", "p90_ms", "gb_day", "journal_mib", "written_mb",
          "records_s", "requests_s", "broker_cpu_s_gb", "broker_cpu_s_mrec", "p50_ms",
          "p99_ms", "p999_ms", "late_p99_ms", "rss_mib", "cpu_s", "acknowledged_ms", "answered_ms",
          "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
@@ -129,11 +129,12 @@ class Bench:
     @contextlib.contextmanager
     def topic(self, sides, name, *settings, sync=False, partitions=PARTITIONS):
         """Creates the topic on `sides`, with `settings` as KEY=VALUE. Deletes it afterwards, so that its
-        write-back does not disturb the next measurement."""
+        write-back does not disturb the next measurement. With `sync=None`, it has each broker's default durability."""
         configs = [part for setting in settings for part in ("--config", setting)]
         try:
             for side in sides:
-                self.fresh(side, name, (*(side.sync if sync else side.no_sync), *configs), partitions)
+                durability = {True: side.sync, False: side.no_sync, None: ()}[sync]
+                self.fresh(side, name, (*durability, *configs), partitions)
             yield name
         finally:
             for side in sides:

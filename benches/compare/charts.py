@@ -5,7 +5,7 @@ import math
 import statistics
 
 import goals
-from table import is_met, number, quotient, values
+from table import advantage, both, comparison, number, runs_of, values
 
 WIDTH = 860
 TEXT, FAINT, GRID = "#1f2328", "#59636e", "#d8dee4"
@@ -32,57 +32,53 @@ def document(title, height, elements):
         *elements, "</svg>", ""])
 
 
-def ratio_x(advantage):
-    """Returns the position of `advantage`: how many times better Highwater is."""
-    return 370 + (min(max(math.log2(advantage), WORST), BEST) - WORST) * 50
-
-
-def goal_mark(x, y):
-    return f'<path d="M{x:.1f} {y - 5.5}l4 5.5l-4 5.5l-4 -5.5z" fill="{TEXT}" stroke="#ffffff"/>'
+def ratio_x(times):
+    """Returns the position for a line in which Highwater is `times` better."""
+    return 410 + (min(max(math.log2(times), WORST), BEST) - WORST) * 50
 
 
 def ratio_bar(line, ours, theirs, y):
-    def advantage(ratio):
-        return ratio if line.higher_is_better else 1 / ratio
-
-    ratio = quotient(ours, theirs)
-    times, middle = advantage(ratio), ratio_x(1)
-    end, factor = ratio_x(times), max(times, 1 / times)
-    label = f"{factor:.{2 if factor < 10 else 0}f}x {'better' if times >= 1 else 'worse'}"
-    label = "equal" if label.startswith("1.00x") else label
-    elements = [
+    middle, end, label = ratio_x(1), ratio_x(advantage(line, ours, theirs)), comparison(line, ours, theirs)
+    color = {"better": BLUE, "worse": ORANGE, "equal": FAINT}[label.split()[-1]]
+    medians = " vs ".join(number(statistics.median(found)) for found in (ours, theirs))
+    return [
         text(28, y + 4, line.description),
-        f'<rect x="{min(end, middle):.1f}" y="{y - 5}" width="{abs(end - middle):.1f}" height="10" '
-        f'fill="{BLUE if times >= 1 else ORANGE}"/>',
-        text(ratio_x(2**BEST) + 84, y + 4, label, "end", BLUE if times >= 1 else ORANGE),
+        text(ratio_x(2**WORST) - 8, y + 4, f"{medians} {line.unit}", "end", FAINT, 'font-size="10.5"'),
+        f'<rect x="{min(end, middle):.1f}" y="{y - 5}" width="{abs(end - middle):.1f}" height="10" fill="{color}"/>',
+        text(WIDTH - 16, y + 4, label, "end", color),
     ]
-    if line.goal:
-        subject, _, bound = line.goal
-        elements.append(goal_mark(ratio_x(advantage(bound / (1 if subject == "ratio" else statistics.median(theirs)))), y))
-        if not is_met(line.goal, ours, theirs):
-            elements.append(text(WIDTH - 10, y + 4, "missed", "end", FAINT, 'font-size="10.5"'))
-    return elements
 
 
-def ratios(result):
-    """One bar per line of the table, on a logarithmic axis."""
+def captioned(result, rows, title, height, elements):
+    """Returns the document with a line for each run that measured `rows`."""
+    for name in runs_of(result, rows):
+        facts = result["runs"][name]
+        caption = f"Run {name}: commit {facts['commit']} against {facts['kafka']}, {facts['cores']} cores, {facts['date'][:10]}"
+        elements = [*elements, text(16, height + 6, caption, color=FAINT, more='font-size="10.5"')]
+        height += LINE_HEIGHT
+    return document(title, height, elements)
+
+
+def ratios(result, sections, title):
+    """One bar per line of `sections`, on a logarithmic axis."""
     bars, y = [], 44
-    for heading, lines in goals.SECTIONS.items():
+    for heading, lines in sections.items():
         y += LINE_HEIGHT + 4
         bars.append(text(16, y + 4, heading, more='font-weight="bold"'))
         for line in lines:
-            ours, theirs = (values(result, line.row, side, line.figure) for side in ("highwater", "kafka"))
-            if quotient(ours, theirs):
+            if advantage(line, *both(result, line)):
                 y += LINE_HEIGHT
-                bars += ratio_bar(line, ours, theirs, y)
+                bars += ratio_bar(line, *both(result, line), y)
     axis = [text(ratio_x(1) - 8, 22, "Kafka is better", "end", ORANGE, 'font-weight="bold"'),
             text(ratio_x(1) + 8, 22, "Highwater is better", "start", BLUE, 'font-weight="bold"'),
-            goal_mark(22, 18), text(32, 22, "goal")]
+            text(16, 22, title, more='font-weight="bold" font-size="13"'),
+            text(ratio_x(2**WORST) - 24, 44, "Highwater vs Kafka", "end", FAINT, 'font-size="10.5"')]
     for power in range(WORST, BEST + 1):
         x, label = ratio_x(2**power), f"{'≥' if power in (WORST, BEST) else ''}{2**abs(power)}x"
         axis += [stroke([(x, 50), (x, y + 10)], GRID if power else FAINT),
                  text(x, 44, label, "middle", FAINT), text(x, y + 24, label, "middle", FAINT)]
-    return document("Highwater relative to Apache Kafka", y + 36, axis + bars)
+    rows = {line.row for lines in sections.values() for line in lines}
+    return captioned(result, rows, "Highwater relative to Apache Kafka", y + 36, axis + bars)
 
 
 def panel(result, plot, left):
@@ -123,4 +119,5 @@ def costs(result):
                 text(WIDTH - 16, 22, "lower is better; median and range; logarithmic axes", "end", FAINT)]
     for place, plot in enumerate(goals.PLOTS):
         elements += panel(result, plot, 52 + place * 284)
-    return document("Broker CPU against partitions, connections and record size", 288, elements)
+    rows = {row for *_, points in goals.PLOTS for *_, row in points}
+    return captioned(result, rows, "Broker CPU against partitions, connections and record size", 288, elements)

@@ -39,7 +39,7 @@ def kafka_name(options):
 def gather(options):
     memory_gib = int(first("/proc/meminfo", "MemTotal").split()[0]) / 1024 / 1024
     directory = os.path.abspath(options.dir or tempfile.gettempdir())
-    sizes = ("nice", "seconds", "burst_mb", "rounds", "read_mb", "logs_mb", "restart_mb")
+    sizes = ("nice", "seconds", "burst_mb", "rounds", "read_mb", "logs_mb", "restart_mb", "journal_mib")
     return {
         "date": datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         "commit": commit(),

@@ -12,7 +12,7 @@ class Line(typing.NamedTuple):
     figure: str
     description: str
     unit: str
-    # A subject ("value", or "ratio" to the other column), a comparison and a bound.
+    # A subject ("value", or "ratio" or "difference" to the other column), a comparison and a bound.
     goal: tuple | None = None
 
     @property
@@ -49,7 +49,38 @@ def fetch(row, name, rate):
     ]
 
 
-# heading -> lines that compare Highwater with Kafka
+def installed(row, rate=None, cpu=None):
+    return [
+        Line(row, "mb_s", "rate", "MB/s", rate),
+        Line(row, "broker_cpu_s_gb", "CPU", "s/GB", cpu),
+        Line(row, "p99_ms", "acknowledgement p99", "ms"),
+    ]
+
+
+# load -> lines that compare both brokers with their default settings; the first line is the load's summary
+INSTALLED_SECTIONS = {
+    "Bulk, 1 KiB records to 8 partitions": installed("installed_bulk", at_least(1)),
+    "Keyed, 500 B records to 200 partitions": installed("installed_keyed", at_least(1), at_most(1)),
+    "kafka-producer-perf-test, 1 KiB records": installed("installed_perf_test"),
+    "5,000 messages a second to 100 partitions": [
+        Line("installed_e2e", "p90_ms", "end-to-end p90", "ms", at_most(1.5)),
+        Line("installed_e2e", "p50_ms", "end-to-end p50", "ms"),
+        Line("installed_e2e", "p99_ms", "end-to-end p99", "ms"),
+    ],
+}
+CLUSTER_LINES = [
+    line for load in ("bulk", "keyed") for line in produce(f"installed_cluster_{load}", load, at_least(0.7))[:3]]
+RESTART_LINES = [
+    Line("restart_journal", "answered_ms", "restart after kill -9, 200 partitions", "ms", ("difference", "<=", 2000)),
+    Line("restart_journal", "written_mb", "size of the logs", "MB"),
+    Line("restart_journal", "journal_mib", "size of the journal", "MiB"),
+]
+DEVICE_LINES = [
+    Line("device_writes_qos0", "gb_day", "QoS 0", "GB a day", ("value", "<=", 0.8)),
+    Line("device_writes_retained", "gb_day", "retained QoS 1 to a stored session", "GB a day", ("value", "<=", 1.5)),
+]
+
+# heading -> lines that compare Highwater with Kafka at the same durability
 SECTIONS = {
     "Produce": [
         *produce("produce_nosync_1024", "1 KiB records", at_least(3), cpu=at_most(0.3)),
@@ -89,7 +120,6 @@ SECTIONS = {
         Line("restart_clean", "answered_ms", "clean restart, 1,000 partitions", "ms", ("value", "<=", 300)),
     ],
 }
-KAFKA_LINES = [line for lines in SECTIONS.values() for line in lines]
 
 # Lines that compare Highwater with a feature on (the default) and off.
 FEATURE_LINES = [
@@ -100,6 +130,15 @@ FEATURE_LINES = [
     Line("replication", "replicated_mb", "compressed replication: bytes per follower", "MB"),
     Line("replication", "mb_s", "compressed replication: produce rate", "MB/s"),
 ]
+
+
+def with_headings(sections):
+    return [line._replace(description=f"{heading}, {line.description}") for heading, lines in sections.items() for line in lines]
+
+
+# All lines, by their columns: "highwater" and "kafka", or "on" and "off".
+BROKER_LINES = with_headings(INSTALLED_SECTIONS | {"Device writes for one MQTT message a second": DEVICE_LINES} | SECTIONS)
+ON_OFF_LINES = with_headings({"fsync on three nodes": CLUSTER_LINES, "journal": RESTART_LINES}) + FEATURE_LINES
 
 # title, label of the x axis, figure, then the points as (x, label, row)
 PLOTS = [

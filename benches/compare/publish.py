@@ -1,4 +1,4 @@
-"""The rows of the published run, and the page that is written from its results."""
+"""The rows of the published run, and the pages that are written from its results."""
 
 import pathlib
 import statistics
@@ -8,50 +8,51 @@ import tomllib
 
 import charts
 import goals
+import installed
+import journal_limits
 import machine
-from table import cells, failure_table, is_met, judge, number, render, values
+import users_page
+from table import both, cells, is_met, judge, number, render, run_of, run_table, values
 
 # The first rows need brokers of their own; the others share one warm Kafka.
-ROWS = ("machine", "replication", "start", "restart", "produce", "produce_sync_many", "requests", "e2e", "e2e_loaded",
+ROWS = ("machine", "replication", "start", "restart", "device_writes", *(row.__name__ for row in installed.ROWS),
+        "produce", "requests", "e2e", "e2e_loaded",
         "fetch", "fetch_cold", "logs", "packing", "sweeps", "produce_partitions")
 # These vary most, so they get further A B B A rounds while time remains.
-REPEATED = ("produce", "e2e_loaded", "fetch_cold", "packing", "produce_sync_many", "e2e", "requests",
+REPEATED = ("produce", "e2e_loaded", "fetch_cold", "packing", "e2e", "requests",
             "produce_partitions", "fetch")
 REPEATS_MAX = 2
-# No repeat starts that would end later than this, which leaves a margin to the limit of 22 minutes.
-SECONDS_MAX = 21 * 60
+# No repeat starts that would end later than this.
+SECONDS_MAX = 35 * 60
 
 EXPLANATIONS = pathlib.Path(__file__).with_name("explanations.toml")
-KAFKA_SIDES, FEATURE_SIDES = ("highwater", "kafka"), ("on", "off")
+LINES = goals.BROKER_LINES + goals.ON_OFF_LINES
+LIMIT_LINES = machine.LINES + journal_limits.LINES
 
 
-def both(result, line):
-    sides = FEATURE_SIDES if line in goals.FEATURE_LINES else KAFKA_SIDES
-    return [values(result, line.row, side, line.figure) for side in sides]
-
-
-def table_row(result, line):
-    ours, theirs = both(result, line)
-    goal, verdict = judge(line.goal, ours, theirs)
-    if line.goal and line.goal[0] == "value":
-        goal += f" {line.unit}"
-    return [line.description, line.unit, *cells(ours, theirs), goal, f"**{verdict}**" if verdict == "missed" else verdict]
+def goal_table(result, lines, *columns):
+    rows = []
+    for line in lines:
+        if line.goal:
+            goal, verdict = judge(line.goal, *both(result, line))
+            rows.append([line.description, line.unit, *cells(*both(result, line)), goal,
+                         f"**{verdict}**" if verdict == "missed" else verdict, run_of(result, line.row)])
+    return render(["", "unit", *columns, "ratio", "goal", "", "run"], rows)
 
 
 def limits(result):
     """Returns the formatted limits of the machine by metric."""
-    return {figure: number(statistics.median(found)) for _, *figures in machine.LINES for figure, _ in figures
+    return {figure: number(statistics.median(found)) for _, *figures in LIMIT_LINES for figure, _ in figures
             if (found := values(result, "machine", "machine", figure))}
 
 
 def explanations(result, missed):
     """Returns a list item for each explanation of a `missed` line, and one for the lines that have none."""
-    known = {line.name for line in goals.KAFKA_LINES + goals.FEATURE_LINES}
-    headings = {line: f"{heading}, " for heading, lines in goals.SECTIONS.items() for line in lines}
+    known = {line.name for line in LINES}
     items, unexplained = [], list(missed)
 
     def names(lines):
-        return "; ".join(headings.get(line, "") + line.description for line in lines)
+        return "; ".join(line.description for line in lines)
 
     for entry in tomllib.loads(EXPLANATIONS.read_text()).get("explanation", []):
         if unknown := set(entry["lines"]) - known:
@@ -66,58 +67,49 @@ def explanations(result, missed):
     return items
 
 
-def page(result):
-    facts, measured = result["facts"], limits(result)
-    verdicts = {line: is_met(line.goal, *both(result, line))
-                for line in goals.KAFKA_LINES + goals.FEATURE_LINES if line.goal}
+def goals_page(result):
+    measured = limits(result)
+    verdicts = {line: is_met(line.goal, *both(result, line)) for line in LINES if line.goal}
     missed = [line for line, verdict in verdicts.items() if verdict is False]
-    kafka_rows = [row for heading, lines in goals.SECTIONS.items()
-                  for row in ([f"**{heading}**", *[""] * 6], *(table_row(result, line) for line in lines))]
-    limit_rows = [[name, ", ".join(f"{measured.get(figure, '-')} {unit}" for figure, unit in figures)]
-                  for name, *figures in machine.LINES]
-    lateness = [number(statistics.median(found)) if (found := values(result, "e2e_loaded", side, "late_p99_ms")) else "-"
-                for side in KAFKA_SIDES]
-    return "\n".join([
-        "<!-- Written by `benches/compare --publish`. Edit benches/compare/publish.py or explanations.toml instead. -->",
-        "# Benchmarks",
+    limit_rows = [[name, ", ".join(f"{measured.get(figure, '-')} {unit}" for figure, unit in figures),
+                   run_of(result, "machine", figures[0][0])] for name, *figures in LIMIT_LINES]
+    return [
+        "# Performance goals",
         "",
-        f"Highwater at commit {facts['commit']} against {facts['kafka']}, measured in one run on {facts['date']}. The machine has",
-        f"{facts['cores']} cores ({facts['cpu']}), {facts['memory_gib']} GiB of memory, {facts['file_system']} and Linux "
-        f"{facts['kernel']}; the load generator shares it with the broker.",
-        f"**{sum(verdict is True for verdict in verdicts.values())} of {len(verdicts)} goals are reached.** See also the "
-        "[method](../contributors/benchmarking.md), [every measurement](benchmarks/results.json) and the",
-        "[results for clusters, transactions, compaction, MQTT and TLS](benchmarks/features.md).",
+        "The project's goals for the [published benchmarks](../users/benchmarks.md), and the profiles and attempts for those that are missed.",
+        f"**{sum(verdict is True for verdict in verdicts.values())} of {len(verdicts)} goals are reached.** "
+        "The [method](benchmarking.md) describes the rows. The goals of the",
+        "[other benchmarks](../users/benchmarks/features.md) are in `benches/compare/table.py`, and are printed with their results.",
+        *goal_table(result, goals.BROKER_LINES, "Highwater", "Kafka"),
         "",
-        "![Highwater relative to Kafka in each row of the table below](benchmarks/ratios.svg)",
-        "",
-        "## Results",
-        "One node, one replica and no fsync, unless stated otherwise. Values are the median (min-max) of the runs, ratios are Highwater's median",
-        f"divided by Kafka's, and CPU is the broker's own. The JSON logs are {facts['logs_mb']} MB before compression, in one partition, packed without the default delay.",
-        *render(["", "unit", "Highwater", "Kafka", "ratio", "goal", ""], kafka_rows),
-        "",
-        f"In the end-to-end row with writes, the generator itself sent late by {lateness[0]} ms (Highwater) and {lateness[1]} ms (Kafka) "
-        "at p99, which is included above.",
-        "",
-        "Highwater with a feature on (the default) and off, for JSON logs sent with zstd. At full speed there is little idle CPU time, so few "
-        "segments are packed. For replication, three brokers share the machine.",
-        *render(["", "unit", "on", "off", "ratio", "goal", ""], [table_row(result, line) for line in goals.FEATURE_LINES]),
-        *failure_table(result),
-        "",
-        "## Cost against partitions, connections and record size",
-        "![Broker CPU against partitions, connections and record size](benchmarks/costs.svg)",
+        "Highwater with a feature on (the default) and off:",
+        *goal_table(result, goals.ON_OFF_LINES, "on", "off"),
         "",
         "## Limits of the machine",
-        "Measured in the same run, without a broker.",
-        *render(["operation", "limit"], limit_rows),
+        "Measured without a broker.",
+        *render(["operation", "limit", "run"], limit_rows),
         *(["", "## Missed goals", *explanations(result, missed)] if missed else []),
         "",
-    ])
+        "## Runs",
+        *run_table(result),
+    ]
+
+
+def document(sources, lines):
+    return "\n".join([f"<!-- Written by `benches/compare --publish`. Edit benches/compare/{sources} instead. -->", *lines, ""])
 
 
 def write(result, docs):
-    """Writes benchmarks.md and its charts into the directory `docs`."""
-    (docs / "benchmarks").mkdir(parents=True, exist_ok=True)
-    (docs / "benchmarks.md").write_text(page(result))
-    (docs / "benchmarks/ratios.svg").write_text(charts.ratios(result))
-    (docs / "benchmarks/costs.svg").write_text(charts.costs(result))
-    print(f"wrote {docs / 'benchmarks.md'}", file=sys.stderr)
+    """Writes both pages and the charts below the directory `docs`."""
+    files = {
+        "users/benchmarks.md": document("users_page.py", users_page.page(result)),
+        "users/benchmarks/installed.svg": charts.ratios(
+            result, goals.INSTALLED_SECTIONS, "Default settings: only Highwater fsyncs"),
+        "users/benchmarks/ratios.svg": charts.ratios(result, goals.SECTIONS, "With the same durability"),
+        "users/benchmarks/costs.svg": charts.costs(result),
+        "contributors/performance-goals.md": document("publish.py or explanations.toml", goals_page(result)),
+    }
+    for name, content in files.items():
+        (docs / name).parent.mkdir(parents=True, exist_ok=True)
+        (docs / name).write_text(content)
+        print(f"wrote {docs / name}", file=sys.stderr)

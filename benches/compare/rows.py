@@ -4,6 +4,7 @@ import concurrent.futures
 import os
 import time
 
+import installed
 import mqtt
 from brokers import Failed, allocated_bytes
 from clusters import catch_up, cluster, scale
@@ -70,11 +71,6 @@ def produce_sync(bench):
     """64 KiB batches with fsync before the acknowledgement."""
     for record_bytes in (100, 1024, 10240):
         bursts(bench, f"produce_sync_{record_bytes}", "--record-bytes", record_bytes, sync=True)
-
-
-def produce_sync_many(bench):
-    """fsync before the acknowledgement: 64 producers with one request each, 32 partitions."""
-    bursts(bench, "produce_sync_many", "--batch-bytes", 16384, sync=True, partitions=32, connections=64, in_flight=1)
 
 
 def single_records(bench, row, connections, seconds=None):
@@ -264,6 +260,6 @@ def restart(bench):
 
 
 ROWS = {row.__name__: row for row in (
-    machine, replication, start, restart, produce, produce_lz4, produce_sync, produce_sync_many, requests, e2e,
+    machine, replication, start, restart, *installed.ROWS, produce, produce_lz4, produce_sync, requests, e2e,
     e2e_loaded, e2e_sync, tail, fetch, fetch_cold, logs, packing, sweeps, produce_partitions, transactions,
-    compaction, tls, acls, metrics, cluster, catch_up, scale, *mqtt.ROWS)}
+    compaction, tls, acls, metrics, cluster, catch_up, scale, *mqtt.ROWS, installed.device_writes)}

@@ -8,36 +8,45 @@ import rows
 
 
 class Run:
-    """A step is one A B B A pass over one row, named ROW#PASS."""
+    """A step is one A B B A pass over one row, named ROW#PASS. With `resume`, the steps of earlier runs are kept
+    until their row is measured again. Each step names its run."""
 
     def __init__(self, facts, path, resume):
         self.path, self.begun = path, time.monotonic()
-        self.facts, self.measurements = facts, []
-        # step -> its seconds, and its error if it failed
-        self.steps = {}
-        if resume and path.exists():
-            earlier = json.loads(path.read_text())
-            if all(earlier["facts"].get(key) == facts[key] for key in ("binary_sha256", "cpu", "seconds")):
-                print(f"resuming the run in {path}; delete that file to start again", file=sys.stderr)
-                self.facts, self.measurements, self.steps = earlier["facts"], earlier["measurements"], earlier["steps"]
+        earlier = json.loads(path.read_text()) if resume and path.exists() else {}
+        # run -> its commit, date, machine and options
+        self.runs = earlier.get("runs", {})
+        # step -> its run, its seconds, and its error if it failed
+        self.steps = earlier.get("steps", {})
+        self.measurements = earlier.get("measurements", [])
+        self.name = str(max(map(int, self.runs), default=0) + 1)
+        self.runs[self.name] = facts
 
     def result(self):
         failures = [{"row": step, "error": state["error"]} for step, state in self.steps.items() if "error" in state]
-        return {"facts": self.facts, "steps": self.steps, "failures": failures, "measurements": self.measurements}
+        used = {state["run"] for state in self.steps.values()}
+        return {"runs": {name: facts for name, facts in self.runs.items() if name in used}, "steps": self.steps,
+                "failures": failures, "measurements": self.measurements}
 
-    def forget(self, names):
-        """Removes every pass of the rows `names`."""
-        self.steps = {step: state for step, state in self.steps.items() if step.split("#")[0] not in names}
+    def forget(self, name):
+        """Removes every pass of the row `name`."""
+        self.steps = {step: state for step, state in self.steps.items() if step.split("#")[0] != name}
         self.measurements = [one for one in self.measurements if one["step"] in self.steps]
 
     def is_done(self, step):
-        return step in self.steps and "error" not in self.steps[step]
+        """Whether the step has succeeded with this binary on this kind of machine."""
+        if step not in self.steps or "error" in self.steps[step]:
+            return False
+        then, now = self.runs[self.steps[step]["run"]], self.runs[self.name]
+        return all(then[key] == now[key] for key in ("binary_sha256", "cpu", "seconds"))
 
     def step(self, bench, name, number=1):
         """Runs a step unless it is done. A failure is recorded, and does not end the run."""
         step = f"{name}#{number}"
         if self.is_done(step):
             return
+        if number == 1:
+            self.forget(name)
         print(f"== {step}, after {time.monotonic() - self.begun:.0f} s", file=sys.stderr, flush=True)
         bench.measurements, bench.warm_seconds = [], 0
         begun, state = time.monotonic(), {}
@@ -47,7 +56,7 @@ class Run:
             state["error"] = f"{type(error).__name__}: {error}"
             print(f"   {step} failed: {state['error']}", file=sys.stderr, flush=True)
             bench.recover()
-        self.steps[step] = {"seconds": round(time.monotonic() - begun - bench.warm_seconds), **state}
+        self.steps[step] = {"run": self.name, "seconds": round(time.monotonic() - begun - bench.warm_seconds), **state}
         self.measurements = [one for one in self.measurements if one["step"] != step]
         self.measurements += [{"step": step, **one} for one in bench.measurements]
         self.save()

@@ -8,9 +8,8 @@ from security import ACL_COUNT
 
 # A row loses against another build of Highwater if it is worse by more than this share.
 BASELINE_TOLERANCE = 0.05
-
-PUBLISHED_LINES = [line._replace(description=f"{heading}, {line.description}")
-                   for heading, lines in goals.SECTIONS.items() for line in lines]
+# The page for users calls two brokers equal if they differ by less than this factor.
+EQUAL_FACTOR = 1.1
 
 # The lines that docs/users/benchmarks.md does not show (goals.py has the others):
 # row, metric, description, unit, whether higher is better
@@ -241,6 +240,22 @@ def values(result, row, side, figure):
     ]
 
 
+def both(result, line):
+    """Returns the values of the two columns of a line of goals.py."""
+    is_on_off = any(line.name == other.name for other in goals.ON_OFF_LINES)
+    return [values(result, line.row, side, line.figure) for side in (("on", "off") if is_on_off else ("highwater", "kafka"))]
+
+
+def runs_of(result, rows, figure=None):
+    """Returns the names of the runs that measured `rows`, or only their `figure`."""
+    return sorted({result["steps"][one["step"]]["run"] for one in result["measurements"]
+                   if one["row"] in rows and (figure is None or figure in one)}, key=int)
+
+
+def run_of(result, row, figure=None):
+    return ", ".join(runs_of(result, [row], figure)) or "-"
+
+
 def number(value):
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
 
@@ -259,6 +274,20 @@ def quotient(ours, theirs):
     if ours and theirs and statistics.median(theirs):
         return statistics.median(ours) / statistics.median(theirs)
     return None
+
+
+def advantage(line, ours, theirs):
+    """Returns how many times better Highwater is, or None."""
+    return (quotient(ours, theirs) if line.higher_is_better else quotient(theirs, ours)) or None
+
+
+def comparison(line, ours, theirs):
+    if not (times := advantage(line, ours, theirs)):
+        return "-"
+    factor = max(times, 1 / times)
+    if factor < EQUAL_FACTOR:
+        return "about equal"
+    return f"{factor:.{1 if factor < 10 else 0}f}x {'better' if times > 1 else 'worse'}"
 
 
 def cells(ours, theirs):
@@ -284,7 +313,7 @@ def kafka_table(result):
     tolerance = BASELINE_TOLERANCE if peer == "baseline" else 0
     rows = []
     # The goals are relative to Kafka, so a comparison with another build shows the published lines here.
-    published = [(*line[:4], line.higher_is_better) for line in PUBLISHED_LINES if peer == "baseline"]
+    published = [(*line[:4], line.higher_is_better) for line in goals.BROKER_LINES if peer == "baseline"]
     for row, figure, words, unit, more in published + LINES:
         ours, theirs = (values(result, row, side, figure) for side in ("highwater", peer.lower()))
         if not ours and not theirs:
@@ -297,20 +326,23 @@ def kafka_table(result):
 
 def is_met(goal, ours, theirs):
     """Whether Highwater's median meets the goal; None if it was not measured."""
-    subject, comparison, bound = goal
+    subject, operator, bound = goal
     found = quotient(ours, theirs) if subject == "ratio" else statistics.median(ours) if ours else None
+    if subject == "difference":
+        found = found - statistics.median(theirs) if ours and theirs else None
     if found is None:
         return None
-    return found >= bound if comparison == ">=" else found <= bound
+    return found >= bound if operator == ">=" else found <= bound
 
 
 def judge(goal, ours, theirs):
     """Returns the cells for the goal and for whether it is met."""
     if goal is None:
         return ["", ""]
-    subject, comparison, bound = goal
+    subject, operator, bound = goal
+    suffix = {"ratio": "x", "difference": " more", "value": ""}[subject]
     verdict = {True: "reached", False: "missed", None: "not measured"}[is_met(goal, ours, theirs)]
-    return [f"{comparison} {bound}{'x' if subject == 'ratio' else ''}", verdict]
+    return [f"{operator} {bound}{suffix}", verdict]
 
 
 def goal_table(result, lines, peer, subject="Highwater"):
@@ -327,16 +359,24 @@ def failure_table(result):
     return render(["not measured", "error"], failures)
 
 
+def run_table(result):
+    rows = []
+    for name, facts in result["runs"].items():
+        has_kafka = any(one["side"] == "kafka" and result["steps"][one["step"]]["run"] == name for one in result["measurements"])
+        rows.append([name, facts["date"], facts["commit"], facts["kafka"] if has_kafka else "-",
+                     f"{facts['cores']} cores ({facts['cpu']}), {facts['memory_gib']} GiB, {facts['file_system']}, "
+                     f"Linux {facts['kernel']}"])
+    return render(["run", "date", "Highwater's commit", "compared with", "machine"], rows)
+
+
 def markdown(result):
     """Renders the tables and the run details as Markdown."""
-    facts = result["facts"]
     lines = [
-        f"{facts['date']}, commit {facts['commit']}; {facts['cores']} cores of {facts['cpu']}, "
-        f"{facts['memory_gib']} GiB, kernel {facts['kernel']}; load average at the start "
-        f"{facts['load_average']}, nice {facts['nice']}. Bursts of {facts['seconds']} s or {facts['burst_mb']} MB, "
-        f"A B B A x {facts['rounds']}; median (least-most).",
-        *goal_table(result, PUBLISHED_LINES if kafka_peer(result) == "Kafka" else [], "Kafka"),
-        *goal_table(result, goals.FEATURE_LINES, "off", "on"),
+        *(f"Run {name}: load average at the start {facts['load_average']}, nice {facts['nice']}. Bursts of {facts['seconds']} s "
+          f"or {facts['burst_mb']} MB, A B B A x {facts['rounds']}; median (least-most)." for name, facts in result["runs"].items()),
+        *run_table(result),
+        *goal_table(result, goals.BROKER_LINES if kafka_peer(result) == "Kafka" else [], "Kafka"),
+        *goal_table(result, goals.ON_OFF_LINES, "off", "on"),
         *kafka_table(result),
         *goal_table(result, TXN_AND_COMPACTION_LINES, kafka_peer(result)),
         *goal_table(result, SECURITY_LINES, kafka_peer(result)),
