@@ -23,7 +23,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         let by_id: BTreeMap<&[u8], &SentRecord> =
             sent.iter().map(|record| (record.id(), record)).collect();
         for read in &log.records {
-            // `mqtt/cross_protocol.rs` checks the content of these.
+            // `mqtt/check/cross_protocol.rs` checks the content of these.
             if evidence.history.mqtt.published_as(*place, read).is_some() {
                 continue;
             }

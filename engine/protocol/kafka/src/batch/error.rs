@@ -4,7 +4,7 @@ use super::Codec;
 
 /// The reason why a batch is rejected. None of its records is stored.
 ///
-/// Each variant names the Kafka error code that `broker/error_code.rs` maps it to.
+/// Each variant names the Kafka error code that the Kafka front end maps it to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The records field is empty: INVALID_RECORD.
