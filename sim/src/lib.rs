@@ -1,6 +1,8 @@
 //! The deterministic simulator, `highwater-sim`. It runs brokers in virtual time, injects faults
 //! generated from a seed, records the client history and checks it against the final state.
 
+#![forbid(unsafe_code)]
+
 #[cfg(not(madsim))]
 compile_error!(
     "highwater-sim needs `--cfg madsim`, which .cargo/config.toml sets for plain cargo commands. \

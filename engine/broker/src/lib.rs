@@ -40,6 +40,8 @@
 //! | 0 | `counters` | what the core counts for metrics |
 //! | 0 | `usage` | counts of the resources held for clients |
 
+#![forbid(unsafe_code)]
+
 mod accepted;
 pub mod access;
 mod broker;

@@ -4,6 +4,8 @@
 //! and their offsets in `__consumer_offsets`, [`transactions`] transactional producers in
 //! `__transaction_state`, and [`sessions`] MQTT sessions in `__mqtt_sessions`.
 
+#![forbid(unsafe_code)]
+
 mod clock;
 pub mod coding;
 pub mod groups;

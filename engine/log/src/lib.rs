@@ -8,6 +8,8 @@
 //! The segment files are the source of truth. The position index, checkpoint, producer snapshots
 //! and leader epoch cache are rebuilt from them if lost or corrupt.
 
+#![forbid(unsafe_code)]
+
 mod checkpoint;
 mod cleaner;
 mod coding;

@@ -4,6 +4,8 @@
 //! return records, and the state changes only by applying records. The broker uses [`Metadata`],
 //! which `ledger` connects to the quorum.
 
+#![forbid(unsafe_code)]
+
 pub mod acl;
 mod changes;
 mod codec;

@@ -7,6 +7,8 @@
 //!
 //! The partition lock is held only for operations on the page cache, never across an await.
 
+#![forbid(unsafe_code)]
+
 mod append;
 mod append_sizes;
 mod cleaner;

@@ -17,6 +17,8 @@
 //! A single node is a quorum of one: it is the leader right after startup, and a commit costs one
 //! fsync.
 
+#![forbid(unsafe_code)]
+
 mod codec;
 mod consensus;
 mod entry;

@@ -4,6 +4,8 @@
 //! [`truncation_offset`] computes where a follower truncates its log when it has diverged from the
 //! leader's. [`state_for_fetch`] and [`state_after_repair`] keep compacted logs consistent.
 
+#![forbid(unsafe_code)]
+
 mod compaction;
 mod leader_state;
 mod truncation;

@@ -8,6 +8,8 @@
 //! Threading: a broker runs on several cores, each with its own single-threaded executor. Tasks are
 //! not `Send` and stay on the core that spawned them; all state they share is `Send + Sync`.
 
+#![forbid(unsafe_code)]
+
 mod disk;
 mod handle;
 mod kv;

@@ -3,6 +3,8 @@
 //! Nothing here does I/O: the caller supplies credentials, nonces and the time. User names and
 //! passwords are compared as UTF-8 bytes, without SASLprep, as in Kafka.
 
+#![forbid(unsafe_code)]
+
 mod credential;
 mod error;
 mod mechanism;

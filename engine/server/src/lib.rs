@@ -3,6 +3,8 @@
 //! The production process and the simulator both run a [`Server`]. This is the only engine crate
 //! that knows every front end, so a new client protocol is added here.
 
+#![forbid(unsafe_code)]
+
 pub mod browser;
 pub mod cluster_view;
 pub mod health;

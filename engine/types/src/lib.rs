@@ -1,5 +1,7 @@
 //! The engine's basic types: newtypes for all numbers that could be confused with each other.
 
+#![forbid(unsafe_code)]
+
 #[cfg(feature = "planted-bugs")]
 mod bug;
 mod compaction;

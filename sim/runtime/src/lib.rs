@@ -6,6 +6,8 @@
 //! connections with a bounded window. The simulator drives them with virtual time. [`TestRuntime`]
 //! is a minimal [`highwater_runtime::Runtime`] built on them, for the engine's unit tests.
 
+#![forbid(unsafe_code)]
+
 mod control;
 mod disk;
 mod executor;

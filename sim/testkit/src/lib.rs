@@ -20,6 +20,8 @@
 //! });
 //! ```
 
+#![forbid(unsafe_code)]
+
 mod client_error;
 mod connector;
 mod kafka_client;

@@ -4,6 +4,8 @@
 //! `authorization` allows it, calls a handler in `handlers/`, and
 //! `error_code` maps the errors of the core to Kafka's error codes.
 
+#![forbid(unsafe_code)]
+
 mod admin;
 mod authorization;
 mod buffers;

@@ -28,6 +28,8 @@
 //!
 //! The user's view is in `docs/users/mqtt.md`, the design in ADRs 21 and 24.
 
+#![forbid(unsafe_code)]
+
 mod authorization;
 mod availability;
 mod browse;

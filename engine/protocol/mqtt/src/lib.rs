@@ -6,6 +6,9 @@
 //!
 //! Section numbers refer to the OASIS standard MQTT 5.0 unless another version is named.
 
+// The tests install an allocator.
+#![cfg_attr(not(test), forbid(unsafe_code))]
+
 mod ack;
 mod connack;
 mod connect;

@@ -4,6 +4,9 @@
 //! This crate declares the requests of the core. A front end declares its own with [`message!`], and
 //! adds their handlers to [`Handlers`].
 
+// The tests install an allocator.
+#![cfg_attr(not(test), forbid(unsafe_code))]
+
 #[cfg(test)]
 extern crate self as highwater_protocol_peer;
 
