@@ -12,6 +12,7 @@ use highwater_runtime::task::timeout;
 use highwater_types::{FetchResult, ReplicaPosition, TopicId, TopicIdPartition};
 
 use super::compression::compress;
+use super::positions::Positions;
 use super::throttle::{Budget, Deferred, Throttled};
 use crate::context::BrokerContext;
 use crate::peer::Caller;
@@ -32,41 +33,24 @@ struct FollowerSession {
     number: u64,
     /// Notified by every partition in the session.
     ready: Arc<ReadySet>,
-    positions: Lock<Positions>,
+    state: Lock<SessionState>,
 }
 
 impl FollowerSession {
     fn awaits_follower_allowance(&self) -> bool {
-        let positions = self.positions.lock();
-        positions.deferred.awaits_follower()
+        self.state.lock().deferred.awaits_follower()
     }
 }
 
-/// The follower positions reported over one connection.
+/// What decides the contents of the next response on one connection.
 #[derive(Default)]
-struct Positions {
-    known: BTreeMap<TopicIdPartition, ReplicaPosition>,
-    /// For each partition that was included in a response: its last position, and the time of the
-    /// response. The position is restored if no newer one arrives within [`RESEND_TIMEOUT`].
-    sent: BTreeMap<TopicIdPartition, (ReplicaPosition, Duration)>,
+struct SessionState {
+    positions: Positions,
     /// The unthrottled partition that was most recently included in a response.
     last: Option<TopicIdPartition>,
     /// The same among the throttled partitions, which take turns separately.
     last_throttled: Option<TopicIdPartition>,
     deferred: Deferred,
-}
-
-impl Positions {
-    /// Restores to `known` the positions that got a response before `time` and have not been
-    /// updated since. Returns their partitions.
-    fn restore_expired(&mut self, time: Duration) -> Vec<TopicIdPartition> {
-        let is_old = |_: &TopicIdPartition, (_, at): &mut (ReplicaPosition, Duration)| *at < time;
-        let old: Vec<_> = self.sent.extract_if(.., is_old).collect();
-        let keys = old.iter().map(|(key, _)| *key).collect();
-        self.known
-            .extend(old.into_iter().map(|(key, (position, _))| (key, position)));
-        keys
-    }
 }
 
 /// Orders the ready partitions round-robin, starting after `last`.
@@ -109,7 +93,7 @@ impl FollowerSessions {
                 from: *from,
                 number: newest.map_or(0, |newest| newest + 1),
                 ready: ReadySet::new(),
-                positions: Lock::default(),
+                state: Lock::default(),
             })
         });
         Arc::clone(session)
@@ -132,16 +116,8 @@ impl FollowerSessions {
         forgotten: &[TopicIdPartition],
     ) {
         let session = self.session_of(from);
-        let mut of = session.positions.lock();
-        for key in forgotten {
-            of.known.remove(key);
-            of.sent.remove(key);
-        }
-        for position in positions {
-            let key = TopicIdPartition::new(position.topic, position.partition);
-            of.known.insert(key, *position);
-            of.sent.remove(&key);
-        }
+        let mut of = session.state.lock();
+        of.positions.update(positions, forgotten);
         // Applied under the lock, so that an older position cannot overwrite this one.
         self.apply_positions(&session, positions);
     }
@@ -165,10 +141,10 @@ impl FollowerSessions {
         };
         sessions.sort_unstable_by_key(|session| session.number);
         for session in sessions {
-            let of = session.positions.lock();
+            let of = session.state.lock();
             let reported = of
-                .known
-                .values()
+                .positions
+                .current()
                 .filter(|reported| concerns(reported.topic));
             self.apply_positions(&session, reported);
         }
@@ -246,7 +222,7 @@ impl FollowerSessions {
     /// follower that has reported no position since.
     fn resend_expired(&self, session: &FollowerSession) {
         let time = self.ctx.runtime.mono().saturating_sub(RESEND_TIMEOUT);
-        let old = session.positions.lock().restore_expired(time);
+        let old = session.state.lock().positions.restore_expired(time);
         for key in old {
             self.ctx.runtime.mark("replica.response-resent");
             session.ready.notify(key);
@@ -263,7 +239,7 @@ impl FollowerSessions {
     ) -> Vec<PartitionFetchResponse> {
         let (catalog, asker) = (self.ctx.catalog(), session.from.node);
         let (me, now) = (self.ctx.metadata.broker(), self.ctx.runtime.mono());
-        let mut of = session.positions.lock();
+        let mut of = session.state.lock();
         of.deferred.release(budget, &session.ready);
         let throttle_of = |key| Throttled::on_leader(&catalog, key, [me, asker]);
         let mut ready = session.ready.take();
@@ -273,7 +249,7 @@ impl FollowerSessions {
         let unthrottled = round_robin(&ready, of.last).into_iter();
         let (mut all, mut room) = (Vec::new(), bytes_max);
         for (key, throttled) in unthrottled.map(|key| (key, None)).chain(throttled) {
-            let Some(position) = of.known.get(&key).copied() else {
+            let Some(position) = of.positions.get(key) else {
                 continue;
             };
             if let Some(throttled) = throttled.filter(|it| budget.room(*it) == 0) {
@@ -304,8 +280,7 @@ impl FollowerSessions {
                 result: lacks,
                 is_compressed: false,
             });
-            of.known.remove(&key);
-            of.sent.insert(key, (position, now));
+            of.positions.on_response(key, now);
             match throttled {
                 Some(throttled) => {
                     budget.spend(throttled, len, &self.throttle, now);
@@ -320,10 +295,6 @@ impl FollowerSessions {
 
 #[cfg(test)]
 mod tests {
-    use highwater_types::{Offset, SegmentNo};
-
-    use highwater_types::LeaderEpoch;
-
     use super::*;
 
     #[test]
@@ -334,34 +305,5 @@ mod tests {
         assert_eq!(round_robin(&[a, b, c].into(), Some(a)), [b, c, a]);
         assert_eq!(round_robin(&[a, c].into(), Some(b)), [c, a]);
         assert_eq!(round_robin(&[a, b].into(), Some(c)), [a, b]);
-    }
-
-    #[test]
-    fn an_unacknowledged_response_restores_the_previous_position() {
-        let key = TopicIdPartition::new(TopicId([7; 16]), 0);
-        let position = ReplicaPosition {
-            topic: key.topic,
-            partition: key.partition,
-            leader_epoch: LeaderEpoch(1),
-            end: Offset(5),
-            synced: Offset(5),
-            last_epoch: None,
-            segment_start: Offset(0),
-            next_segment: SegmentNo(1),
-            high_watermark: Offset(5),
-            log_start: Offset(0),
-            compaction: Default::default(),
-            replicas_clean: Default::default(),
-            missing_producers: None,
-            requests_restart: false,
-        };
-        let mut positions = Positions::default();
-        positions
-            .sent
-            .insert(key, (position, Duration::from_secs(3)));
-        assert_eq!(positions.restore_expired(Duration::from_secs(3)), []);
-        assert_eq!(positions.restore_expired(Duration::from_secs(4)), [key]);
-        assert_eq!(positions.known[&key], position);
-        assert!(positions.sent.is_empty());
     }
 }

@@ -1,0 +1,134 @@
+//! The positions that a follower has reported over one connection.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_types::{ReplicaPosition, TopicIdPartition};
+
+/// The last position of each partition. A position gets one response, unless that response is lost.
+///
+/// ```text
+///                          on_response
+///  -- update --> known ---------------------------> sent
+///                      <---------------------------
+///                        update, restore_expired
+/// ```
+#[derive(Default)]
+pub(super) struct Positions {
+    known: BTreeMap<TopicIdPartition, ReplicaPosition>,
+    /// For each partition that was included in a response: its last position, and the time of the
+    /// response.
+    sent: BTreeMap<TopicIdPartition, (ReplicaPosition, Duration)>,
+}
+
+impl Positions {
+    /// The position of `key`, unless it got a response.
+    pub(super) fn get(&self, key: TopicIdPartition) -> Option<ReplicaPosition> {
+        self.known.get(&key).copied()
+    }
+
+    /// The positions that got no response yet.
+    pub(super) fn current(&self) -> impl Iterator<Item = &ReplicaPosition> {
+        self.known.values()
+    }
+
+    /// Removes the `forgotten` partitions, and then records the `reported` positions.
+    pub(super) fn update(&mut self, reported: &[ReplicaPosition], forgotten: &[TopicIdPartition]) {
+        for key in forgotten {
+            self.known.remove(key);
+            self.sent.remove(key);
+        }
+        for position in reported {
+            let key = TopicIdPartition::new(position.topic, position.partition);
+            self.known.insert(key, *position);
+            self.sent.remove(&key);
+        }
+    }
+
+    /// Records that `key` was included in a response.
+    pub(super) fn on_response(&mut self, key: TopicIdPartition, now: Duration) {
+        if let Some(position) = self.known.remove(&key) {
+            self.sent.insert(key, (position, now));
+        }
+    }
+
+    /// Restores to `known` the positions that got a response before `time` and have not been
+    /// updated since. Returns their partitions.
+    pub(super) fn restore_expired(&mut self, time: Duration) -> Vec<TopicIdPartition> {
+        self.check();
+        let is_old = |_: &TopicIdPartition, (_, at): &mut (ReplicaPosition, Duration)| *at < time;
+        let old: Vec<_> = self.sent.extract_if(.., is_old).collect();
+        let keys = old.iter().map(|(key, _)| *key).collect();
+        self.known
+            .extend(old.into_iter().map(|(key, (position, _))| (key, position)));
+        keys
+    }
+
+    /// No partition is in both states, so a restored position never replaces a newer one.
+    fn check(&self) {
+        for key in self.sent.keys() {
+            assert!(!self.known.contains_key(key), "{key:?} has two positions");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_types::{LeaderEpoch, Offset, SegmentNo, TopicId};
+
+    use super::*;
+
+    const KEY: TopicIdPartition = TopicIdPartition::new(TopicId([7; 16]), 0);
+
+    fn position(end: u64) -> ReplicaPosition {
+        ReplicaPosition {
+            topic: KEY.topic,
+            partition: KEY.partition,
+            leader_epoch: LeaderEpoch(1),
+            end: Offset(end),
+            synced: Offset(end),
+            last_epoch: None,
+            segment_start: Offset(0),
+            next_segment: SegmentNo(1),
+            high_watermark: Offset(end),
+            log_start: Offset(0),
+            compaction: Default::default(),
+            replicas_clean: Default::default(),
+            missing_producers: None,
+            requests_restart: false,
+        }
+    }
+
+    /// The position at offset 5 got a response at 3 s.
+    fn responded() -> Positions {
+        let mut positions = Positions::default();
+        positions.update(&[position(5)], &[]);
+        positions.on_response(KEY, Duration::from_secs(3));
+        positions
+    }
+
+    #[test]
+    fn an_unacknowledged_response_restores_the_previous_position_once() {
+        let mut positions = responded();
+        assert_eq!(positions.restore_expired(Duration::from_secs(3)), []);
+        assert_eq!(positions.get(KEY), None);
+        assert_eq!(positions.restore_expired(Duration::from_secs(4)), [KEY]);
+        assert_eq!(positions.get(KEY), Some(position(5)));
+        assert_eq!(positions.restore_expired(Duration::MAX), []);
+    }
+
+    #[test]
+    fn a_new_position_acknowledges_the_response() {
+        let mut positions = responded();
+        positions.update(&[position(9)], &[]);
+        assert_eq!(positions.restore_expired(Duration::MAX), []);
+        assert_eq!(positions.get(KEY), Some(position(9)));
+    }
+
+    #[test]
+    fn a_forgotten_partition_is_not_restored() {
+        let mut positions = responded();
+        positions.update(&[], &[KEY]);
+        assert_eq!(positions.restore_expired(Duration::MAX), []);
+    }
+}
