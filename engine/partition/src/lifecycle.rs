@@ -57,7 +57,12 @@ impl Lifecycle {
         self.is_online() && !self.is_closed
     }
 
+    /// The partition must not be deleted, because recovery would open its log again.
     pub(crate) fn set_offline(&mut self, why: String) {
+        assert!(
+            !self.is_deleted(),
+            "a deleted partition went offline: {why}"
+        );
         self.status = Status::Offline(why);
     }
 

@@ -109,7 +109,21 @@ impl Redirects {
             at: now,
             came_back: false,
         });
+        self.check();
         Decision::Redirect
+    }
+
+    /// The list is bounded, and the consumer that was added last has no other entry.
+    fn check(&self) {
+        let count = self.0.len();
+        assert!(
+            count <= REDIRECTS_MAX,
+            "{count} redirects exceed {REDIRECTS_MAX}"
+        );
+        let mut readers = self.0.iter().map(|one| one.reader);
+        if let Some(newest) = readers.next_back() {
+            assert!(readers.all(|it| it != newest), "{newest} has two redirects");
+        }
     }
 }
 
@@ -134,5 +148,16 @@ mod tests {
                 "{second}"
             );
         }
+    }
+
+    #[test]
+    fn a_full_list_evicts_only_its_oldest_redirect() {
+        let mut redirects = Redirects::default();
+        let mut decide =
+            |port| redirects.decide(([127, 0, 0, 1], port).into(), Offset(4), Duration::ZERO);
+        for port in (0..).take(REDIRECTS_MAX + 1) {
+            decide(port);
+        }
+        assert_eq!([1, 0].map(decide), [Decision::CameBack, Decision::Redirect]);
     }
 }

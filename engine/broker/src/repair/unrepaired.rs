@@ -27,6 +27,16 @@ struct RepairRetry {
     sources: Vec<BrokerId>,
 }
 
+impl RepairRetry {
+    fn check(&self) {
+        let (backoff, bounds) = (self.backoff, BACKOFF..=BACKOFF_MAX);
+        assert!(
+            bounds.contains(&backoff),
+            "backoff {backoff:?} is outside {bounds:?}"
+        );
+    }
+}
+
 impl Unrepaired {
     pub(super) fn contains(&self, segment: Segment) -> bool {
         self.retries.contains_key(&segment)
@@ -68,6 +78,7 @@ impl Unrepaired {
             backoff,
             sources,
         };
+        retry.check();
         self.retries.insert(segment, retry);
     }
 }
@@ -99,5 +110,17 @@ mod tests {
             unrepaired.due(|_| vec![BrokerId(2), BrokerId(3)], now),
             [SEGMENT]
         );
+    }
+
+    #[test]
+    fn the_backoff_is_capped_and_a_repair_resets_it() {
+        let (mut unrepaired, now) = (Unrepaired::default(), Duration::ZERO);
+        for _ in 0..10 {
+            unrepaired.record_failure(SEGMENT, Vec::new(), now);
+        }
+        assert_eq!(unrepaired.due(|_| Vec::new(), BACKOFF_MAX), [SEGMENT]);
+        unrepaired.remove(SEGMENT);
+        unrepaired.record_failure(SEGMENT, Vec::new(), now);
+        assert_eq!(unrepaired.due(|_| Vec::new(), BACKOFF), [SEGMENT]);
     }
 }

@@ -63,24 +63,50 @@ impl IndexStore {
         if self.kv.is_some() {
             self.pending.push(op(self.keys));
         }
+        self.check();
+    }
+
+    /// Without a store, no sync job would ever empty the queue.
+    fn check(&self) {
+        let count = self.pending.len();
+        assert!(
+            self.kv.is_some() || count == 0,
+            "{count} writes are queued without an index store"
+        );
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use highwater_sim_runtime::TestRuntime;
     use highwater_types::TopicId;
 
     use super::*;
 
+    const KEYS: KvIndex = KvIndex {
+        topic_id: TopicId([1; 16]),
+        partition: 0,
+    };
+
     #[test]
     fn nothing_is_queued_without_an_index_store() {
-        let keys = KvIndex {
-            topic_id: TopicId([1; 16]),
-            partition: 0,
-        };
-        let mut store = IndexStore::new(None, keys);
+        let mut store = IndexStore::new(None, KEYS);
         store.put_summary(SegmentNo(0), 100, 7);
         store.delete_from(SegmentNo(0), 0);
         assert!(store.pending.is_empty());
+    }
+
+    #[test]
+    fn queued_writes_are_taken_once_and_in_order() {
+        let kv = TestRuntime::new(1).open_kv("index").expect("a new store");
+        let (mut store, no) = (IndexStore::new(Some(&kv), KEYS), SegmentNo(0));
+        store.delete_from(no, 0);
+        store.put_summary(no, 100, 7);
+        assert_eq!(store.summary(no, 100), None);
+
+        let (kv, ops) = store.take_pending().expect("writes are queued");
+        kv.write(&ops).expect("the disk has no faults");
+        assert_eq!(store.summary(no, 100), Some(7));
+        assert!(store.take_pending().is_none());
     }
 }
