@@ -6,7 +6,7 @@
 //!     '--unreadable--> Failed        any phase --leadership lost--> Closed
 //! ```
 
-mod journal;
+mod append;
 mod load;
 mod time;
 

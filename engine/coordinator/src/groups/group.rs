@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::groups::consumer::{ConsumerGroup, Journal};
+use crate::groups::consumer::{ConsumerGroup, GroupWriter};
 use crate::groups::delayed_join::DelayedJoin;
 use crate::groups::member::Member;
 use crate::groups::staged_offsets::StagedOffsets;
@@ -121,7 +121,7 @@ pub(crate) struct Group {
     pub(crate) rebalances: [u64; super::RebalanceReason::ALL.len()],
     /// The members and assignments of a consumer group.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
-    pub(crate) journal: Journal,
+    pub(crate) writer: GroupWriter,
 }
 
 impl Group {
@@ -146,7 +146,7 @@ impl Group {
             durable: None,
             rebalances: Default::default(),
             consumer: None,
-            journal: Journal::default(),
+            writer: GroupWriter::default(),
         }
     }
 
@@ -196,7 +196,7 @@ impl Group {
             && self.staged.is_empty()
             && self.appends == 0
             && self.durable.is_none()
-            && !self.journal.has_records
+            && !self.writer.has_records
     }
 
     /// Whether a member with `protocol_type` and the protocols `names` is compatible with the

@@ -38,7 +38,7 @@ pub(crate) enum Change {
     },
     /// A group has become empty.
     Empty { group: Arc<str>, value: GroupValue },
-    /// A batch of a consumer group is written; its [`crate::groups::consumer::Journal`] has the
+    /// A batch of a consumer group is written; its [`crate::groups::consumer::GroupWriter`] has the
     /// details.
     Consumer { group: Arc<str> },
     /// A group and its offsets are deleted.

@@ -10,10 +10,10 @@ use highwater_types::{
     SessionResponse,
 };
 
-use super::journal::{Effects, Journal};
 use super::record::Key;
 use super::table::{Session, SessionTable, deadline_ms};
 use super::wills::{Waiter, Wills};
+use super::writer::{Effects, SessionWriter};
 use super::{Call, Event, INTERNAL_KEY_PREFIX, SessionLoader};
 use crate::clock::CoordinatorClock;
 use crate::machine::{Effect, Machine, Now, Signal, Token};
@@ -26,7 +26,7 @@ const SESSIONS_PER_EVENT: usize = 1_000;
 pub struct SessionCoordinator {
     sessions: SessionTable,
     wills: Wills,
-    journal: Journal,
+    writer: SessionWriter,
     clock: CoordinatorClock,
 }
 
@@ -38,14 +38,14 @@ impl Machine for SessionCoordinator {
     type Loader = SessionLoader;
 
     fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
-        let journal = &mut self.journal;
+        let writer = &mut self.writer;
         match event {
             Event::Request {
                 token,
                 client_id,
                 request,
                 has_room,
-            } => match journal.retry_at_ms {
+            } => match writer.retry_at_ms {
                 Some(_) => effects.push(Effect::Respond(
                     token,
                     self.without_writing(&client_id, &request),
@@ -63,16 +63,16 @@ impl Machine for SessionCoordinator {
                     self.disconnect(now, &client_id);
                 }
             }
-            Event::WillsPrepared(prepared) => self.wills.prepared(now.mono_ms, prepared, journal),
-            Event::WillsPublished(target) => self.wills.published(target, journal),
-            Event::Signal(Signal::Durable(id)) => journal.durable(id, effects),
-            Event::Signal(Signal::AppendFailed(id, _)) => journal.failed(now.mono_ms, id, effects),
+            Event::WillsPrepared(prepared) => self.wills.prepared(now.mono_ms, prepared, writer),
+            Event::WillsPublished(target) => self.wills.published(target, writer),
+            Event::Signal(Signal::Durable(id)) => writer.durable(id, effects),
+            Event::Signal(Signal::AppendFailed(id, _)) => writer.failed(now.mono_ms, id, effects),
             Event::Signal(Signal::Tick | Signal::Reachable) => self.tick(now),
             Event::Signal(Signal::Unload) => return,
         }
         self.wills.prepare(effects);
         let value = |key: &Key| key.value(&self.sessions.by_id, &self.wills, &self.clock);
-        self.journal.flush(now.mono_ms, value, effects);
+        self.writer.flush(now.mono_ms, value, effects);
         self.sessions.check();
     }
 
@@ -82,7 +82,7 @@ impl Machine for SessionCoordinator {
             self.clock
                 .mono_ms(at_ms.min(self.clock.next_checkpoint_ms()))
         });
-        [timer, self.wills.next_deadline(), self.journal.retry_at_ms]
+        [timer, self.wills.next_deadline(), self.writer.retry_at_ms]
             .into_iter()
             .flatten()
             .min()
@@ -103,7 +103,7 @@ impl SessionCoordinator {
             clock,
             ..Self::default()
         };
-        this.wills.resume_rounds(&mut this.journal);
+        this.wills.resume_rounds(&mut this.writer);
         for (client_id, session) in sessions {
             this.sessions
                 .insert(&client_id, session, this.wills.delay_s(&client_id));
@@ -162,7 +162,7 @@ impl SessionCoordinator {
     }
 
     fn tick(&mut self, now: Now) {
-        self.wills.tick(now.mono_ms, &mut self.journal);
+        self.wills.tick(now.mono_ms, &mut self.writer);
         let time_ms = self.clock.time_ms(now.mono_ms);
         let timers = self.sessions.timers.iter();
         let due = timers.take_while(|(at_ms, _)| *at_ms <= time_ms);
@@ -171,7 +171,7 @@ impl SessionCoordinator {
         }
         if !self.sessions.timers.is_empty() && time_ms >= self.clock.next_checkpoint_ms() {
             self.clock.checkpoint_ms = time_ms;
-            self.journal.mark_dirty(Key::Clock);
+            self.writer.mark_dirty(Key::Clock);
         }
     }
 
@@ -194,7 +194,7 @@ impl SessionCoordinator {
     fn without_writing(&self, client_id: &Arc<str>, request: &SessionRequest) -> SessionResponse {
         let is_unknown = !self.sessions.by_id.contains_key(client_id)
             && !self.wills.is_pending(client_id)
-            && !self.journal.is_dirty(&Key::Session(Arc::clone(client_id)));
+            && !self.writer.is_dirty(&Key::Session(Arc::clone(client_id)));
         match request {
             SessionRequest::Acquire(AcquireSession {
                 expiry_s: 0,
@@ -229,19 +229,19 @@ impl SessionCoordinator {
                 let session = self.sessions.by_id.get(&client_id);
                 let described = session.map(|it| Box::new(self.describe(&client_id, it)));
                 return self
-                    .journal
+                    .writer
                     .respond(token, SessionResponse::Described(described));
             }
             SessionRequest::User => {
                 let user = self.sessions.by_id.get(&client_id).map(|it| &it.user);
-                return (self.journal).respond(token, SessionResponse::User(user.cloned()));
+                return (self.writer).respond(token, SessionResponse::User(user.cloned()));
             }
         };
         match response {
             SessionResponse::WillPending => {
                 self.wills.wait(now.mono_ms, (token, client_id, waiter))
             }
-            response => self.journal.respond(token, response),
+            response => self.writer.respond(token, response),
         }
     }
 
@@ -296,7 +296,7 @@ impl SessionCoordinator {
         }
         // This cancels a delayed will of the previous connection (3.1.3.2.2).
         let has_cancelled_will = self.wills.stored.contains_key(client_id);
-        self.wills.set(client_id, will, &mut self.journal);
+        self.wills.set(client_id, will, &mut self.writer);
         let (is_resumed, epoch) = (old.is_some(), old.as_ref().map_or(0, |it| it.epoch));
         let (subscriptions, progress) = old
             .map(|it| (it.subscriptions, it.progress))
@@ -360,7 +360,7 @@ impl SessionCoordinator {
         }
         if let Some(subscriptions) = &save.subscriptions {
             session.subscriptions = Bytes::copy_from_slice(subscriptions);
-            self.journal
+            self.writer
                 .mark_dirty(Key::Subscriptions(Arc::clone(client_id)));
         }
         let discards_will = match save.end {
@@ -370,7 +370,7 @@ impl SessionCoordinator {
         };
         self.store(client_id, session);
         if discards_will {
-            self.wills.set(client_id, None, &mut self.journal);
+            self.wills.set(client_id, None, &mut self.writer);
         }
         if save.end.is_some() {
             self.disconnect(now, client_id);
@@ -415,9 +415,9 @@ impl SessionCoordinator {
             return;
         };
         self.wills.set_due(client_id);
-        self.journal.mark_dirty(Key::Session(Arc::clone(client_id)));
+        self.writer.mark_dirty(Key::Session(Arc::clone(client_id)));
         if !session.subscriptions.is_empty() {
-            self.journal
+            self.writer
                 .mark_dirty(Key::Subscriptions(Arc::clone(client_id)));
         }
     }
@@ -425,6 +425,6 @@ impl SessionCoordinator {
     fn store(&mut self, client_id: &Arc<str>, session: Session) {
         self.sessions
             .insert(client_id, session, self.wills.delay_s(client_id));
-        self.journal.mark_dirty(Key::Session(Arc::clone(client_id)));
+        self.writer.mark_dirty(Key::Session(Arc::clone(client_id)));
     }
 }

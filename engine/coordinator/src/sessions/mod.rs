@@ -10,12 +10,12 @@
 //! snapshot. Source: MQTT 5, 3.1.2.4, 3.1.2.5 and 4.1.
 
 mod coordinator;
-mod journal;
 mod record;
 mod table;
 #[cfg(test)]
 mod tests;
 mod wills;
+mod writer;
 
 use std::sync::Arc;
 

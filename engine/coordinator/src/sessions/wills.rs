@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_types::{SessionResponse, SessionWill, TopicIdPartition};
 
-use super::journal::{Effects, Journal};
 use super::record::Key;
+use super::writer::{Effects, SessionWriter};
 use super::{Call, PreparedWills};
 use crate::machine::{Effect, Token};
 
@@ -79,7 +79,7 @@ impl Wills {
         &mut self,
         client_id: &Arc<str>,
         will: Option<SessionWill>,
-        journal: &mut Journal,
+        writer: &mut SessionWriter,
     ) {
         assert!(
             !self.is_pending(client_id),
@@ -96,7 +96,7 @@ impl Wills {
             None => self.stored.remove(client_id).is_some(),
         };
         if is_changed {
-            journal.mark_dirty(Key::Will(Arc::clone(client_id)));
+            writer.mark_dirty(Key::Will(Arc::clone(client_id)));
         }
     }
 
@@ -109,10 +109,10 @@ impl Wills {
     }
 
     /// Continues the rounds of the previous coordinator.
-    pub(super) fn resume_rounds(&mut self, journal: &mut Journal) {
+    pub(super) fn resume_rounds(&mut self, writer: &mut SessionWriter) {
         for (target, round) in &self.rounds {
             self.pending.extend(round.client_ids.iter().cloned());
-            journal.call(Call::PublishWills(*target, round.batch.clone()));
+            writer.call(Call::PublishWills(*target, round.batch.clone()));
         }
     }
 
@@ -139,7 +139,7 @@ impl Wills {
         &mut self,
         now_ms: u64,
         prepared: Vec<PreparedWills>,
-        journal: &mut Journal,
+        writer: &mut SessionWriter,
     ) {
         self.is_preparing = false;
         for PreparedWills {
@@ -149,7 +149,7 @@ impl Wills {
         } in prepared
         {
             match (target, batch) {
-                (Some(target), Some(batch)) => self.start_round(target, client_ids, batch, journal),
+                (Some(target), Some(batch)) => self.start_round(target, client_ids, batch, writer),
                 // The target's round has ended meanwhile.
                 (Some(target), None) if !self.rounds.contains_key(&target) => {
                     self.due.extend(client_ids)
@@ -167,25 +167,25 @@ impl Wills {
         target: TopicIdPartition,
         client_ids: Vec<Arc<str>>,
         batch: Bytes,
-        journal: &mut Journal,
+        writer: &mut SessionWriter,
     ) {
         for client_id in &client_ids {
             self.stored.remove(client_id);
-            journal.mark_dirty(Key::Will(Arc::clone(client_id)));
+            writer.mark_dirty(Key::Will(Arc::clone(client_id)));
         }
-        journal.mark_dirty(Key::Round(target));
-        journal.call(Call::PublishWills(target, batch.clone()));
+        writer.mark_dirty(Key::Round(target));
+        writer.call(Call::PublishWills(target, batch.clone()));
         let client_ids = client_ids.into_iter().collect();
         let replaced = self.rounds.insert(target, Round { client_ids, batch });
         assert!(replaced.is_none(), "a busy target gets no batch");
     }
 
-    pub(super) fn published(&mut self, target: TopicIdPartition, journal: &mut Journal) {
+    pub(super) fn published(&mut self, target: TopicIdPartition, writer: &mut SessionWriter) {
         let round = self
             .rounds
             .remove(&target)
             .expect("the round is being published");
-        journal.mark_dirty(Key::Round(target));
+        writer.mark_dirty(Key::Round(target));
         for client_id in &round.client_ids {
             self.pending.remove(client_id);
         }
@@ -194,7 +194,7 @@ impl Wills {
         let is_done =
             |(_, client_id, _): &mut (_, Arc<str>, _)| round.client_ids.contains(client_id);
         for (token, _, waiter) in self.waiters.extract_if(.., is_done) {
-            journal.respond(
+            writer.respond(
                 token,
                 match waiter {
                     Waiter::Acquire => SessionResponse::WillPending,
@@ -222,7 +222,7 @@ impl Wills {
 
     /// Retries the wills without a target. Tells the waiters to retry once their time is up, so that
     /// they do not accumulate while a partition is unavailable.
-    pub(super) fn tick(&mut self, now_ms: u64, journal: &mut Journal) {
+    pub(super) fn tick(&mut self, now_ms: u64, writer: &mut SessionWriter) {
         if self.route_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
             self.due
                 .extend(self.deferred.remove(&None).unwrap_or_default());
@@ -233,7 +233,7 @@ impl Wills {
             .is_some()
         {
             for (token, ..) in self.waiters.drain(..) {
-                journal.respond(token, SessionResponse::WillPending);
+                writer.respond(token, SessionResponse::WillPending);
             }
         }
     }

@@ -83,7 +83,7 @@ impl Group {
         self.delayed_join.end();
         self.assignment_pending = None;
         consumer.dirty.header = true;
-        (consumer.dirty).merge(std::mem::take(&mut self.journal.orphans));
+        (consumer.dirty).merge(std::mem::take(&mut self.writer.orphans));
         consumer.restart_timeouts(step);
         self.consumer = Some(Box::new(consumer));
     }

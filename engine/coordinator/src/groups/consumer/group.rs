@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::journal::Dirty;
 use super::member::{Consumer, PartitionKey, Profile};
 use super::topics::Topics;
+use super::writer::Dirty;
 use super::{ConsumerDescription, DescribedConsumer};
 use crate::groups::step::Step;
 use crate::groups::{Config, ConsumerConfig, GroupError, GroupState, RebalanceReason};

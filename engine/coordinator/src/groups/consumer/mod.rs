@@ -6,7 +6,7 @@
 //!  heartbeat: validate and admit the member
 //!  target:    increase the group epoch if anything changed, and run the assignor
 //!  reconcile: move this member one step towards its target assignment
-//!  journal:   write the changed records as one batch, and respond once the member's is durable
+//!  writer:    write the changed records as one batch, and respond once the member's is durable
 //! ```
 //! `classic` serves members that use JoinGroup and SyncGroup, and `convert` changes a group's
 //! type. Source: KIP-848, KIP-1251. Decisions: ADR 27.
@@ -16,7 +16,6 @@ mod classic;
 mod convert;
 mod group;
 mod heartbeat;
-mod journal;
 mod member;
 mod message;
 mod metadata;
@@ -28,12 +27,13 @@ mod replay;
 mod requests;
 mod target;
 mod topics;
+mod writer;
 
 pub use assignor::{Assignment, Assignor, Subscriber};
 pub(crate) use group::ConsumerGroup;
-pub(crate) use journal::Journal;
 pub use message::{
     ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatResponse, DescribedConsumer,
 };
 pub use metadata::{GroupSettings, Metadata, MetadataHandle};
 pub(crate) use replay::ReplayedGroup;
+pub(crate) use writer::GroupWriter;

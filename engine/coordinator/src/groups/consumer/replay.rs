@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::Assignment;
 use super::group::{ConsumerGroup, Header};
-use super::journal::Dirty;
 use super::member::Consumer;
 use super::record::decode_target;
+use super::writer::Dirty;
 use crate::groups::RecordError;
 use crate::groups::group::Group;
 use crate::groups::subscription::CONSUMER;
@@ -70,11 +70,11 @@ impl ReplayedGroup {
         }
         orphans.members.extend(self.members.into_keys());
         orphans.targets.extend(self.targets.into_keys());
-        group.journal.has_records =
+        group.writer.has_records =
             group.consumer.is_some() || !orphans.members.is_empty() || !orphans.targets.is_empty();
         match &mut group.consumer {
             Some(consumer) => consumer.dirty = orphans,
-            None => group.journal.orphans = orphans,
+            None => group.writer.orphans = orphans,
         }
     }
 }

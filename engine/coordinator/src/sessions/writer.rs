@@ -19,7 +19,7 @@ pub(super) type Effects = Vec<Effect<SessionResponse, Call>>;
 
 /// The unwritten keys, and the effects that wait for their appends.
 #[derive(Debug, Default)]
-pub(super) struct Journal {
+pub(super) struct SessionWriter {
     dirty: BTreeSet<Key>,
     /// The keys of the last append. Only that one can still be reported as failed.
     last_keys: BTreeSet<Key>,
@@ -32,7 +32,7 @@ pub(super) struct Journal {
     pub(super) retry_at_ms: Option<u64>,
 }
 
-impl Journal {
+impl SessionWriter {
     pub(super) fn mark_dirty(&mut self, key: Key) {
         self.dirty.insert(key);
     }

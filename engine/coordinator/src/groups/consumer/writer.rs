@@ -54,7 +54,7 @@ struct Write {
 
 /// The writes of one group as a consumer group. Outlives a conversion to a classic group.
 #[derive(Debug, Default)]
-pub(crate) struct Journal {
+pub(crate) struct GroupWriter {
     /// In log order.
     writes: VecDeque<Write>,
     /// Records that the log may still have although the group is a classic group, because the batch
@@ -109,7 +109,7 @@ impl Group {
         classic: Option<GroupValue>,
         records: Vec<Record>,
     ) {
-        self.journal.writes.push_back(Write {
+        self.writer.writes.push_back(Write {
             keys,
             classic,
             responses: Vec::new(),
@@ -132,7 +132,7 @@ impl Group {
         plant!(RespondsBeforeDurable => if member.is_some() {
             return step.respond(token, response);
         });
-        let mut writes = self.journal.writes.iter_mut();
+        let mut writes = self.writer.writes.iter_mut();
         match writes.rfind(|write| member.is_none_or(|id| write.keys.members.contains(id))) {
             Some(write) => write.responses.push((token, response)),
             None => step.respond(token, response),
@@ -141,9 +141,9 @@ impl Group {
 
     /// Called when the oldest write is durable.
     pub(crate) fn write_durable(&mut self, step: &mut Step<'_>) {
-        let write = self.journal.writes.pop_front().expect("a write is pending");
+        let write = self.writer.writes.pop_front().expect("a write is pending");
         self.durable = write.classic;
-        self.journal.has_records = true;
+        self.writer.has_records = true;
         for (token, response) in write.responses {
             step.respond(token, response);
         }
@@ -151,17 +151,17 @@ impl Group {
 
     /// Called when the newest write has failed.
     pub(crate) fn write_failed(&mut self, step: &mut Step<'_>) {
-        let write = self.journal.writes.pop_back().expect("a write is pending");
+        let write = self.writer.writes.pop_back().expect("a write is pending");
         fail_responses(step, write.responses, GroupError::NotWritten);
         match &mut self.consumer {
             Some(consumer) => consumer.dirty.merge(write.keys),
-            None => self.journal.orphans.merge(write.keys),
+            None => self.writer.orphans.merge(write.keys),
         }
     }
 
     /// Fails all requests that wait for a write, because the coordinator is unloaded.
     pub(crate) fn abandon_writes(&mut self, step: &mut Step<'_>) {
-        for write in self.journal.writes.drain(..) {
+        for write in self.writer.writes.drain(..) {
             fail_responses(step, write.responses, GroupError::NotCoordinator);
         }
     }
@@ -170,17 +170,17 @@ impl Group {
     /// must be empty.
     pub(crate) fn member_tombstones(&self) -> Vec<Record> {
         let unwritten = self.consumer.as_ref().map(|consumer| &consumer.dirty);
-        (unwritten.unwrap_or(&self.journal.orphans)).tombstones(&self.id)
+        (unwritten.unwrap_or(&self.writer.orphans)).tombstones(&self.id)
     }
 
     /// Called when the group's tombstone is durable. The group stays a consumer group only if a
     /// member has joined since the deletion.
     pub(crate) fn forget_consumer(&mut self) {
-        self.journal.has_records = false;
-        if self.journal.writes.is_empty()
+        self.writer.has_records = false;
+        if self.writer.writes.is_empty()
             && let Some(consumer) = self.consumer.take_if(|it| it.members.is_empty())
         {
-            self.journal.orphans = consumer.dirty;
+            self.writer.orphans = consumer.dirty;
             self.protocol_type = None;
         }
     }
