@@ -38,8 +38,8 @@ pub enum Files {
     /// DeleteRecords, because it holds the only copy of the log start offset.
     #[serde(rename = "unreadable-index")]
     Index,
-    /// The newest journal of the metadata quorum. It holds the only copy of this broker's votes;
-    /// without it the broker needs an empty disk.
+    /// The newest Raft log file of the metadata quorum. It holds the only copy of this broker's
+    /// votes; without it the broker needs an empty disk.
     #[serde(rename = "unreadable-quorum")]
     Quorum,
 }
@@ -79,9 +79,9 @@ pub fn make_unreadable(
                 .collect()
         }
         Files::Quorum => {
-            let mut journals = in_dir("quorum", &|name| name.ends_with(".journal"));
-            journals.sort_unstable();
-            journals.split_off(journals.len().saturating_sub(1))
+            let mut raft_logs = in_dir("quorum", &|name| name.ends_with(".raft"));
+            raft_logs.sort_unstable();
+            raft_logs.split_off(raft_logs.len().saturating_sub(1))
         }
     };
     paths

@@ -5,7 +5,7 @@
 //! peer connections --> Inbox --> run --> Invariants
 //!                                  +---> faults that wait for a vote
 //! ```
-//! Messages and journals are decoded from `docs/format/quorum.md`, without the engine's code.
+//! Messages and Raft logs are decoded from `docs/format/quorum.md`, without the engine's code.
 
 mod format;
 mod invariants;
@@ -21,7 +21,7 @@ use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 use highwater_sim_runtime::InFlightMessage;
 
-use self::format::{Content, Journal, Message};
+use self::format::{Content, DurableRaftLog, Message};
 use self::invariants::{Invariants, Sender};
 use crate::node::Status;
 use crate::workload::Workload;
@@ -142,14 +142,15 @@ pub async fn run(workload: Rc<Workload>) {
             incarnation: node.disk().incarnation(),
             disk: node.disk_number(),
         };
-        let journal = || {
-            let journal = (node.disk()).peek_last_durable("quorum", ".journal", Journal::read);
-            journal.unwrap_or_default()
+        let raft_log = || {
+            let raft_log = (node.disk()).peek_last_durable("quorum", ".raft", DurableRaftLog::read);
+            raft_log.unwrap_or_default()
         };
         let mut checked = invariants.check(sender, to, &message, &workload.exemptions);
         // The disk of a node that has just gone down may have been replaced or corrupted already.
         if checked.is_ok() && node.status() != Status::Down {
-            checked = invariants.check_durable(sender, to, &message, journal, &workload.exemptions);
+            checked =
+                invariants.check_durable(sender, to, &message, raft_log, &workload.exemptions);
         }
         if let Err(failure) = checked {
             workload.fail(failure);

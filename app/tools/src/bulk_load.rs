@@ -13,7 +13,7 @@ use highwater_log::{
     AppendError, DataDir, DataDirError, DataDirOptions, Log, LogCheckpoint, LogConfig, LogError,
     ReplicaError, delete_partition_index,
 };
-use highwater_metadata::{MetadataRecord, MetadataState, bootstrap_journal};
+use highwater_metadata::{MetadataRecord, MetadataState, bootstrap_raft_log};
 use highwater_runtime::{DiskError, Kv, KvError};
 use highwater_types::{
     BrokerId, CompactionState, EpochEnd, LeaderEpoch, Offset, ProducerId, SegmentNo, TopicId,
@@ -261,12 +261,12 @@ impl BulkLoader {
         let id = self.data_dir.cluster_id().into();
         let applied = state.apply(&MetadataRecord::Cluster { id });
         applied.expect("the state has no cluster id");
-        let (path, journal) = bootstrap_journal(self.data_dir.node_id(), &state);
+        let (path, raft_log) = bootstrap_raft_log(self.data_dir.node_id(), &state);
         let disk = self.runtime.disk();
         disk.create_dir(path.split_once('/').expect("it is in a directory").0)?;
         self.tokio.block_on(async {
             self.kv.sync().await?;
-            disk.publish(&path, journal).await?;
+            disk.publish(&path, raft_log).await?;
             Ok(self.data_dir.close(self.checkpoints).await?)
         })
     }

@@ -75,7 +75,7 @@ pub enum SealedError {
     #[error(transparent)]
     Metadata(#[from] highwater_metadata::ReadStateError),
     /// The directory contains no metadata.
-    #[error("{} contains no metadata (quorum/*.journal). Specify a broker's data directory.", .0.display())]
+    #[error("{} contains no metadata (quorum/*.raft). Specify a broker's data directory.", .0.display())]
     NoMetadata(PathBuf),
 }
 

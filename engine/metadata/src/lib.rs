@@ -19,7 +19,7 @@ pub use changes::{Changes, Commit};
 pub use highwater_quorum::OpenError as ReadStateError;
 pub use metadata::{
     Applied, CommitError, ConfigsChange, Metadata, MetadataOptions, OpenError, Recovery,
-    bootstrap_journal,
+    bootstrap_raft_log,
 };
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};

@@ -27,7 +27,7 @@ mod security;
 mod tests;
 mod topics;
 
-pub use open::{MetadataOptions, OpenError, Recovery, bootstrap_journal};
+pub use open::{MetadataOptions, OpenError, Recovery, bootstrap_raft_log};
 pub use topics::ConfigsChange;
 
 // Imported for `tests`.

@@ -1,4 +1,4 @@
-//! Encodings shared by quorum messages and journal files. All integers are big-endian.
+//! Encodings shared by quorum messages and Raft log files. All integers are big-endian.
 //!
 //! ```text
 //! log_id   index u64 | term u64

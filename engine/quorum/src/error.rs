@@ -4,7 +4,7 @@ use highwater_runtime::DiskError;
 use highwater_types::BrokerId;
 use thiserror::Error;
 
-use crate::journal::DIR_NAME;
+use crate::raft_log::DIR_NAME;
 
 /// An error from opening the quorum. No existing data has been lost.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -47,7 +47,7 @@ pub enum OpenError {
     Exists,
 }
 
-/// The kind of corruption found in a journal.
+/// The kind of corruption found in a Raft log file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Corruption {
     /// The file header is invalid.

@@ -10,8 +10,8 @@ use highwater_runtime::{DiskError, Lock};
 use highwater_types::BrokerId;
 
 use crate::error::ChangeError;
-use crate::journal::Journal;
 use crate::members::Change;
+use crate::raft_log::RaftLogWriter;
 use crate::status::Status;
 
 /// The maximum number of queued messages. Further ones are dropped, which Raft tolerates.
@@ -23,8 +23,8 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The events queued since the task took the previous batch.
 #[derive(Default)]
 pub(crate) struct Batch {
-    /// The journal, handed back by a completed write, and the result of that write.
-    pub written: Option<(Journal, Result<(), DiskError>)>,
+    /// The Raft log writer, handed back by a completed write, and the result of that write.
+    pub written: Option<(RaftLogWriter, Result<(), DiskError>)>,
     pub messages: Vec<(BrokerId, Bytes)>,
     pub proposals: VecDeque<Proposal>,
     pub changes: Vec<(Change, oneshot::Sender<Result<(), ChangeError>>)>,

@@ -7,7 +7,7 @@
 //!                                |
 //!  Machine <-- apply, role -- the task -- messages --> Transport --> other nodes
 //!                              |     |
-//!                       Consensus   Journal -- append, sync --> quorum/{number}.journal
+//!                       Consensus   RaftLogWriter -- append, sync --> quorum/{number}.raft
 //! ```
 //! Each node runs one task, which waits for events, passes them to the consensus algorithm, and
 //! performs the resulting work in order. Users of this crate implement [`Machine`], the replicated
@@ -22,20 +22,20 @@ mod consensus;
 mod entry;
 mod error;
 mod inbox;
-mod journal;
 mod machine;
 mod members;
 mod message;
 mod quorum;
 mod raft;
+mod raft_log;
 mod status;
 mod task;
 #[cfg(test)]
 mod tests;
 
 pub use error::{ChangeError, Corruption, OpenError};
-pub use journal::{DIR_NAME, Truncation};
 pub use machine::{Committed, Machine, Role, Transport};
 pub use members::Change;
-pub use quorum::{Options, Quorum, Recovery, StartMode, bootstrap_journal, read_log};
+pub use quorum::{Options, Quorum, Recovery, StartMode, bootstrap_raft_log, read_log};
+pub use raft_log::{DIR_NAME, Truncation};
 pub use status::{Member, Status};

@@ -36,7 +36,7 @@ pub trait Machine: Send + Sync + 'static {
     /// is always called before this node becomes leader again.
     fn dropped(&self, term: u64, ticket: u64);
 
-    /// Called when journal writes start failing (`Some`) or succeed again (`None`). New proposals
+    /// Called when Raft log writes start failing (`Some`) or succeed again (`None`). New proposals
     /// are held meanwhile. The outcome of earlier ones is decided once writes succeed again.
     fn disk(&self, failure: Option<DiskError>);
 

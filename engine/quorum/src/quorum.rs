@@ -12,11 +12,11 @@ use crate::consensus::InitialState;
 use crate::entry::{Body, HardState, LogId, Snapshot};
 use crate::error::{ChangeError, OpenError};
 use crate::inbox::{Proposal, Shared};
-use crate::journal::frame::{FullState, encode_start};
-use crate::journal::{DIR_NAME, Journal, Truncation, journal_path, number_of, recover};
 use crate::machine::{Committed, Machine, Transport};
 use crate::members::{Change, Members};
 use crate::raft::Raft;
+use crate::raft_log::frame::{FullState, encode_start};
+use crate::raft_log::{DIR_NAME, RaftLogWriter, Truncation, number_of, raft_log_path, recover};
 use crate::status::Status;
 use crate::task::{Parts, Task};
 
@@ -57,14 +57,14 @@ pub enum StartMode {
 /// Quorum configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The number of bytes appended to a journal before it is replaced by a new one.
-    pub journal_bytes_max: u64,
+    /// The number of bytes appended to a Raft log file before it is replaced by a new one.
+    pub raft_log_bytes_max: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
-            journal_bytes_max: 4 << 20,
+            raft_log_bytes_max: 4 << 20,
         }
     }
 }
@@ -96,7 +96,7 @@ impl<M: Machine> Quorum<M> {
     /// Starts the quorum task of node `me` on the current core.
     ///
     /// Returns once all entries known to be committed are applied. If this node is the only voter,
-    /// that is the whole log, and the node is the leader by then. If journal writes fail, this
+    /// that is the whole log, and the node is the leader by then. If Raft log writes fail, this
     /// still succeeds: [`Machine::disk`] is called and the task keeps retrying. Only the creation
     /// of a new log fails with the write error.
     ///
@@ -147,8 +147,8 @@ impl<M: Machine> Quorum<M> {
             machine,
             applied: start.applied,
             consensus: Raft::new(me, start, Box::new(move || draws.draw("quorum.election"))),
-            journal: Journal::new(disk, found, options.journal_bytes_max),
-            kept_bytes_max: options.journal_bytes_max / 8,
+            raft_log: RaftLogWriter::new(disk, found, options.raft_log_bytes_max),
+            kept_bytes_max: options.raft_log_bytes_max / 8,
             shared: Arc::clone(&shared),
             is_new,
             started,
@@ -264,12 +264,12 @@ fn bootstrap_log(me: BrokerId, state: Bytes) -> FullState {
     }
 }
 
-/// Returns the path and content of the journal that [`StartMode::Bootstrap`] writes, for a tool that
-/// creates a data directory without running a node.
+/// Returns the path and content of the Raft log that [`StartMode::Bootstrap`] writes, for a tool
+/// that creates a data directory without running a node.
 #[must_use]
-pub fn bootstrap_journal(me: BrokerId, snapshot: Bytes) -> (String, Bytes) {
+pub fn bootstrap_raft_log(me: BrokerId, snapshot: Bytes) -> (String, Bytes) {
     let content = encode_start(1, &bootstrap_log(me, snapshot));
-    (journal_path(1), Bytes::from(content))
+    (raft_log_path(1), Bytes::from(content))
 }
 
 /// Applies all entries that are known to be committed to the state machine.

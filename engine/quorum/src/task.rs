@@ -2,12 +2,12 @@
 //! resulting work.
 //!
 //! ```text
-//!  inbox, clock --> consensus --work--> machine, transport, journal
+//!  inbox, clock --> consensus --work--> machine, transport, Raft log
 //!                       ^                           |
 //!                       +--------- written ---------+
 //! ```
-//! Journal writes run in a separate task, so a leader keeps sending heartbeats and entries during a
-//! slow write. While writes fail, the node neither sends nor processes messages, so that a node
+//! Raft log writes run in a separate task, so a leader keeps sending heartbeats and entries during
+//! a slow write. While writes fail, the node neither sends nor processes messages, so that a node
 //! with a working disk becomes leader.
 
 mod abstain;
@@ -32,10 +32,10 @@ use crate::consensus::{Command, Consensus, Work};
 use crate::entry::LogId;
 use crate::error::ChangeError;
 use crate::inbox::{Batch, Proposal, Shared};
-use crate::journal::Journal;
 use crate::machine::{Machine, Transport};
 use crate::members::Change;
 use crate::message::{Content, Envelope, Message};
+use crate::raft_log::RaftLogWriter;
 use crate::status::{Member, Status};
 
 /// The duration of one Raft tick.
@@ -50,7 +50,7 @@ pub(crate) struct Parts<M, C> {
     /// The last entry applied to the state machine.
     pub applied: LogId,
     pub consensus: C,
-    pub journal: Journal,
+    pub raft_log: RaftLogWriter,
     /// The number of bytes of entries kept in memory even though a durable snapshot covers them.
     pub kept_bytes_max: u64,
     pub shared: Arc<Shared>,
@@ -71,7 +71,7 @@ pub(crate) struct Task<M, C> {
     shared: Arc<Shared>,
     is_new: bool,
     started: Option<oneshot::Sender<Result<(), DiskError>>>,
-    /// Proposals held back during a leadership transfer or while journal writes fail.
+    /// Proposals held back during a leadership transfer or while Raft log writes fail.
     held: Vec<Proposal>,
     /// Committed membership changes, until a majority of voters knows that they are committed.
     changed: Vec<Changed>,
@@ -79,7 +79,7 @@ pub(crate) struct Task<M, C> {
     next_tick: Option<Duration>,
     /// The last contact with each node; see [`Member::heard`].
     last_contact: BTreeMap<BrokerId, Duration>,
-    /// The last index covered by the snapshot in the journal that is being created.
+    /// The last index covered by the snapshot in the Raft log file that is being created.
     covers: Option<u64>,
     /// Whether the task exits as soon as no write is in flight.
     is_ending: bool,
@@ -98,7 +98,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
             transport: parts.transport,
             applier: Applier::new(parts.machine, parts.applied),
             consensus: parts.consensus,
-            writes: Writes::new(parts.journal),
+            writes: Writes::new(parts.raft_log),
             kept_bytes_max: parts.kept_bytes_max,
             shared: parts.shared,
             is_new: parts.is_new,
@@ -157,8 +157,8 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     }
 
     fn handle_batch(&mut self, batch: Batch) {
-        if let Some((journal, outcome)) = batch.written {
-            self.write_ended(journal, outcome);
+        if let Some((raft_log, outcome)) = batch.written {
+            self.write_ended(raft_log, outcome);
         }
         let now = self.runtime.mono();
         for (from, message) in batch.messages {
@@ -380,7 +380,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         let lacking = Unwritten {
             any: work.must_write,
             from: work.changed_from,
-            needs_new_journal: work.snapshot.is_some(),
+            needs_new_file: work.snapshot.is_some(),
         };
         self.writes.note(work.number, lacking, promises);
     }

@@ -265,7 +265,7 @@ bugs! {
     UserPropertiesDropped = "user-properties-dropped",
     /// CreatePartitions ignores `validate_only`.
     ValidateOnlyIgnored = "validate-only-ignored",
-    /// A vote for another node is not written to the journal.
+    /// A vote for another node is not written to the Raft log.
     VoteNotPersisted = "vote-not-persisted",
     /// A lagging consumer waits for `min_bytes` at the end of each segment.
     WaitsAtSegmentEnd = "waits-at-segment-end",

@@ -32,7 +32,7 @@ const FILES: [&str; 8] = [
     "*.msg",
     "*.msg",
     "*.msg",
-    "*.journal",
+    "*.raft",
     "*.producers",
     "*/partition.meta",
 ];

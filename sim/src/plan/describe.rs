@@ -197,7 +197,7 @@ impl fmt::Display for Fault {
             }
             Self::UnreadableFiles { what, down } => match what {
                 Files::Index => down_for("killed, index files unreadable", down),
-                Files::Quorum => down_for("killed, quorum journal unreadable", down),
+                Files::Quorum => down_for("killed, Raft log unreadable", down),
             },
             Self::Pause { lasts } => lasting("process paused", lasts),
             Self::Suspend { lasts } => lasting("machine suspended", lasts),

@@ -1,10 +1,10 @@
-//! Decodes the parts of the quorum's messages and journal that the invariants refer to. Specified
+//! Decodes the parts of the quorum's messages and Raft log that the invariants refer to. Specified
 //! in `docs/format/quorum.md`.
 
 use bytes::Buf;
 
 const MESSAGE_VERSION: u8 = 3;
-const JOURNAL_HEADER_LEN: usize = 24;
+const RAFT_LOG_HEADER_LEN: usize = 24;
 const FRAME_HEADER_LEN: usize = 20;
 
 /// A Raft message.
@@ -92,9 +92,9 @@ impl Message {
     }
 }
 
-/// The Raft state in a journal.
+/// The Raft state in a Raft log file.
 #[derive(Clone, Debug, Default)]
-pub struct Journal {
+pub struct DurableRaftLog {
     pub term: u64,
     pub vote: Option<u8>,
     /// The index of the snapshot's last entry.
@@ -103,17 +103,17 @@ pub struct Journal {
     pub terms: Vec<u64>,
 }
 
-impl Journal {
-    /// Reads a journal file up to its first invalid frame.
+impl DurableRaftLog {
+    /// Reads a Raft log file up to its first invalid frame.
     pub fn read(file: &[u8]) -> Self {
-        let mut journal = Self::default();
-        let mut rest = file.get(JOURNAL_HEADER_LEN..).unwrap_or_default();
+        let mut raft_log = Self::default();
+        let mut rest = file.get(RAFT_LOG_HEADER_LEN..).unwrap_or_default();
         let mut is_initial = true;
         while let Some(payload) = next_frame(&mut rest) {
-            let applied = journal.apply(payload, std::mem::take(&mut is_initial));
-            applied.expect("journal frames have the documented format");
+            let applied = raft_log.apply(payload, std::mem::take(&mut is_initial));
+            applied.expect("Raft log frames have the documented format");
         }
-        journal
+        raft_log
     }
 
     /// The index of the last entry.

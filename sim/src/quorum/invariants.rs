@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::format::{Content, Journal, Message};
+use super::format::{Content, DurableRaftLog, Message};
 use crate::exec;
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::Failure;
@@ -38,8 +38,8 @@ pub struct Invariants {
     committed: BTreeMap<u64, (u64, u64)>,
     /// The last term on each link, with the sender's disk. Only one link delivers in order.
     link_terms: BTreeMap<(u8, u8), (u64, u32)>,
-    /// The last journal that was read from each node's disk.
-    journals: BTreeMap<u8, (Sender, Journal)>,
+    /// The last Raft log that was read from each node's disk.
+    raft_logs: BTreeMap<u8, (Sender, DurableRaftLog)>,
 }
 
 struct Vote {
@@ -152,7 +152,7 @@ impl Invariants {
     }
 
     /// Checks that the sender's disk would keep what `message` states through a power loss.
-    /// `durable` reads the part of its journal that would survive.
+    /// `durable` reads the part of its Raft log that would survive.
     ///
     /// # Errors
     /// The violated invariant.
@@ -161,50 +161,53 @@ impl Invariants {
         from: Sender,
         to: u8,
         message: &Message,
-        durable: impl FnOnce() -> Journal,
+        durable: impl FnOnce() -> DurableRaftLog,
         exemptions: &Exemptions,
     ) -> Result<(), Failure> {
-        let known = self.journals.get(&from.node);
+        let known = self.raft_logs.get(&from.node);
         // The disk is read only for a new process, or for a statement that is not known to hold.
-        if known.is_some_and(|(sender, journal)| {
-            *sender == from && self.check_journal(from.node, to, message, journal).is_ok()
+        if known.is_some_and(|(sender, raft_log)| {
+            *sender == from
+                && self
+                    .check_raft_log(from.node, to, message, raft_log)
+                    .is_ok()
         }) {
             return Ok(());
         }
-        let journal = durable();
+        let raft_log = durable();
         if let Some((sender, before)) = known {
-            let has_lost_vote = before.vote.is_some() && journal.vote != before.vote;
-            if (journal.term < before.term || journal.term == before.term && has_lost_vote)
+            let has_lost_vote = before.vote.is_some() && raft_log.vote != before.vote;
+            if (raft_log.term < before.term || raft_log.term == before.term && has_lost_vote)
                 && !exemptions.excuses(Exemption::QuorumDiskLost, sender.disk != from.disk)
             {
-                let (node, now, before) = (from.node, hard_state(&journal), hard_state(before));
-                let what = format!("the journal of broker {node} has {now}, after {before}");
+                let (node, now, before) = (from.node, hard_state(&raft_log), hard_state(before));
+                let what = format!("the Raft log of broker {node} has {now}, after {before}");
                 return Err(Failure::safety(MONOTONIC, what));
             }
         }
-        self.check_journal(from.node, to, message, &journal)?;
-        self.journals.insert(from.node, (from, journal));
+        self.check_raft_log(from.node, to, message, &raft_log)?;
+        self.raft_logs.insert(from.node, (from, raft_log));
         Ok(())
     }
 
-    fn check_journal(
+    fn check_raft_log(
         &self,
         node: u8,
         to: u8,
         message: &Message,
-        journal: &Journal,
+        raft_log: &DurableRaftLog,
     ) -> Result<(), Failure> {
         // A message may wait in a send queue while its sender moves on to a later term.
-        let Some(term) = message.sender_term().filter(|term| *term >= journal.term) else {
+        let Some(term) = message.sender_term().filter(|term| *term >= raft_log.term) else {
             return Ok(());
         };
         let vote = vote_of(node, to, message);
-        if journal.term < term || vote.is_some() && journal.vote != vote {
+        if raft_log.term < term || vote.is_some() && raft_log.vote != vote {
             let did = match vote {
                 Some(candidate) => format!("voted for broker {candidate}"),
                 None => "sent a message".to_owned(),
             };
-            let has = hard_state(journal);
+            let has = hard_state(raft_log);
             let what = format!("broker {node} {did} in term {term}, but has fsynced only {has}");
             return Err(Failure::safety(DURABLE_VOTE, what));
         }
@@ -212,8 +215,8 @@ impl Invariants {
             return Ok(());
         };
         let sent = self.leaders.get(&term).and_then(|one| one.log.get(&index));
-        let has = match journal.term_at(index) {
-            _ if journal.last() < index => format!("only the entries up to {}", journal.last()),
+        let has = match raft_log.term_at(index) {
+            _ if raft_log.last() < index => format!("only the entries up to {}", raft_log.last()),
             Some(own) if sent.is_some_and(|sent| *sent != own) => {
                 format!("another entry at that index, of term {own}")
             }
@@ -235,10 +238,10 @@ fn vote_of(node: u8, to: u8, message: &Message) -> Option<u8> {
     }
 }
 
-fn hard_state(journal: &Journal) -> String {
-    match journal.vote {
-        Some(vote) => format!("term {} with a vote for broker {vote}", journal.term),
-        None => format!("term {} without a vote", journal.term),
+fn hard_state(raft_log: &DurableRaftLog) -> String {
+    match raft_log.vote {
+        Some(vote) => format!("term {} with a vote for broker {vote}", raft_log.term),
+        None => format!("term {} without a vote", raft_log.term),
     }
 }
 

@@ -105,7 +105,7 @@ fn machine_label(fault: &Fault) -> String {
         Fault::CorruptKv => "index store corrupted".into(),
         Fault::UnreadableFiles { what, .. } => match what {
             Files::Index => "index files unreadable".into(),
-            Files::Quorum => "quorum journal unreadable".into(),
+            Files::Quorum => "Raft log unreadable".into(),
         },
         Fault::Wipe { .. } => "disk replaced with an empty one".into(),
         Fault::OldDisk { .. } => "disk restored from an old copy".into(),

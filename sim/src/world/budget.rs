@@ -21,7 +21,7 @@ enum Data {
 /// What a storage fault damages on one disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage<'a> {
-    /// Anything, including the quorum's journal.
+    /// Anything, including the quorum's Raft log.
     Disk,
     /// The replica in this directory.
     Replica(&'a str),

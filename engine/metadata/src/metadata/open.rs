@@ -20,8 +20,8 @@ use crate::state_machine::MetadataStateMachine;
 pub struct MetadataOptions {
     /// The limits on partition counts.
     pub limits: Limits,
-    /// The size of the quorum's journal, in bytes, that triggers a snapshot.
-    pub journal_bytes_max: u64,
+    /// The size of the quorum's Raft log, in bytes, that triggers a snapshot.
+    pub raft_log_bytes_max: u64,
     /// Whether a node with an empty data directory waits to be added to an existing cluster instead
     /// of bootstrapping a new one.
     pub joins: bool,
@@ -31,7 +31,7 @@ impl Default for MetadataOptions {
     fn default() -> Self {
         Self {
             limits: Limits::default(),
-            journal_bytes_max: 4 << 20,
+            raft_log_bytes_max: 4 << 20,
             joins: false,
         }
     }
@@ -104,7 +104,7 @@ impl Metadata {
             }
         };
         let bounds = highwater_quorum::Options {
-            journal_bytes_max: options.journal_bytes_max,
+            raft_log_bytes_max: options.raft_log_bytes_max,
         };
         let machine = Arc::clone(&ledger);
         let opened =
@@ -146,12 +146,12 @@ impl Metadata {
     }
 }
 
-/// Returns the path and content of the quorum's journal for a new cluster with the metadata `state`,
-/// whose only voter is `broker`. `state` must have a cluster id.
+/// Returns the path and content of the quorum's Raft log for a new cluster with the metadata
+/// `state`, whose only voter is `broker`. `state` must have a cluster id.
 #[must_use]
-pub fn bootstrap_journal(broker: BrokerId, state: &MetadataState) -> (String, Bytes) {
+pub fn bootstrap_raft_log(broker: BrokerId, state: &MetadataState) -> (String, Bytes) {
     assert!(state.has_cluster_id(), "a new cluster needs an id");
-    highwater_quorum::bootstrap_journal(broker, codec::encode_all(&state.records()).into())
+    highwater_quorum::bootstrap_raft_log(broker, codec::encode_all(&state.records()).into())
 }
 
 /// The transport of a node without peers: drops every message.

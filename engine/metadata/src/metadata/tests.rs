@@ -100,7 +100,7 @@ fn read_state_does_not_modify_the_directory() {
 }
 
 /// Every file of the quorum, with its content.
-fn journal(world: &TestRuntime) -> Vec<(String, Bytes)> {
+fn raft_log(world: &TestRuntime) -> Vec<(String, Bytes)> {
     let entries = world
         .disk()
         .list("quorum")
@@ -128,14 +128,14 @@ fn a_commit_of_a_newer_version_stays_in_the_log_for_that_version() {
     );
     drop(metadata);
     let world = world.kill();
-    let before = journal(&world);
+    let before = raft_log(&world);
     let (statics, options) = (StaticSettings::default(), MetadataOptions::default());
     let opened = world.block_on(Metadata::open(world.handle(), statics, options));
     let error = opened
         .expect_err("this version cannot know the state")
         .to_string();
     assert!(error.contains("newer version"), "{error}");
-    assert_eq!(journal(&world), before);
+    assert_eq!(raft_log(&world), before);
 }
 
 #[test]

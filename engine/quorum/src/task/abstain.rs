@@ -5,9 +5,9 @@ use highwater_types::BrokerId;
 
 use super::Task;
 use crate::consensus::{Consensus, RaftStatus};
-use crate::journal::DIR_NAME;
 use crate::machine::Machine;
 use crate::message::{Content, Message};
+use crate::raft_log::DIR_NAME;
 
 /// The advice logged when the state machine cannot decode a snapshot or entry of a newer version.
 pub(super) const OTHER_VERSION: &str = "run the same version as the other nodes";

@@ -1,4 +1,4 @@
-//! Starts the quorum task's journal writes and handles their completion.
+//! Starts the quorum task's Raft log writes and handles their completion.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use super::Task;
 use super::writes::{HeldOutput, Next, WriteOutcome};
 use crate::consensus::Consensus;
 use crate::entry::Snapshot;
-use crate::journal::Journal;
-use crate::journal::frame::{Delta, FullState};
 use crate::machine::Machine;
+use crate::raft_log::RaftLogWriter;
+use crate::raft_log::frame::{Delta, FullState};
 
 impl<M: Machine, C: Consensus + 'static> Task<M, C> {
     /// Takes a snapshot of the state machine at the last applied entry.
@@ -27,7 +27,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
         }
     }
 
-    /// Starts the next journal write if there is unwritten state. Returns whether more work is now
+    /// Starts the next Raft log write if there is unwritten state. Returns whether more work is now
     /// known to be durable, which may produce new work.
     pub(super) fn write(&mut self) -> bool {
         let hard = self.consensus.hard_state();
@@ -44,7 +44,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
                 self.on_durable(number, promises);
                 return true;
             }
-            Next::Append { mut journal, from } => {
+            Next::Append { mut raft_log, from } => {
                 let first = from.unwrap_or(self.consensus.raft_status().last + 1);
                 let entries = self.consensus.entries_from(first);
                 let step = Delta {
@@ -54,11 +54,11 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
                 };
                 let shared = Arc::clone(&self.shared);
                 self.runtime.spawn("quorum-append", async move {
-                    let outcome = journal.append(&step).await;
-                    shared.push(|batch| batch.written = Some((journal, outcome)));
+                    let outcome = raft_log.append(&step).await;
+                    shared.push(|batch| batch.written = Some((raft_log, outcome)));
                 });
             }
-            Next::Rotate { mut journal } => {
+            Next::Rotate { mut raft_log } => {
                 let base = self.snapshot();
                 self.covers = Some(base.log_id.index);
                 let entries = self.consensus.entries_from(base.log_id.index + 1);
@@ -69,17 +69,17 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
                 };
                 let shared = Arc::clone(&self.shared);
                 self.runtime.spawn("quorum-renew", async move {
-                    let outcome = journal.rotate(&whole).await;
-                    shared.push(|batch| batch.written = Some((journal, outcome)));
+                    let outcome = raft_log.rotate(&whole).await;
+                    shared.push(|batch| batch.written = Some((raft_log, outcome)));
                 });
             }
         }
         false
     }
 
-    pub(super) fn write_ended(&mut self, journal: Journal, outcome: Result<(), DiskError>) {
+    pub(super) fn write_ended(&mut self, raft_log: RaftLogWriter, outcome: Result<(), DiskError>) {
         let covers = self.covers.take();
-        match self.writes.ended(journal, outcome, self.runtime.mono()) {
+        match self.writes.ended(raft_log, outcome, self.runtime.mono()) {
             WriteOutcome::Durable {
                 number,
                 released: promises,

@@ -1,4 +1,5 @@
-//! Schedules journal writes and tracks the output that waits for them. Pure: the task does the I/O.
+//! Schedules Raft log writes and tracks the output that waits for them. Pure: the task does the
+//! I/O.
 //!
 //! ```text
 //! note (work) --> unwritten --next--> in flight --ended--> durable: held output is released
@@ -13,8 +14,8 @@ use highwater_runtime::DiskError;
 use highwater_runtime::task::oneshot;
 
 use crate::error::ChangeError;
-use crate::journal::Journal;
 use crate::message::Envelope;
+use crate::raft_log::RaftLogWriter;
 
 /// The backoff after the first failed write; it doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -22,7 +23,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// The maximum backoff between retries.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// A Raft message or reply, held back until all earlier journal writes are fsynced.
+/// A Raft message or reply, held back until all earlier Raft log writes are fsynced.
 pub(super) enum HeldOutput {
     Message(Envelope),
     Changed(Changed),
@@ -34,16 +35,16 @@ pub(super) struct Changed {
     pub reply: oneshot::Sender<Result<(), ChangeError>>,
 }
 
-/// The state that has not been written to the journal yet.
+/// The state that has not been written to the Raft log yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Unwritten {
     /// Whether anything must be written.
     pub any: bool,
     /// The index of the first unwritten entry.
     pub from: Option<u64>,
-    /// Whether a snapshot was installed. An appended frame cannot express that, so a new journal is
-    /// needed.
-    pub needs_new_journal: bool,
+    /// Whether a snapshot was installed. An appended frame cannot express that, so a new Raft log
+    /// file is needed.
+    pub needs_new_file: bool,
 }
 
 impl Unwritten {
@@ -54,15 +55,15 @@ impl Unwritten {
                 (Some(one), Some(two)) => Some(one.min(two)),
                 (one, two) => one.or(two),
             },
-            needs_new_journal: self.needs_new_journal || other.needs_new_journal,
+            needs_new_file: self.needs_new_file || other.needs_new_file,
         }
     }
 }
 
-/// The journal and the state of its writes.
+/// The Raft log and the state of its writes.
 pub(super) struct Writes {
     /// `None` while a write is in flight.
-    journal: Option<Journal>,
+    raft_log: Option<RaftLogWriter>,
     in_flight: Option<InFlight>,
     unwritten: Unwritten,
     /// The numbers of the last recorded work and of the last work known to be durable.
@@ -97,10 +98,13 @@ pub(super) enum Next {
         number: u64,
         released: Vec<HeldOutput>,
     },
-    /// Append the unwritten state to the journal.
-    Append { journal: Journal, from: Option<u64> },
-    /// Write the full state to a new journal.
-    Rotate { journal: Journal },
+    /// Append the unwritten state to the Raft log.
+    Append {
+        raft_log: RaftLogWriter,
+        from: Option<u64>,
+    },
+    /// Write the full state to a new Raft log file.
+    Rotate { raft_log: RaftLogWriter },
 }
 
 /// The outcome of a write.
@@ -112,7 +116,7 @@ pub(super) enum WriteOutcome {
         /// Whether writes had been failing before this one.
         was_failing: bool,
     },
-    /// The write failed. Retry immediately with the other method: a new journal instead of an
+    /// The write failed. Retry immediately with the other method: a new Raft log file instead of an
     /// append, or vice versa.
     Fallback,
     /// The write failed and is retried after a backoff.
@@ -120,10 +124,10 @@ pub(super) enum WriteOutcome {
 }
 
 impl Writes {
-    /// Creates the scheduler for `journal`; initially the whole state counts as unwritten.
-    pub fn new(journal: Journal) -> Self {
+    /// Creates the scheduler for `raft_log`; initially the whole state counts as unwritten.
+    pub fn new(raft_log: RaftLogWriter) -> Self {
         Self {
-            journal: Some(journal),
+            raft_log: Some(raft_log),
             in_flight: None,
             unwritten: Unwritten {
                 any: true,
@@ -146,7 +150,7 @@ impl Writes {
         self.in_flight.is_some()
     }
 
-    /// Whether journal writes are currently failing.
+    /// Whether Raft log writes are currently failing.
     pub fn is_failing(&self) -> bool {
         self.backoff.is_some()
     }
@@ -173,7 +177,7 @@ impl Writes {
         queue.append(&mut promises);
     }
 
-    /// Returns the action to take at `now`. The caller hands the journal back with
+    /// Returns the action to take at `now`. The caller hands the writer back with
     /// [`Writes::ended`].
     pub fn next(&mut self, now: Duration) -> Next {
         if self.in_flight.is_some() {
@@ -192,9 +196,9 @@ impl Writes {
         if self.backoff.is_some_and(|rejection| now < rejection.until) {
             return Next::Wait;
         }
-        let journal = self.journal.take().expect("no write is in flight");
+        let raft_log = self.raft_log.take().expect("no write is in flight");
         let lacking = std::mem::take(&mut self.unwritten);
-        let renews = lacking.needs_new_journal || !journal.can_append() || journal.is_full();
+        let renews = lacking.needs_new_file || !raft_log.can_append() || raft_log.is_full();
         self.held_for_current = std::mem::take(&mut self.held_for_next);
         self.in_flight = Some(InFlight {
             number: self.noted,
@@ -202,10 +206,10 @@ impl Writes {
             rotates: renews,
         });
         if renews {
-            Next::Rotate { journal }
+            Next::Rotate { raft_log }
         } else {
             Next::Append {
-                journal,
+                raft_log,
                 from: lacking.from,
             }
         }
@@ -214,7 +218,7 @@ impl Writes {
     /// Records that the write in flight completed at `now`.
     pub fn ended(
         &mut self,
-        journal: Journal,
+        raft_log: RaftLogWriter,
         outcome: Result<(), DiskError>,
         now: Duration,
     ) -> WriteOutcome {
@@ -223,8 +227,8 @@ impl Writes {
             unwritten: lacking,
             rotates: renews,
         } = self.in_flight.take().expect("a write is in flight");
-        let takes_steps = journal.can_append();
-        self.journal = Some(journal);
+        let takes_steps = raft_log.can_append();
+        self.raft_log = Some(raft_log);
         let mut promises = std::mem::take(&mut self.held_for_current);
         let Err(error) = outcome else {
             self.written = number;
@@ -239,7 +243,7 @@ impl Writes {
         self.held_for_next = promises;
         self.unwritten = lacking.and(self.unwritten);
         let has_other_way = if renews {
-            takes_steps && !self.unwritten.needs_new_journal
+            takes_steps && !self.unwritten.needs_new_file
         } else {
             !takes_steps
         };

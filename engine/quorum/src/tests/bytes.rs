@@ -1,4 +1,4 @@
-//! Tests of the message and journal formats: valid bytes round-trip, all others are rejected.
+//! Tests of the message and Raft log formats: valid bytes round-trip, all others are rejected.
 
 use bytes::Bytes;
 use highwater_types::BrokerId;
@@ -6,9 +6,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use crate::entry::{Body, Entry, HardState, LogId, Snapshot};
-use crate::journal::frame::{self, Delta, FullState};
 use crate::members::{Change, Members};
 use crate::message::{CRC_BYTES, Content, Message, VoteKind, seal};
+use crate::raft_log::frame::{self, Delta, FullState};
 
 const ROUNDS: u64 = 50_000;
 
@@ -168,7 +168,7 @@ fn a_message_with_a_flipped_bit_is_rejected() {
 }
 
 #[test]
-fn a_journal_has_its_golden_bytes() {
+fn a_raft_log_has_its_golden_bytes() {
     let begun = frame::encode_start(7, &whole());
     let entries = concat!(
         "00000003",

@@ -10,14 +10,14 @@ use highwater_types::BrokerId;
 use super::ledger::{TestMachine, Witness};
 use super::single_node::Node;
 use super::world::NoTransport;
-use crate::journal::{frame, journal_path};
+use crate::raft_log::{frame, raft_log_path};
 use crate::{DIR_NAME, OpenError, Options, Quorum, StartMode};
 
 /// The duration of every disk operation, so that power losses at its multiples fall between all of
 /// them.
 const STEP: Duration = Duration::from_millis(2);
 
-/// Lets a node start, commit and rotate its journal, and injects a power loss after `steps` steps.
+/// Lets a node start, commit and rotate its Raft log, and injects a power loss after `steps` steps.
 fn lose_power_after(steps: u32, tear: Tear) {
     let at = format!("{steps} steps, {tear:?}");
     let world = TestRuntime::with_sync_time(u64::from(steps), STEP);
@@ -88,29 +88,29 @@ fn bootstrap_is_atomic_under_power_loss() {
     }
 }
 
-/// Returns a journal with a snapshot and three commits, and the witness that recorded them.
-fn journal() -> (Vec<u8>, Arc<Mutex<Witness>>) {
+/// Returns a Raft log file with a snapshot and three commits, and the witness that recorded them.
+fn raft_log() -> (Vec<u8>, Arc<Mutex<Witness>>) {
     let (world, witness) = (TestRuntime::new(1), Arc::default());
     let node = Node::start(&world, &witness);
     for _ in 0..3 {
         node.propose();
         world.advance(STEP);
     }
-    let content = world.disk().read(&journal_path(1)).expect("it is there");
+    let content = world.disk().read(&raft_log_path(1)).expect("it is there");
     (content.to_vec(), witness)
 }
 
-/// Starts a node with this journal.
+/// Starts a node with this Raft log.
 fn open(content: &[u8], witness: &Arc<Mutex<Witness>>) -> Result<Node, OpenError> {
     let world = TestRuntime::new(2);
-    let path = journal_path(1);
+    let path = raft_log_path(1);
     world.disk().create_dir(DIR_NAME).expect("an empty disk");
     let file = world.disk().create(&path).expect("an empty disk");
     file.append(&[content]).expect("an empty disk");
     Node::open(&world, witness, 1 << 20)
 }
 
-/// Returns the start position of each frame in a journal, and the end of the last one.
+/// Returns the start position of each frame in a Raft log file, and the end of the last one.
 fn frames(content: &[u8]) -> Vec<usize> {
     let mut at = vec![frame::HEADER_LEN];
     while let Some((len, _)) = frame::measure(&content[at[at.len() - 1]..]) {
@@ -121,13 +121,13 @@ fn frames(content: &[u8]) -> Vec<usize> {
 
 #[test]
 fn truncation_at_any_byte_keeps_earlier_commits_and_is_reported() {
-    let (whole, witness) = journal();
+    let (whole, witness) = raft_log();
     let frames = frames(&whole);
     assert_eq!((frames.len(), frames[4]), (5, whole.len()));
     for cut in 0..whole.len() {
         let opened = open(&whole[..cut], &witness);
         if cut < frames[1] {
-            // A journal is renamed into place only once its first frame is complete.
+            // A Raft log file is renamed into place only once its first frame is complete.
             let error = opened.err();
             assert!(matches!(error, Some(OpenError::Corrupt { .. })), "{cut}");
             continue;
@@ -147,13 +147,13 @@ fn truncation_at_any_byte_keeps_earlier_commits_and_is_reported() {
 
 #[test]
 fn without_the_marker_a_bit_flip_in_the_last_frame_is_a_torn_write() {
-    let (whole, witness) = journal();
+    let (whole, witness) = raft_log();
     let last = frames(&whole)[3];
     for bit in 0..whole.len() * 8 {
         let mut flipped = whole.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
         match open(&flipped, &witness) {
-            Err(OpenError::Corrupt { path, .. }) => assert_eq!(path, journal_path(1)),
+            Err(OpenError::Corrupt { path, .. }) => assert_eq!(path, raft_log_path(1)),
             Err(error) => panic!("bit {bit}: {error}"),
             Ok(node) => {
                 assert!(bit / 8 >= last, "bit {bit} is not in the last frame");
@@ -166,26 +166,26 @@ fn without_the_marker_a_bit_flip_in_the_last_frame_is_a_torn_write() {
 
 #[test]
 fn a_newer_format_version_is_rejected_and_reported() {
-    let (mut newer, witness) = journal();
+    let (mut newer, witness) = raft_log();
     newer[9] = 3;
     let crc = crc32c::crc32c(&newer[..20]);
     newer[20..24].copy_from_slice(&crc.to_be_bytes());
     let error = open(&newer, &witness).err().expect("rejected");
     assert_eq!(
         error.to_string(),
-        "\"quorum/00000000000000000001.journal\" has format version 3; this version reads only 2"
+        "\"quorum/00000000000000000001.raft\" has format version 3; this version reads only 2"
     );
 }
 
 #[test]
 fn corruption_or_loss_of_an_acknowledged_last_frame_is_detected() {
-    let (whole, _) = journal();
+    let (whole, _) = raft_log();
     let positions = frames(&whole)[3] as u64..whole.len() as u64;
     for (at, truncates) in positions.flat_map(|at| [(at, false), (at, true)]) {
         let (world, witness) = (TestRuntime::new(1), Arc::default());
         let node = Node::open(&world, &witness, 1 << 20).expect("an empty disk");
         (0..3).for_each(|_| node.commit());
-        let (world, path) = (world.power_loss(Tear::default()), journal_path(1));
+        let (world, path) = (world.power_loss(Tear::default()), raft_log_path(1));
         if truncates {
             let file = world.disk().open(&path).expect("it is there");
             file.truncate(at).expect("a healthy disk");

@@ -34,7 +34,7 @@ impl Node {
     pub fn open(
         world: &TestRuntime,
         witness: &Arc<Mutex<Witness>>,
-        journal_bytes_max: u64,
+        raft_log_bytes_max: u64,
     ) -> Result<Self, OpenError> {
         let begin = if Quorum::<TestMachine>::exists(world)? {
             StartMode::Existing
@@ -44,7 +44,7 @@ impl Node {
             }
         };
         let ledger = TestMachine::new(ME, witness);
-        let options = Options { journal_bytes_max };
+        let options = Options { raft_log_bytes_max };
         let opened = Quorum::open(
             world.handle(),
             ME,
@@ -104,7 +104,7 @@ fn a_new_quorum_leads_at_once_and_costs_three_syncs() {
 }
 
 #[test]
-fn a_commit_fsyncs_journal_and_marker_and_concurrent_proposals_share_the_next() {
+fn a_commit_fsyncs_raft_log_and_marker_and_concurrent_proposals_share_the_next() {
     let world = TestRuntime::with_sync_time(1, SYNC);
     let node = Node::start(&world, &Arc::default());
     let syncs = count_syncs(&world);
@@ -154,7 +154,7 @@ fn commits_survive_a_power_loss_that_drops_all_unsynced_data() {
 }
 
 #[test]
-fn a_failed_fsync_transparently_rotates_the_journal() {
+fn a_failed_fsync_transparently_rotates_the_raft_log() {
     let world = TestRuntime::new(1);
     let witness = Arc::default();
     let node = Node::start(&world, &witness);
@@ -194,7 +194,7 @@ fn a_full_disk_is_reported_and_the_proposal_commits_once_there_is_space() {
     world.advance(SYNC);
     let failure = node.machine.state().disk.clone().expect("reported");
     assert_eq!(failure.kind, DiskErrorKind::Full);
-    // This is less space than a new journal needs.
+    // This is less space than a new Raft log file needs.
     world.sim_disk().set_free(200);
     world.advance(Duration::from_secs(1));
     assert_eq!(node.machine.state().disk, None);
@@ -252,14 +252,14 @@ fn state_recovered_on_a_full_disk_survives_a_power_loss() {
 }
 
 #[test]
-fn long_journals_are_rotated_and_old_ones_removed() {
+fn long_raft_logs_are_rotated_and_old_ones_removed() {
     let world = TestRuntime::new(1);
     let witness = Arc::default();
     let node = Node::open(&world, &witness, 300).expect("an empty disk");
     (0..60).for_each(|_| node.commit());
     let names = world.disk().list(DIR_NAME).expect("it is there");
-    assert_eq!(names.len(), 2, "a journal and its marker: {names:?}");
-    assert_ne!(names[0].name, "00000000000000000001.journal");
+    assert_eq!(names.len(), 2, "a Raft log file and its marker: {names:?}");
+    assert_ne!(names[0].name, "00000000000000000001.raft");
     let node = Node::open(&world.kill(), &witness, 300).expect("recovered");
     assert_eq!(node.machine.state().numbers.len(), 60);
 }
@@ -304,7 +304,7 @@ fn stop_completes_only_the_write_in_flight() {
     node.propose();
     let before = world.mono();
     world.block_on(node.quorum.stop());
-    // The rest of the journal's fsync, then that of the sync marker.
+    // The rest of the Raft log's fsync, then that of the sync marker.
     assert_eq!(world.mono() - before, SYNC / 2 + SYNC);
     assert_eq!(node.machine.state().numbers, [0]);
     node.propose();

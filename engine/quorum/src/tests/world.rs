@@ -96,7 +96,7 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub witness: Arc<Mutex<Witness>>,
     network: Arc<Mutex<Network>>,
-    journal_bytes_max: u64,
+    raft_log_bytes_max: u64,
     /// The fsync latency of the next machine; random if `None`.
     sync: Option<Duration>,
     /// The id of `nodes[0]`; the others are consecutive.
@@ -105,25 +105,25 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates `count` voters, on disks with different latencies.
-    pub fn new(seed: u64, count: u32, journal_bytes_max: u64) -> Self {
-        Self::with_slow(seed, count, journal_bytes_max, None)
+    pub fn new(seed: u64, count: u32, raft_log_bytes_max: u64) -> Self {
+        Self::with_slow(seed, count, raft_log_bytes_max, None)
     }
 
     /// Like [`Cluster::new`]; `slow` gives one node's id and its fsync latency.
     pub fn with_slow(
         seed: u64,
         count: u32,
-        journal_bytes_max: u64,
+        raft_log_bytes_max: u64,
         slow: Option<(u32, Duration)>,
     ) -> Self {
-        Self::with_ids(seed, 1..count + 1, journal_bytes_max, slow)
+        Self::with_ids(seed, 1..count + 1, raft_log_bytes_max, slow)
     }
 
     /// Like [`Cluster::with_slow`], with one voter for each of `ids`.
     pub fn with_ids(
         seed: u64,
         ids: Range<u32>,
-        journal_bytes_max: u64,
+        raft_log_bytes_max: u64,
         slow: Option<(u32, Duration)>,
     ) -> Self {
         let sync = |node| slow.filter(|(one, _)| *one == node).map(|(_, sync)| sync);
@@ -140,7 +140,7 @@ impl Cluster {
             nodes: Vec::new(),
             witness: Arc::default(),
             network: Arc::new(Mutex::new(wires)),
-            journal_bytes_max,
+            raft_log_bytes_max,
             sync: sync(ids.start),
             first_id: ids.start,
         };
@@ -186,7 +186,7 @@ impl Cluster {
             wires: Arc::clone(&self.network),
         });
         let options = Options {
-            journal_bytes_max: self.journal_bytes_max,
+            raft_log_bytes_max: self.raft_log_bytes_max,
         };
         let machine = self.node(id).machine.clone();
         let opened = Quorum::open(

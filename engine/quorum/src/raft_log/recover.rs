@@ -1,11 +1,11 @@
-//! Recovery of the newest journal at startup.
+//! Recovery of the newest Raft log file at startup.
 
 use bytes::Bytes;
 use highwater_runtime::{Disk, DiskErrorKind};
 
 use super::frame::{self, BadHeader, Delta, FullState, HEADER_LEN};
 use super::marker::SyncMarker;
-use super::{DIR_NAME, journal_path, number_of};
+use super::{DIR_NAME, number_of, raft_log_path};
 use crate::entry::Entry;
 use crate::error::{Corruption, OpenError};
 
@@ -20,8 +20,8 @@ pub struct Truncation {
     pub bytes: u64,
 }
 
-/// The newest journal, as read at startup.
-pub(crate) struct RecoveredJournal {
+/// The newest Raft log file, as read at startup.
+pub(crate) struct RecoveredRaftLog {
     pub number: u64,
     /// The state after replaying all valid frames.
     pub log: FullState,
@@ -30,12 +30,12 @@ pub(crate) struct RecoveredJournal {
     pub truncation: Option<Truncation>,
 }
 
-/// Reads the newest journal, or returns `None` if there is none. Journals are self-contained, so
-/// older ones are ignored. Does not modify the disk.
+/// Reads the newest Raft log file, or returns `None` if there is none. The files are
+/// self-contained, so older ones are ignored. Does not modify the disk.
 ///
 /// # Errors
 /// [`OpenError`], which names the file.
-pub(crate) fn recover(disk: &Disk) -> Result<Option<RecoveredJournal>, OpenError> {
+pub(crate) fn recover(disk: &Disk) -> Result<Option<RecoveredRaftLog>, OpenError> {
     let entries = match disk.list(DIR_NAME) {
         Ok(entries) => entries,
         Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(None),
@@ -43,21 +43,21 @@ pub(crate) fn recover(disk: &Disk) -> Result<Option<RecoveredJournal>, OpenError
     };
     let marker = SyncMarker::find(&entries);
     let numbers = entries.iter().filter_map(|entry| number_of(&entry.name));
-    // If the marker's journal is missing, reading it fails.
+    // If the marker's Raft log file is missing, reading it fails.
     let Some(number) = numbers.chain(marker.map(|marker| marker.number)).max() else {
         return Ok(None);
     };
-    let path = journal_path(number);
-    let journal = read(number, &path, disk.read(&path)?)?;
-    let len = journal.content.len() as u64;
+    let path = raft_log_path(number);
+    let raft_log = read(number, &path, disk.read(&path)?)?;
+    let len = raft_log.content.len() as u64;
     if marker > Some(SyncMarker { number, len }) {
         let why = Corruption::Frame;
         return Err(OpenError::Corrupt { path, at: len, why });
     }
-    Ok(Some(journal))
+    Ok(Some(raft_log))
 }
 
-fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredJournal, OpenError> {
+fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredRaftLog, OpenError> {
     let corrupt = |at: usize, why| OpenError::Corrupt {
         path: path.to_owned(),
         at: at as u64,
@@ -99,7 +99,7 @@ fn read(number: u64, path: &str, content: Bytes) -> Result<RecoveredJournal, Ope
         at: at as u64,
         bytes: (content.len() - at) as u64,
     });
-    Ok(RecoveredJournal {
+    Ok(RecoveredRaftLog {
         number,
         log,
         content: content.slice(..at),

@@ -1,14 +1,15 @@
-//! The on-disk Raft log: a single, self-contained journal file that grows until it is replaced.
+//! The on-disk Raft log: a single, self-contained file that grows until it is replaced.
 //!
 //! ```text
-//! quorum/{number}.journal    a snapshot, the entries after it, then appended frames
-//! quorum/{number}-{n}.synced the sync marker: the first n bytes of that journal are durable
+//! quorum/{number}.raft       a snapshot, the entries after it, then appended frames
+//! quorum/{number}-{n}.synced the sync marker: the first n bytes of that Raft log file are durable
 //! ```
-//! A journal is created atomically under the next number, and then grows by appends with one fsync
-//! each. Only the newest journal is read; a crash may leave older ones, which are not needed. After
-//! a failed write or fsync the file is never touched again, because its on-disk content is unknown
-//! and a later fsync proves nothing. The full state is written to a new journal instead. The same
-//! happens at every startup, because the previous process may have died after a failed fsync.
+//! A Raft log file is created atomically under the next number, and then grows by appends with one
+//! fsync each. Only the newest Raft log file is read; a crash may leave older ones, which are not
+//! needed. After a failed write or fsync the file is never touched again, because its on-disk
+//! content is unknown and a later fsync proves nothing. The full state is written to a new Raft log
+//! file instead. The same happens at every startup, because the previous process may have died
+//! after a failed fsync.
 
 pub(crate) mod frame;
 pub(crate) mod marker;
@@ -18,39 +19,39 @@ use bytes::Bytes;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 
 pub use recover::Truncation;
-pub(crate) use recover::{RecoveredJournal, recover};
+pub(crate) use recover::{RecoveredRaftLog, recover};
 
 use self::frame::{Delta, FullState};
 use self::marker::SyncMarker;
 
-/// The subdirectory of the data directory that holds the journal.
+/// The subdirectory of the data directory that holds the Raft log.
 pub const DIR_NAME: &str = "quorum";
 
-const SUFFIX: &str = ".journal";
+const SUFFIX: &str = ".raft";
 
-pub(crate) fn journal_path(number: u64) -> String {
+pub(crate) fn raft_log_path(number: u64) -> String {
     format!("{DIR_NAME}/{number:020}{SUFFIX}")
 }
 
-/// Parses the journal number from a file name; returns `None` for other files.
+/// Parses the file number from a file name; returns `None` for other files.
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
     let is_ours = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_ours.then(|| digits.parse().ok())?
 }
 
-/// The single writer of the journal.
-pub(crate) struct Journal {
+/// The single writer of the Raft log.
+pub(crate) struct RaftLogWriter {
     disk: Disk,
-    /// The number of the newest complete journal; 0 if there is none.
+    /// The number of the newest complete Raft log file; 0 if there is none.
     number: u64,
-    /// The file to append to; `None` if the next write must create a new journal.
+    /// The file to append to; `None` if the next write must create a new Raft log file.
     open: Option<Open>,
-    /// The content recovered at startup, kept until this process has created a journal.
+    /// The content recovered at startup, kept until this process has created a Raft log file.
     found: Option<Bytes>,
-    /// Whether the journal directory's own directory entry is durable.
+    /// Whether the Raft log directory's own directory entry is durable.
     is_dir_durable: bool,
-    /// The number of bytes that a journal may grow by before it is replaced.
+    /// The number of bytes that a Raft log file may grow by before it is replaced.
     growth_max: u64,
 }
 
@@ -58,13 +59,13 @@ struct Open {
     file: File,
     /// The number of durable bytes.
     synced: u64,
-    /// The file length at which a new journal is created.
+    /// The file length at which a new Raft log file is created.
     full_at: u64,
 }
 
-impl Journal {
-    /// Creates the writer; `found` is the journal recovered at startup, if any.
-    pub fn new(disk: Disk, found: Option<RecoveredJournal>, growth_max: u64) -> Self {
+impl RaftLogWriter {
+    /// Creates the writer; `found` is the Raft log recovered at startup, if any.
+    pub fn new(disk: Disk, found: Option<RecoveredRaftLog>, growth_max: u64) -> Self {
         Self {
             disk,
             number: found.as_ref().map_or(0, |found| found.number),
@@ -75,12 +76,12 @@ impl Journal {
         }
     }
 
-    /// Whether [`Journal::append`] can be called.
+    /// Whether [`RaftLogWriter::append`] can be called.
     pub fn can_append(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Whether the journal has reached its size limit, so that [`Journal::rotate`] is due.
+    /// Whether the Raft log has reached its size limit, so that [`RaftLogWriter::rotate`] is due.
     pub fn is_full(&self) -> bool {
         let open = self.open.as_ref();
         open.is_some_and(|open| open.synced >= open.full_at)
@@ -90,7 +91,7 @@ impl Journal {
     ///
     /// # Errors
     /// [`DiskError`]. If the append failed for lack of space, it may be repeated, and further
-    /// appends are allowed. After any other error the next write must be [`Journal::rotate`].
+    /// appends are allowed. After any other error the next write must be [`RaftLogWriter::rotate`].
     pub async fn append(&mut self, step: &Delta) -> Result<(), DiskError> {
         let mut open = self
             .open
@@ -114,13 +115,14 @@ impl Journal {
         marked
     }
 
-    /// Durably writes the full state as the next journal.
+    /// Durably writes the full state as the next Raft log file.
     ///
     /// # Errors
-    /// [`DiskError`]. [`Journal::can_append`] returns whether the old journal is still usable.
+    /// [`DiskError`]. [`RaftLogWriter::can_append`] returns whether the old Raft log file is still
+    /// usable.
     pub async fn rotate(&mut self, whole: &FullState) -> Result<(), DiskError> {
         let number = self.number + 1;
-        let path = journal_path(number);
+        let path = raft_log_path(number);
         let content = Bytes::from(frame::encode_start(number, whole));
         let synced = content.len() as u64;
         match self.publish(&path, content).await {
@@ -155,7 +157,8 @@ impl Journal {
         self.disk.open(path)
     }
 
-    /// Falls back to the old journal, if that is safe, after creating journal `next` failed.
+    /// Falls back to the old Raft log file, if that is safe, after creating Raft log file `next`
+    /// failed.
     async fn keep_old(&mut self, next: u64, error: &DiskError) {
         let names = self.disk.list(DIR_NAME);
         let is_free = names.is_ok_and(|names| {
@@ -163,7 +166,7 @@ impl Journal {
             numbers.all(|number| number != Some(next))
         });
         if !is_free {
-            // Journal `next` exists, so the next startup reads it and ignores the old one.
+            // Raft log file `next` exists, so the next startup reads it and ignores the old one.
             (self.open, self.found) = (None, None);
             return;
         }
@@ -180,11 +183,11 @@ impl Journal {
         }
     }
 
-    /// Makes the recovered journal durable in place, when there is no space for a new one. An fsync
-    /// may have failed in the previous process, and the next fsync only flushes pages that were
-    /// written again.
+    /// Makes the recovered Raft log durable in place, when there is no space for a new one. An
+    /// fsync may have failed in the previous process, and the next fsync only flushes pages that
+    /// were written again.
     async fn rewrite_in_place(&self, found: &Bytes) -> Result<Open, DiskError> {
-        let file = self.disk.open(&journal_path(self.number))?;
+        let file = self.disk.open(&raft_log_path(self.number))?;
         let len = found.len() as u64;
         if file.len() > len {
             file.truncate(len)?;
@@ -196,9 +199,10 @@ impl Journal {
         Ok(self.opened(file, len))
     }
 
-    /// Removes older journals and temporary files. Failures are ignored; a later call retries.
+    /// Removes older Raft log files and temporary files. Failures are ignored; a later call
+    /// retries.
     fn remove_obsolete(&self) {
-        let newest = journal_path(self.number);
+        let newest = raft_log_path(self.number);
         for entry in self.disk.list(DIR_NAME).unwrap_or_default() {
             let path = format!("{DIR_NAME}/{}", entry.name);
             let is_old = number_of(&entry.name).is_some() || entry.name.ends_with(".tmp");

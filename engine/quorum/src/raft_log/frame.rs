@@ -1,4 +1,4 @@
-//! The journal's file format: a header followed by frames. All integers are big-endian.
+//! The Raft log's file format: a header followed by frames. All integers are big-endian.
 //!
 //! ```text
 //! file    = header frame frame*
@@ -36,13 +36,14 @@ const FRAME_MAGIC: [u8; 4] = *b"HWqf";
 /// Why a file does not start with a valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadHeader {
-    /// The header is too short, corrupt, or not that of a journal.
+    /// The header is too short, corrupt, or not that of a Raft log file.
     Corrupt,
     /// Written by another version of this program.
     OtherVersion { version: u16 },
 }
 
-/// The content of a journal's first frame: the node's full Raft state when the journal was created.
+/// The content of a Raft log file's first frame: the node's full Raft state when the file was
+/// created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FullState {
     pub hard: HardState,
@@ -60,7 +61,7 @@ pub(crate) struct Delta {
     pub entries: Vec<Entry>,
 }
 
-/// Encodes the header and the first frame of journal `number`.
+/// Encodes the header and the first frame of Raft log file `number`.
 pub(crate) fn encode_start(number: u64, whole: &FullState) -> Vec<u8> {
     let mut out = Vec::with_capacity(256 + whole.base.state.len());
     out.put_slice(&HEADER_MAGIC);
@@ -96,7 +97,8 @@ fn put_frame(synced: u64, out: &mut Vec<u8>, put_payload: impl FnOnce(&mut Vec<u
     out.put_u64(synced);
     put_payload(out);
     let frame = &mut out[start..];
-    let payload_len = u32::try_from(frame.len() - FRAME_FIXED).expect("a journal is below 4 GiB");
+    let payload_len =
+        u32::try_from(frame.len() - FRAME_FIXED).expect("a Raft log file is below 4 GiB");
     frame[4..8].copy_from_slice(&payload_len.to_be_bytes());
     let crc = frame_crc(frame);
     frame[8..12].copy_from_slice(&crc.to_be_bytes());
@@ -107,7 +109,7 @@ pub(crate) fn frame_crc(frame: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&frame[4..8]), &frame[12..])
 }
 
-/// Reads the header at the start of `file` and returns the journal's number.
+/// Reads the header at the start of `file` and returns the file's number.
 ///
 /// # Errors
 /// [`BadHeader`]: the file must not be used.
@@ -153,7 +155,8 @@ pub(crate) fn proves_synced(input: &[u8], position: u64) -> bool {
         .any(|(_, synced)| synced > position)
 }
 
-/// Decodes the payload of a journal's first frame; returns `None` if the contents are invalid.
+/// Decodes the payload of a Raft log file's first frame; returns `None` if the contents are
+/// invalid.
 pub(crate) fn read_full_state(mut payload: Bytes) -> Option<FullState> {
     let hard = hard_state(&mut payload)?;
     let base = codec::base(&mut payload)?;
