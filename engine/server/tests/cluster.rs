@@ -1,5 +1,6 @@
 //! Tests of in-memory clusters, mostly of three brokers: replication, failover and membership.
 
+mod admin_limits;
 mod compaction;
 mod connection_limits;
 mod corrupt_tail;

@@ -21,6 +21,9 @@ const ELECT_LEADERS_MAX: i16 = 2;
 const ALTER_REASSIGNMENTS_MAX: i16 = 1;
 const LIST_REASSIGNMENTS_MAX: i16 = 0;
 
+/// Keeps a request within the broker's limits on entries and array elements.
+const PARTITIONS_PER_REQUEST: usize = 5_000;
+
 /// The error code for a partition that already has the requested leader.
 const ELECTION_NOT_NEEDED: i16 = 84;
 
@@ -89,6 +92,18 @@ impl Client {
         election: Election,
         partitions: &[(String, i32)],
     ) -> Result<Vec<Outcome>, ClientError> {
+        let mut outcomes = Vec::new();
+        for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
+            outcomes.extend(self.elect_chunk(election, chunk)?);
+        }
+        Ok(outcomes)
+    }
+
+    fn elect_chunk(
+        &mut self,
+        election: Election,
+        partitions: &[(String, i32)],
+    ) -> Result<Vec<Outcome>, ClientError> {
         let mut wanted: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in partitions {
             wanted.entry(topic).or_default().push(*partition);
@@ -139,6 +154,17 @@ impl Client {
     pub fn reassign(
         &mut self,
         moves: &BTreeMap<(String, i32), Option<Vec<i32>>>,
+    ) -> Result<Vec<Outcome>, ClientError> {
+        let (mut moves, mut outcomes) = (moves.iter(), Vec::new());
+        while moves.len() > 0 {
+            outcomes.extend(self.reassign_chunk(moves.by_ref().take(PARTITIONS_PER_REQUEST))?);
+        }
+        Ok(outcomes)
+    }
+
+    fn reassign_chunk<'a>(
+        &mut self,
+        moves: impl Iterator<Item = (&'a (String, i32), &'a Option<Vec<i32>>)>,
     ) -> Result<Vec<Outcome>, ClientError> {
         let mut wanted: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
         for ((topic, partition), target) in moves {

@@ -21,7 +21,7 @@ use crate::error_code::ResponseError;
 use crate::metrics::FirstError;
 use crate::response_stream::ResponseStream;
 use crate::throttles::with_throttle_time;
-use crate::{KafkaFrontend, admin, deadline, handlers};
+use crate::{KafkaFrontend, admin, admin_errors, admin_limits, deadline, handlers};
 
 /// The action that the connection takes after a request has been handled.
 pub(crate) enum Reply {
@@ -93,13 +93,16 @@ pub(crate) async fn dispatch(
 
 /// Has the controller, which may be this node, handle `request` within `limit`. A change that was
 /// proposed by then is not cancelled.
-async fn handle_on_controller(
+pub(crate) async fn handle_on_controller(
     frontend: &Arc<KafkaFrontend>,
     caller: &Caller,
     (header, request): (&RequestHeader, Request),
     frame: Bytes,
     limit: Duration,
 ) -> Reply {
+    if let Err(error) = admin_limits::check(&request, &frame) {
+        return admin_errors::fail_all(&frontend.broker, header, request, error);
+    }
     let handled = async {
         while frontend.forwards(&request) {
             if let Some(reply) = frontend.forward(caller, header.key, frame.clone()).await {

@@ -5,6 +5,8 @@
 //! `error_code` maps the errors of the core to Kafka's error codes.
 
 mod admin;
+mod admin_errors;
+mod admin_limits;
 mod authorization;
 mod buffers;
 mod client;

@@ -19,7 +19,7 @@ use crate::authorization::denial;
 use crate::client::{Caller, ClientSoftware};
 use crate::context::Context;
 use crate::deadline::{TIMEOUT_MAX, controller_time_limit, timed_out};
-use crate::dispatch::{Reply, dispatch, encoded};
+use crate::dispatch::{Reply, dispatch, encoded, handle_on_controller};
 use crate::handlers::produce::{self, Progress};
 use crate::metrics::api_key;
 use crate::peer::Forward;
@@ -144,6 +144,15 @@ impl KafkaFrontend {
                         return Err(PeerRejection::Impossible(why));
                     }
                     reply => reply,
+                }
+            }
+            Ok((header, request)) if let Some(limit) = controller_time_limit(&request) => {
+                match denial(&self.broker, &self.context(&caller, &header), &request) {
+                    Some(reply) => reply,
+                    None => {
+                        let decoded = (&header, request);
+                        Box::pin(handle_on_controller(self, &caller, decoded, frame, limit)).await
+                    }
                 }
             }
             // Boxed: `dispatch` may forward the request in turn.

@@ -30,9 +30,6 @@ use crate::error_code::{ResponseError, WireCode};
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
-/// The maximum number of ACLs or filters in a request, as in Kafka. It bounds the size of a commit.
-const ENTRIES_MAX: usize = 10_000;
-
 /// Handles DescribeAcls from this broker's metadata.
 pub(crate) async fn describe(
     frontend: &Arc<KafkaFrontend>,
@@ -47,7 +44,7 @@ pub(crate) async fn describe(
         .with_host_filter(request.host_filter)
         .with_operation(request.operation)
         .with_permission_type(request.permission_type);
-    let filter = match check_request(frontend, 1).and_then(|()| filter(&asked)) {
+    let filter = match require_authorizer(frontend).and_then(|()| filter(&asked)) {
         Ok(filter) => filter,
         Err(error) => return describe_error(error),
     };
@@ -86,7 +83,7 @@ pub(crate) async fn create(
     _context: &Context<'_>,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    if let Err(error) = check_request(frontend, request.creations.len()) {
+    if let Err(error) = require_authorizer(frontend) {
         return create_error(&request, &error);
     }
     let acls: Vec<_> = request.creations.iter().map(acl).collect();
@@ -117,7 +114,7 @@ pub(crate) async fn delete(
     _context: &Context<'_>,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
-    if let Err(error) = check_request(frontend, request.filters.len()) {
+    if let Err(error) = require_authorizer(frontend) {
         return delete_error(&request, &error);
     }
     let filters: Vec<_> = request.filters.iter().map(filter).collect();
@@ -163,14 +160,10 @@ fn matching(acl: &Arc<Acl>) -> DeleteAclsMatchingAcl {
 }
 
 /// ACLs that are stored but not enforced would mislead, so they need the authorizer.
-fn check_request(frontend: &KafkaFrontend, entry_count: usize) -> Result<(), ApiError> {
+fn require_authorizer(frontend: &KafkaFrontend) -> Result<(), ApiError> {
     if !frontend.security.settings().has_authorizer {
         let why = "Authorization is off: start the brokers with authorizer.enable=true.";
         return Err((ResponseError::SecurityDisabled, why.to_owned()));
-    }
-    if entry_count > ENTRIES_MAX {
-        let why = format!("A request may have at most {ENTRIES_MAX} entries.");
-        return Err((ResponseError::PolicyViolation, why));
     }
     Ok(())
 }

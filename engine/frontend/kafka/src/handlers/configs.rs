@@ -22,6 +22,7 @@ use highwater_protocol_kafka::message::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
+use highwater_runtime::task::yield_now;
 use highwater_types::BrokerId;
 
 use crate::KafkaFrontend;
@@ -284,6 +285,10 @@ async fn alter_all(
     }
     let mut responses = Vec::with_capacity(changes.len());
     for change in changes {
+        // A command that commits nothing does not await, and Raft may run on this thread.
+        if !responses.is_empty() {
+            yield_now().await;
+        }
         let key = (change.kind, change.name);
         let response = match change.alteration {
             _ if times[&key] > 1 => {

@@ -23,6 +23,7 @@ use highwater_protocol_kafka::message::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
+use highwater_runtime::task::yield_now;
 use highwater_types::{TopicId, plant};
 
 use crate::KafkaFrontend;
@@ -31,6 +32,9 @@ use crate::context::Context;
 use crate::deadline::await_propagation;
 use crate::error_code::{ResponseError, WireCode};
 use crate::unsupported::{Feature, is_unsupported_setting};
+
+/// Each result of CreateTopics lists all settings of its topic, and Raft may run on this thread.
+const RESULTS_PER_YIELD: usize = 100;
 
 /// Copies a string into a protocol message.
 pub(crate) fn text(text: &str) -> StrBytes {
@@ -77,7 +81,7 @@ pub(crate) async fn create(
         .metadata()
         .create_topics(&wanted, request.validate_only)
         .await;
-    let mut made = match made {
+    let made = match made {
         Ok((responses, _)) => {
             if !request.validate_only {
                 broker.log_capacity_errors(&wanted, &responses);
@@ -102,14 +106,12 @@ pub(crate) async fn create(
         .into_iter()
         .map(|(name, error)| created(broker, access, name, Err(error)))
         .collect();
-    results.extend(wanted.iter().zip(made.drain(..)).map(|(new, response)| {
-        created(
-            broker,
-            access,
-            &StrBytes::from_string(new.name.clone()),
-            response,
-        )
-    }));
+    for (new, response) in wanted.iter().zip(made) {
+        results.push(created(broker, access, &text(&new.name), response));
+        if results.len().is_multiple_of(RESULTS_PER_YIELD) {
+            yield_now().await;
+        }
+    }
     CreateTopicsResponse::default().with_topics(results)
 }
 
@@ -378,6 +380,10 @@ pub(crate) async fn create_partitions(
         .iter()
         .filter(|topic| names[&topic.name.0] == Occurrence::Once)
     {
+        // A command that commits nothing does not await, and Raft may run on this thread.
+        if !results.is_empty() {
+            yield_now().await;
+        }
         let validate_only = request.validate_only;
         plant!(ValidateOnlyIgnored => let validate_only = false);
         let response = match context.access.topic(Operation::Alter, &topic.name) {

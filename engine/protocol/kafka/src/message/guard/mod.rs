@@ -49,6 +49,18 @@ const ARRAY_COST: usize = 16;
 /// [`Malformed`] if the body is truncated, is inconsistent, or would take far more memory than its
 /// size. It must not be decoded.
 pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed> {
+    walk(key, version, body).map(|walk| walk.reader.at())
+}
+
+/// Returns the number of elements in a request body, over all arrays and unknown tags.
+///
+/// # Errors
+/// As [`check`].
+pub fn element_count(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed> {
+    walk(key, version, body).map(|walk| walk.elements)
+}
+
+fn walk(key: ApiKey, version: i16, body: &Bytes) -> Result<Walk<'_>, Malformed> {
     let flexible = api::of(key).is_flexible(version);
     let budget = COST_FREE_BYTES + body.len().saturating_mul(COST_FACTOR);
     let reader = Reader::new(body);
@@ -62,7 +74,7 @@ pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed
         named_bytes: 0,
     };
     walk.body(schemas::of(key))?;
-    Ok(walk.reader.at())
+    Ok(walk)
 }
 
 /// The state of one pass over a request body.
