@@ -65,11 +65,7 @@ impl Metadata {
             let mut capacity = Capacity::new(draft.state(), self.broker(), limits);
             let mut responses = Vec::with_capacity(topics.len());
             for (new, id) in topics.iter().zip(&ids) {
-                let record = draft.state().create_topic(new, *id, &rules);
-                let record = record.and_then(|record| {
-                    capacity.admit(&record)?;
-                    Ok(record)
-                });
+                let record = draft.state().create_topic(new, *id, &rules, &mut capacity);
                 responses.push(record.map(|record| {
                     let MetadataRecord::TopicCreated { topic } = &record else {
                         unreachable!("creating a topic gives no other record")
@@ -126,11 +122,13 @@ impl Metadata {
                 .broker_settings();
             let places = self.placement_brokers(draft);
             let rules = self.rules(&settings, &places);
-            let record = draft
+            let new = draft
                 .state()
                 .create_partitions(name, count, assignments, &rules)?;
-            Capacity::new(draft.state(), self.broker(), limits).admit(&record)?;
-            draft.add(record);
+            new.check_capacity(Capacity::new(draft.state(), self.broker(), limits))?;
+            if !validate_only {
+                draft.add(new.record(&rules));
+            }
             Ok(())
         };
         Ok(self.run(command, validate_only).await?.1)

@@ -4,7 +4,8 @@ use highwater_runtime::{ProcessLimit, ResourceLimits};
 use highwater_types::BrokerId;
 use thiserror::Error;
 
-use super::{MetadataRecord, MetadataState, PartitionState};
+use super::placement::Placement;
+use super::{MetadataState, PartitionState};
 
 /// The inodes of a new replica: its directory and first segment.
 const INODES_AT_CREATION: u64 = 2;
@@ -87,14 +88,13 @@ impl Capacity {
         }
     }
 
-    /// Admits the replicas that `record` places on the broker.
-    pub(crate) fn admit(&mut self, record: &MetadataRecord) -> Result<(), CapacityError> {
-        let (partitions, is_internal) = match record {
-            MetadataRecord::TopicCreated { topic } => (&topic.partitions[..], topic.internal),
-            MetadataRecord::PartitionsAdded { partitions, .. } => (&partitions[..], false),
-            _ => return Ok(()),
-        };
-        self.admit_count(replicas_on(self.broker, partitions), is_internal)
+    /// Admits the replicas that `placement` has on the broker.
+    pub(super) fn admit(
+        &mut self,
+        placement: &Placement,
+        is_internal: bool,
+    ) -> Result<(), CapacityError> {
+        self.admit_count(placement.replicas_on(self.broker), is_internal)
     }
 
     fn admit_count(&mut self, count: u64, is_internal: bool) -> Result<(), CapacityError> {

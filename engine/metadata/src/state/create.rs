@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use highwater_types::{BrokerId, TopicId};
 
-use super::MetadataState;
 use super::configs::{ConfigOp, checked_changes, overrides_after};
 use super::error::{AssignmentError, CreateTopicError, DeleteTopicError, UnknownTopic};
 use super::names::{check_topic_name, folded};
+use super::placement::Placement;
 use super::record::{MetadataRecord, PartitionState, Topic};
+use super::{Capacity, MetadataState};
 use crate::settings::{Configs, Durability, SettingsLimits};
 
 /// Limits on partition counts, so that oversized requests are rejected up front.
@@ -115,20 +116,22 @@ impl NewTopic {
 }
 
 impl MetadataState {
-    /// Returns the record that creates topic `new` with the unused id `id`.
+    /// Returns the record that creates topic `new` with the unused id `id`, and counts its replicas
+    /// in `capacity`.
     ///
     /// # Errors
     /// [`CreateTopicError`]; nothing is created.
-    pub fn create_topic(
+    pub(crate) fn create_topic(
         &self,
         new: &NewTopic,
         id: TopicId,
         rules: &PlacementRules<'_>,
+        capacity: &mut Capacity,
     ) -> Result<MetadataRecord, CreateTopicError> {
         assert!(id != TopicId::NONE, "a topic needs an id");
         assert!(self.topic_by_id(id).is_none(), "topic id {id} is taken");
         self.check_new_name(&new.name)?;
-        let replicas = match new.assignments.as_slice() {
+        let placement = match new.assignments.as_slice() {
             [] => self.assign_replicas(new, id, rules)?,
             assignments => {
                 if new.partitions != -1 {
@@ -141,10 +144,9 @@ impl MetadataState {
                     return Err(CreateTopicError::CountAndAssignment { field });
                 }
                 self.check_count(assignments.len() as u64, rules)?;
-                check_assignments(assignments, rules.brokers)?
+                Placement::manual(check_assignments(assignments, rules.brokers)?)
             }
         };
-        let partition = |replicas| rules.partition(replicas);
         let internal = [
             OFFSETS_TOPIC,
             TRANSACTIONS_TOPIC,
@@ -163,13 +165,14 @@ impl MetadataState {
             let policy = configs.entry("cleanup.policy".to_owned());
             policy.or_insert_with(|| "compact".to_owned());
         }
+        capacity.admit(&placement, internal)?;
         let topic = Topic {
             name: Arc::from(new.name.as_str()),
             id,
             internal,
             configs,
             default_durability: default_durability_of(&new.name, rules.durability_default),
-            partitions: replicas.into_iter().map(partition).collect(),
+            partitions: placement.partitions(rules).collect(),
         };
         Ok(MetadataRecord::TopicCreated {
             topic: Arc::new(topic),
@@ -218,7 +221,7 @@ impl MetadataState {
         new: &NewTopic,
         id: TopicId,
         rules: &PlacementRules<'_>,
-    ) -> Result<Vec<Vec<BrokerId>>, CreateTopicError> {
+    ) -> Result<Placement, CreateTopicError> {
         let count = match new.partitions {
             -1 if new.name == OFFSETS_TOPIC => rules.offsets_topic_partitions,
             -1 if new.name == TRANSACTIONS_TOPIC => rules.transactions_topic_partitions,
@@ -242,9 +245,7 @@ impl MetadataState {
             let asked = replicas;
             return Err(CreateTopicError::ReplicationFactor { asked, brokers });
         }
-        Ok((0..count)
-            .map(|partition| self.place_replicas(id, partition, replicas, rules))
-            .collect())
+        Ok(self.place(id, 0..count, replicas, rules))
     }
 
     fn check_count(&self, count: u64, rules: &PlacementRules<'_>) -> Result<(), CreateTopicError> {

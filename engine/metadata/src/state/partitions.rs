@@ -1,25 +1,50 @@
 //! Adds partitions to a topic.
 
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, TopicId};
 
-use super::MetadataState;
 use super::create::{PlacementRules, check_replica_list};
 use super::error::{AssignmentError, CreatePartitionsError, UnknownTopic};
+use super::placement::Placement;
 use super::record::MetadataRecord;
+use super::{Capacity, CapacityError, MetadataState};
+
+/// Valid new partitions of a topic, which are not built yet.
+#[derive(Debug)]
+pub(crate) struct NewPartitions {
+    id: TopicId,
+    first: u32,
+    placement: Placement,
+}
+
+impl NewPartitions {
+    /// Checks that the partitions fit within `capacity`.
+    pub(crate) fn check_capacity(&self, mut capacity: Capacity) -> Result<(), CapacityError> {
+        capacity.admit(&self.placement, false)
+    }
+
+    /// Builds the record that adds the partitions.
+    pub(crate) fn record(&self, rules: &PlacementRules<'_>) -> MetadataRecord {
+        MetadataRecord::PartitionsAdded {
+            id: self.id,
+            first: self.first,
+            partitions: self.placement.partitions(rules).collect(),
+        }
+    }
+}
 
 impl MetadataState {
-    /// Returns the record that grows topic `name` to `count` partitions. `assignments`, if given,
+    /// Validates a request to grow topic `name` to `count` partitions. `assignments`, if given,
     /// lists the replicas of each new partition.
     ///
     /// # Errors
     /// [`CreatePartitionsError`]; nothing changes. An empty list of assignments is also rejected.
-    pub fn create_partitions(
+    pub(crate) fn create_partitions(
         &self,
         name: &str,
         count: i32,
         assignments: Option<&[Vec<i32>]>,
         rules: &PlacementRules<'_>,
-    ) -> Result<MetadataRecord, CreatePartitionsError> {
+    ) -> Result<NewPartitions, CreatePartitionsError> {
         let topic = self.topic(name).ok_or(UnknownTopic)?;
         if topic.internal {
             return Err(CreatePartitionsError::Internal {
@@ -56,22 +81,18 @@ impl MetadataState {
             .map_or(1, |partition| {
                 partition.replicas.len() - partition.removing.len()
             });
-        let placed = match assignments {
+        let placement = match assignments {
             None if replicas > rules.brokers.len() => {
                 let (asked, brokers) = (replicas, rules.brokers.len());
                 return Err(CreatePartitionsError::ReplicationFactor { asked, brokers });
             }
-            None => (first..wanted)
-                .map(|number| self.place_replicas(topic.id, number, replicas, rules))
-                .collect(),
-            Some(given) => checked(given, added, replicas, rules.brokers)?,
+            None => self.place(topic.id, first..wanted, replicas, rules),
+            Some(given) => Placement::manual(checked(given, added, replicas, rules.brokers)?),
         };
-        let partition = |replicas| rules.partition(replicas);
-        let partitions = placed.into_iter().map(partition).collect();
-        Ok(MetadataRecord::PartitionsAdded {
+        Ok(NewPartitions {
             id: topic.id,
             first,
-            partitions,
+            placement,
         })
     }
 }

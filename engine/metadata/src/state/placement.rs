@@ -1,15 +1,72 @@
 //! Rack-aware replica placement.
 
+use std::ops::Range;
+
 use highwater_types::{BrokerId, TopicId};
 
-use super::MetadataState;
 use super::create::PlacementRules;
+use super::{MetadataState, PartitionState};
+
+/// The replicas of new partitions, in a form that is cheap to validate however many there are.
+#[derive(Debug)]
+pub(super) struct Placement {
+    /// The replicas of the first partitions; the others repeat them. Never empty.
+    cycle: Vec<Vec<BrokerId>>,
+    partition_count: usize,
+}
+
+impl Placement {
+    /// A manual assignment of at least one partition.
+    pub(super) fn manual(replicas: Vec<Vec<BrokerId>>) -> Self {
+        Self {
+            partition_count: replicas.len(),
+            cycle: replicas,
+        }
+    }
+
+    /// The number of replicas on `broker`.
+    pub(super) fn replicas_on(&self, broker: BrokerId) -> u64 {
+        let among =
+            |lists: &[Vec<BrokerId>]| lists.iter().filter(|it| it.contains(&broker)).count();
+        let (count, period) = (self.partition_count, self.cycle.len());
+        (count / period * among(&self.cycle) + among(&self.cycle[..count % period])) as u64
+    }
+
+    /// Builds the partitions.
+    pub(super) fn partitions(
+        &self,
+        rules: &PlacementRules<'_>,
+    ) -> impl Iterator<Item = PartitionState> {
+        let lists = self.cycle.iter().cycle().take(self.partition_count);
+        lists.map(|replicas| rules.partition(replicas.clone()))
+    }
+}
 
 impl MetadataState {
+    /// Places `partitions`, which is not empty, with `replicas` replicas each.
+    pub(super) fn place(
+        &self,
+        topic: TopicId,
+        partitions: Range<u32>,
+        replicas: usize,
+        rules: &PlacementRules<'_>,
+    ) -> Placement {
+        // `place_replicas` depends only on the partition's position in the rings that it uses.
+        let period = match rules.live.len() {
+            live if live >= replicas => live,
+            live => live.max(1) * rules.brokers.len(),
+        };
+        let place = |partition| self.place_replicas(topic, partition, replicas, rules);
+        Placement {
+            partition_count: partitions.len(),
+            cycle: partitions.take(period).map(place).collect(),
+        }
+    }
+
     /// Chooses the replicas of a new partition, using brokers that are down only if too few are
     /// alive. Leaders are assigned round-robin over the ring of brokers. Each topic starts at a
     /// different position, or one broker would lead every single-partition topic.
-    pub(super) fn place_replicas(
+    fn place_replicas(
         &self,
         topic: TopicId,
         partition: u32,
@@ -128,5 +185,26 @@ mod tests {
         let (state, ids) = cluster(&["a", "b"]);
         assert_eq!(state.spread(vec![ids[1]], 5, 0, &ids), [ids[1], ids[0]]);
         assert_eq!(state.spread(Vec::new(), 1, 0, &[]), []);
+    }
+
+    #[test]
+    fn a_placement_equals_placing_each_partition() {
+        let ((state, ids), topic) = (cluster(&["a", "b", "a", "c", "a"]), TopicId([3; 16]));
+        for live in 0..=ids.len() {
+            let rules = PlacementRules {
+                live: &ids[..live],
+                ..rules(&ids)
+            };
+            for replicas in 1..=ids.len() {
+                let place = |number| state.place_replicas(topic, number, replicas, &rules);
+                let each: Vec<_> = (7..60).map(|it| rules.partition(place(it))).collect();
+                let placement = state.place(topic, 7..60, replicas, &rules);
+                assert_eq!(placement.partitions(&rules).collect::<Vec<_>>(), each);
+                for id in &ids {
+                    let hosted = each.iter().filter(|it| it.replicas.contains(id));
+                    assert_eq!(placement.replicas_on(*id), hosted.count() as u64);
+                }
+            }
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Commands and records of the state machine.
 
+use highwater_runtime::{ProcessLimit, ResourceLimits};
 use highwater_types::{BrokerId, LeaderEpoch, TopicId};
 
 use super::*;
@@ -25,9 +26,13 @@ fn rules() -> PlacementRules<'static> {
     }
 }
 
+fn unlimited() -> Capacity {
+    Capacity::new(&MetadataState::default(), BrokerId(1), None)
+}
+
 fn create(state: &mut MetadataState, new: &NewTopic) -> Result<(), CreateTopicError> {
     let id = TopicId([u8::try_from(state.topic_count()).expect("few") + 1; 16]);
-    let record = state.create_topic(new, id, &rules())?;
+    let record = state.create_topic(new, id, &rules(), &mut unlimited())?;
     state.apply(&record).expect("it fits");
     Ok(())
 }
@@ -97,7 +102,8 @@ fn a_new_topic_keeps_the_durability_that_was_the_default() {
                 .collect(),
             ..NewTopic::named("t")
         };
-        let record = MetadataState::default().create_topic(&new, TopicId([1; 16]), &rules);
+        let record =
+            MetadataState::default().create_topic(&new, TopicId([1; 16]), &rules, &mut unlimited());
         let Ok(MetadataRecord::TopicCreated { topic }) = record else {
             panic!("a good topic: {record:?}")
         };
@@ -121,7 +127,8 @@ fn new_partitions_are_placed_on_live_brokers_if_there_are_enough() {
             partitions: 6,
             ..NewTopic::named("t")
         };
-        let record = MetadataState::default().create_topic(&new, TopicId([1; 16]), &rules);
+        let record =
+            MetadataState::default().create_topic(&new, TopicId([1; 16]), &rules, &mut unlimited());
         let Ok(MetadataRecord::TopicCreated { topic }) = record else {
             panic!("a good topic: {record:?}")
         };
@@ -273,12 +280,47 @@ fn a_name_is_free_again_after_deletion_and_its_id_is_new() {
     create(&mut state, &NewTopic::named("a_b")).expect("nothing collides any more");
 }
 
+/// Building this many partitions would take hundreds of gigabytes.
+#[test]
+fn partitions_beyond_the_capacity_are_rejected_without_being_built() {
+    let (state, mut rules) = (with_topic("t"), rules());
+    rules.limits = Limits {
+        topic_partitions_max: u64::MAX,
+        partitions_max: u64::MAX,
+    };
+    let limit = ProcessLimit::Descriptors(1_400);
+    let limits = ResourceLimits {
+        open_files_max: 800,
+        open_files_limit: limit,
+        connections_max: 400,
+        free_bytes: u64::MAX,
+        total_bytes: u64::MAX,
+        free_inodes: u64::MAX,
+    };
+    let mut capacity = Capacity::new(&state, BrokerId(1), Some(limits));
+    let (partitions, total, max) = (2_100_000_000, 700_000_000, 700);
+    let rejected = CapacityError::OpenFiles { total, max, limit };
+
+    let new = NewTopic {
+        partitions,
+        ..NewTopic::named("u")
+    };
+    let created = state.create_topic(&new, TopicId([9; 16]), &rules, &mut capacity);
+    assert_eq!(created.err(), Some(rejected.clone().into()));
+    let added = state.create_partitions("t", partitions, None, &rules);
+    assert_eq!(
+        added.expect("valid").check_capacity(capacity),
+        Err(rejected)
+    );
+}
+
 #[test]
 fn partitions_can_be_added_but_not_removed() {
     let mut state = with_topic("t");
     let requested = |state: &MetadataState, count, assignments: Option<&[Vec<i32>]>| {
         state
             .create_partitions("t", count, assignments, &rules())
+            .map(|new| new.record(&rules()))
             .map_err(|error| error.to_string())
     };
     for (count, assignments, part) in [
