@@ -296,7 +296,7 @@ impl WriterTask {
             {
                 self.fail_all("the topic was deleted");
             }
-            Err(PeerRejection::Unavailable(why)) if self.is_expired() => {
+            Err(why) if self.is_expired() => {
                 self.fail_all(&format!("{why} (retried for {DELIVERY_TIMEOUT:?})"));
             }
             _ => {

@@ -1,12 +1,17 @@
 //! A request without a handler fails by itself: neither the connection nor the cluster does.
 
 use bytes::Bytes;
+use highwater_broker::access::{PartitionWriter, Router};
 use highwater_broker::{Broker, ClientQuotas, Frontend, Security};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_admin::{DescribeMapping, decode_response, encode_request};
-use highwater_protocol_peer::{AllocateProducerIds, Discover, PeerRejection, Request, Response};
+use highwater_protocol_peer::{
+    AllocateProducerIds, Discover, Handlers, PeerRejection, Request, Response,
+};
+use highwater_record::{Flags, NewRecord};
 use highwater_server::peer::DescribeStatus;
+use highwater_types::{TopicId, TopicIdPartition};
 
 use super::*;
 
@@ -94,5 +99,57 @@ fn a_client_cannot_make_the_requests_of_a_broker() {
             call_as_client(&world, DescribeStatus {}).await.err(),
             unsupported
         );
+    });
+}
+
+/// A front end that removes all handlers of its broker.
+struct NoHandlers;
+
+impl Frontend for NoHandlers {
+    fn leadership_changed(&self) {}
+    fn topic_deleted(&self, _: TopicId) {}
+    fn lease_changed(&self, _: bool) {}
+    fn release_idle(&self) {}
+    fn close(&self) {}
+    fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
+        *handlers = Handlers::default();
+    }
+}
+
+#[test]
+fn a_write_to_a_leader_that_does_not_support_append_fails_at_the_delivery_timeout() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        make_on(&world, &[3], Some("1"), "u").await;
+        let third = nodes.remove(2).runtime.kill();
+        let leader = || partition(&nodes[0], "u").leader;
+        until(&world, "broker 3 is fenced", || leader().is_none()).await;
+        let runtime = third.handle();
+        third.spawn("broker", async move {
+            let startup = Broker::open(runtime, config(3, 3).broker).await;
+            let frontends = [Arc::new(NoHandlers) as Arc<dyn Frontend>];
+            startup.expect("it starts").run(&frontends, &|| {}).await;
+        });
+        until(&world, "broker 3 leads", || leader().is_some()).await;
+
+        let broker = Arc::clone(nodes[0].broker.server().broker());
+        let topic = broker.metadata().state().topic("u").expect("it exists").id;
+        let target = TopicIdPartition {
+            topic,
+            partition: 0,
+        };
+        let writer = PartitionWriter::new(&Router::new(broker), target, Flags(0));
+        let record = NewRecord {
+            timestamp: 0,
+            key: None,
+            value: None,
+            headers: &[],
+        };
+        let receipt = writer.push(|batch| {
+            batch.push(&record);
+        });
+        let result = timeout(&world, Duration::from_secs(31), receipt).await;
+        assert!(result.expect("the writer gives up").is_err());
     });
 }
