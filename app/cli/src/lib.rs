@@ -4,15 +4,15 @@
 
 mod command;
 mod kafka_settings;
+mod panic_hook;
 mod process;
 mod settings_environment;
 mod settings_file;
 mod settings_sources;
 mod units;
 
-use std::backtrace::{Backtrace, BacktraceStatus};
+use std::env;
 use std::process::ExitCode;
-use std::{env, panic, thread};
 
 use clap::Parser;
 
@@ -21,7 +21,7 @@ use crate::process::log;
 
 /// Runs the process. Call it before any other thread is started.
 pub fn main() -> ExitCode {
-    panic::set_hook(Box::new(report_bug));
+    panic_hook::install();
     unset_empty_variables();
     let cli = Cli::parse();
     if !cli.is_start() {
@@ -48,30 +48,6 @@ fn unset_empty_variables() {
             unsafe { env::remove_var(name) };
         }
     }
-}
-
-/// The panic hook. A panic is a bug, so the process aborts before it can write bad data.
-fn report_bug(facts: &panic::PanicHookInfo<'_>) {
-    let what = facts.payload_as_str().unwrap_or("no message");
-    let place = facts
-        .location()
-        .map(ToString::to_string)
-        .unwrap_or_default();
-    let thread = thread::current().name().unwrap_or("unnamed").to_owned();
-    let version = env!("CARGO_PKG_VERSION");
-    log::write(format!(
-        "highwater {version}: internal error, please report these lines as a bug.\n  {what}\n  \
-         at {place}, thread {thread}\n\
-         Aborting to avoid writing bad data. The next startup recovers the logs, and no \
-         acknowledged data is lost.\n"
-    ));
-    let trace = Backtrace::capture();
-    if trace.status() == BacktraceStatus::Captured {
-        log::write(format!("{trace}\n"));
-    }
-    // `flush` has a timeout: a stalled reader of standard error must not keep the process alive.
-    log::flush();
-    std::process::abort();
 }
 
 /// Restores the default SIGPIPE action, so that `highwater consume t | head` exits silently when
