@@ -7,6 +7,8 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod admin_errors;
+mod admin_limits;
 mod authorization;
 mod buffers;
 mod client;
