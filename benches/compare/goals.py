@@ -78,8 +78,8 @@ SECTIONS = {
         Line("logs_zstd", "directory_mb", "zstd: disk, whole directory", "MB"),
         Line("logs_lz4", "sealed_mb", "lz4: disk, sealed data", "MB", at_most(1)),
         Line("logs_lz4", "directory_mb", "lz4: disk, whole directory", "MB"),
-        Line("logs_zstd", "fetched_mb", "zstd: fetched later", "MB"),
-        Line("logs_lz4", "fetched_mb", "lz4: fetched later", "MB"),
+        Line("logs_zstd", "fetched_mb", "zstd: fetched later", "MB", at_most(1.2)),
+        Line("logs_lz4", "fetched_mb", "lz4: fetched later", "MB", at_most(1.2)),
         Line("logs_topic_zstd", "fetched_mb", "zstd: fetched later, compression.type=zstd", "MB", at_most(1.1)),
     ],
     "Startup and memory": [
@@ -98,7 +98,7 @@ FEATURE_LINES = [
     Line("packing_full", "mb_s", "packing: produce rate at full speed", "MB/s"),
     Line("packing_full", "packed_count", "packing: segments packed at full speed", "segments"),
     Line("replication", "replicated_mb", "compressed replication: bytes per follower", "MB"),
-    Line("replication", "mb_s", "compressed replication: produce rate", "MB/s"),
+    Line("replication", "mb_s", "compressed replication: produce rate", "MB/s", at_least(0.75)),
 ]
 
 # title, label of the x axis, figure, then the points as (x, label, row)

@@ -80,7 +80,7 @@ impl Broker {
         Self {
             membership: Membership::new(&ctx, &client, &controller, &publisher, &leadership),
             isr_updater: IsrUpdater::new(&ctx, &client, &leadership, &loss_reporter, &isr_changes),
-            scheduler: Scheduler::new(&ctx, &logs, &publisher),
+            scheduler: Scheduler::new(&ctx, &logs, &publisher, &follower_sessions),
             connections: Connections::new(&ctx),
             request_memory: RequestMemory::default(),
             response_memory: ResponseMemory::default(),

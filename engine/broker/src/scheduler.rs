@@ -11,6 +11,7 @@ use highwater_types::plant;
 use crate::context::BrokerContext;
 use crate::logs::LogManager;
 use crate::publisher::MetadataPublisher;
+use crate::replication::follower_fetch::FollowerSessions;
 
 /// How often the scheduler wakes up; each job has its own interval on top of this.
 const TICK: Duration = Duration::from_millis(250);
@@ -50,6 +51,7 @@ pub(crate) struct Scheduler {
     ctx: Arc<BrokerContext>,
     logs: Arc<LogManager>,
     publisher: Arc<MetadataPublisher>,
+    follower_sessions: Arc<FollowerSessions>,
     /// Whether jobs are running: see [`Scheduler::await_idle`].
     is_busy: AtomicBool,
 }
@@ -59,11 +61,13 @@ impl Scheduler {
         ctx: &Arc<BrokerContext>,
         logs: &Arc<LogManager>,
         publisher: &Arc<MetadataPublisher>,
+        follower_sessions: &Arc<FollowerSessions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             logs: Arc::clone(logs),
             publisher: Arc::clone(publisher),
+            follower_sessions: Arc::clone(follower_sessions),
             is_busy: AtomicBool::new(false),
         })
     }
@@ -154,6 +158,7 @@ impl Scheduler {
         }
         if due(&mut done.idle, IDLE_INTERVAL) {
             self.logs.release_idle();
+            self.follower_sessions.release_idle();
             ctx.frontends.notify(|frontend| frontend.release_idle());
         }
         if due(

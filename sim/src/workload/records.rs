@@ -167,6 +167,12 @@ pub(crate) fn decode_batches(mut batches: Bytes) -> Result<Vec<WireBatch>, Strin
     Ok(decoded)
 }
 
+/// Whether one of the complete batches is compressed with zstd.
+pub(crate) fn has_zstd(mut batches: Bytes) -> bool {
+    let next = || batch_len(&batches).map(|len| batches.split_to(len));
+    std::iter::from_fn(next).any(|batch| batch[22] & 0b111 == Compression::Zstd as u8)
+}
+
 /// The leader epoch of the last complete batch.
 pub(crate) fn last_leader_epoch(mut batches: Bytes) -> Option<i32> {
     let mut epoch = None;

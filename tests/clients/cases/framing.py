@@ -69,3 +69,17 @@ def batches_in_the_default_encodings_are_served_compressed(bootstrap):
             topic = topic_of(bootstrap, "default-framing")
             client.Client(bootstrap).produce(topic, [Record(value=VALUE)], codec=codec)
             equal(served_codec(bootstrap, topic), number, f"served codec for {codec} from {client.NAME}")
+
+
+@claim
+def every_client_reads_batches_that_the_broker_compressed_again(bootstrap):
+    # With LogAppendTime, the producer's own bytes are never served.
+    for codec, number in CODECS.items():
+        topic = topic_of(bootstrap, "recompressed", message_timestamp_type="LogAppendTime")
+        equal(wire.produce_error(bootstrap, topic, batch([record(VALUE)], codec=codec)), 0, f"error code for {codec}")
+        equal(served_codec(bootstrap, topic), number, f"served codec for {codec}")
+        java = tool(bootstrap, "consumer", "--topic", topic, "--partition", "0", "--offset", "0",
+                    "--max-messages", "1", binary=True)
+        equal(java.splitlines() == [VALUE], True, f"{codec} read by Java")
+        for client in (confluent, kafkapy):
+            equal(client.Client(bootstrap).read(topic, 1)[0].value == VALUE, True, f"{codec} read by {client.NAME}")

@@ -144,7 +144,7 @@ def compression_bombs_are_refused_in_bounded_memory(bootstrap):
     bombs = {"gzip": (1, squeeze_gzip(front, size)), "zstd": (4, squeeze_zstd(front, size)),
              "lz4": (3, squeeze_lz4(front, min(size, 400_000_000)))}
     for name, (codec, raw) in bombs.items():
-        memory = Memory(bootstrap, 96)
+        memory = Memory(bootstrap, 128)
         code = wire.produce_error(bootstrap, topic, batch(attributes=codec, body=raw))
         equal(code in (TOO_LARGE, INVALID_RECORD, CORRUPT), True, f"error {code} for the {name} bomb")
         memory.check()

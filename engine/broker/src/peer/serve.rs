@@ -36,10 +36,10 @@ const FILES_PER_HANDSHAKE: u64 = 16;
 const HANDSHAKES_MIN: u64 = 16;
 
 /// Limit on the bytes of one connection's in-flight calls; further calls are rejected.
-const CALLS_BYTES_MAX: usize = 4 * PEER_FRAME_BYTES_MAX;
+const CALLS_BYTES_MAX: usize = 2 * PEER_FRAME_BYTES_MAX;
 
 /// Limit on the bytes of replies queued for one connection.
-const REPLIES_BYTES_MAX: usize = 4 * PEER_FRAME_BYTES_MAX;
+const REPLIES_BYTES_MAX: usize = 2 * PEER_FRAME_BYTES_MAX;
 
 /// Backoff after `accept` failed for lack of resources.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -1,47 +1,63 @@
-//! Compresses the records in responses to follower fetches (`peer.compression`, ADR 29). The
+//! Compresses the records in responses to follower fetches (`peer.compression`, ADR 34). The
 //! follower restores the leader's exact bytes before it appends them.
+//!
+//! ```text
+//! plain_len u32 | for each block: block_len u32 | block
+//! ```
 
-use highwater_log::{BlockCodec, compress_batches, decompress_batches};
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use highwater_log::{BlockCodec, decompress_batches};
 use highwater_metadata::settings::Compression;
 use highwater_protocol_peer::{PEER_FRAME_BYTES_MAX, PartitionFetchResponse};
-use highwater_record::{BatchFacts, BatchHead, CrcSeed};
+use highwater_record::BatchFacts;
 use highwater_runtime::{Pool, Runtime};
-use highwater_types::{FetchResult, Position};
+use highwater_types::{FetchResult, TopicIdPartition};
+
+use super::shared_blocks::{CodecPolicy, Part, SharedBlocks, ZSTD, batches};
 
 /// Fewer bytes of one partition are sent as they are.
-const BYTES_MIN: usize = 4 << 10;
+const BYTES_MIN: usize = 1 << 10;
 
 /// Up to this many plain bytes take about 0.2 ms, and are not worth a wait for a thread pool.
 const INLINE_BYTES_MAX: usize = 64 << 10;
-
-/// The same for compressed bytes, at a typical ratio.
-const INLINE_COMPRESSED_BYTES_MAX: usize = 16 << 10;
-
-/// Each follower's copy is compressed separately, so the level is low.
-const ZSTD: BlockCodec = BlockCodec::Zstd { level: 1 };
 
 /// Compresses the records in `responses` as `setting` asks. Corrupt batches are sent as they are,
 /// and the follower rejects them.
 pub(super) async fn compress(
     runtime: &Runtime,
+    blocks: &Arc<SharedBlocks>,
     setting: Compression,
     mut responses: Vec<PartitionFetchResponse>,
 ) -> Vec<PartitionFetchResponse> {
     let chosen = responses.iter().enumerate().filter_map(|(index, one)| {
         let bytes = records(one).filter(|bytes| bytes.len() >= BYTES_MIN)?;
-        Some((index, choose_codec(setting, bytes, seed(one))?, bytes.len()))
+        let key = TopicIdPartition::new(one.topic, one.partition);
+        Some((
+            index,
+            choose_policy(setting, bytes, key)?,
+            blocks.split(key, bytes)?,
+        ))
     });
     let chosen: Vec<_> = chosen.collect();
-    let len: usize = chosen.iter().map(|(.., len)| len).sum();
+    let parts = || chosen.iter().flat_map(|(.., parts)| parts);
+    if parts().any(|part| part.is_shared) {
+        runtime.mark("replica.compressed-shared");
+    }
+    let (len, blocks) = (
+        parts().map(Part::pending_len).sum::<usize>(),
+        Arc::clone(blocks),
+    );
     let job = move || {
-        for (index, codec, _) in chosen {
+        for (index, policy, parts) in chosen {
             let one = &mut responses[index];
-            let seed = seed(one);
+            let compressed = parts.iter().map(|part| blocks.compress(part, policy));
             if let FetchResult::Records { bytes, .. } = &mut one.result
-                && let Ok(block) = compress_batches(bytes, Position(0), seed, codec)
-                && block.len() < bytes.len()
+                && let Some(compressed) = compressed.collect::<Option<Vec<_>>>()
+                && let Some(encoded) = encode(bytes.len(), &compressed)
             {
-                (*bytes, one.is_compressed) = (block.into(), true);
+                (*bytes, one.is_compressed) = (encoded.into(), true);
             }
         }
         responses
@@ -59,7 +75,10 @@ pub(super) async fn decompress(
     mut responses: Vec<PartitionFetchResponse>,
 ) -> Vec<PartitionFetchResponse> {
     let blocks = responses.iter().filter(|one| one.is_compressed);
-    let len: usize = blocks.filter_map(records).map(<[u8]>::len).sum();
+    let len: usize = blocks
+        .filter_map(records)
+        .filter_map(|bytes| take_len(&mut &bytes[..]))
+        .sum();
     if len > 0 {
         runtime.mark("replica.compressed");
     }
@@ -67,7 +86,7 @@ pub(super) async fn decompress(
         for one in responses.iter_mut().filter(|one| one.is_compressed) {
             one.is_compressed = false;
             if let FetchResult::Records { bytes, .. } = &mut one.result {
-                match decompress_batches(bytes, PEER_FRAME_BYTES_MAX) {
+                match decode(bytes) {
                     Some(batches) => *bytes = batches.into(),
                     None => one.result = FetchResult::Unavailable,
                 }
@@ -75,117 +94,79 @@ pub(super) async fn decompress(
         }
         responses
     };
-    if len <= INLINE_COMPRESSED_BYTES_MAX {
+    if len <= INLINE_BYTES_MAX {
         job()
     } else {
         runtime.compute_on(Pool::Replication, job).await
     }
 }
 
-fn records(response: &PartitionFetchResponse) -> Option<&[u8]> {
+/// Returns `None` if the result would not be shorter than `plain_len`.
+fn encode(plain_len: usize, blocks: &[&[u8]]) -> Option<Vec<u8>> {
+    let len = 4 + blocks.iter().map(|block| 4 + block.len()).sum::<usize>();
+    let mut out = (len < plain_len).then(|| Vec::with_capacity(len))?;
+    out.put_u32(u32::try_from(plain_len).ok()?);
+    for block in blocks {
+        out.put_u32(block.len() as u32);
+        out.put_slice(block);
+    }
+    Some(out)
+}
+
+/// Returns the stored batches, or `None` if `encoded` is corrupt.
+fn decode(mut encoded: &[u8]) -> Option<Vec<u8>> {
+    let len = take_len(&mut encoded)?;
+    let mut out = Vec::new();
+    while !encoded.is_empty() {
+        let block_len = take_len(&mut encoded)?;
+        let batches = decompress_batches(encoded.split_off(..block_len)?, len - out.len())?;
+        if batches.len() == len {
+            out = batches;
+        } else {
+            out.reserve_exact(len - out.len());
+            out.extend_from_slice(&batches);
+        }
+    }
+    (out.len() == len).then_some(out)
+}
+
+fn take_len(encoded: &mut &[u8]) -> Option<usize> {
+    let len = encoded.try_get_u32().ok()? as usize;
+    (len <= PEER_FRAME_BYTES_MAX).then_some(len)
+}
+
+fn records(response: &PartitionFetchResponse) -> Option<&Bytes> {
     match &response.result {
         FetchResult::Records { bytes, .. } => Some(bytes),
         _ => None,
     }
 }
 
-fn seed(response: &PartitionFetchResponse) -> CrcSeed {
-    CrcSeed::new(response.topic, response.partition)
-}
-
-fn choose_codec(setting: Compression, mut batches: &[u8], seed: CrcSeed) -> Option<BlockCodec> {
+fn choose_policy(setting: Compression, bytes: &[u8], key: TopicIdPartition) -> Option<CodecPolicy> {
+    let lz4 = CodecPolicy::Fixed(BlockCodec::Lz4);
     match setting {
         Compression::Uncompressed => return None,
-        Compression::Lz4 | Compression::Snappy => return Some(BlockCodec::Lz4),
-        Compression::Zstd { .. } | Compression::Gzip { .. } => return Some(ZSTD),
+        Compression::Lz4 | Compression::Snappy => return Some(lz4),
+        Compression::Zstd { .. } | Compression::Gzip { .. } => {
+            return Some(CodecPolicy::Fixed(ZSTD));
+        }
         Compression::Producer => {}
     }
     let (mut plain, mut fast, mut dense) = (0, 0, 0);
-    while let Ok(Some(head)) = BatchHead::parse(batches, Position(0), seed) {
-        match head.facts.attributes & BatchFacts::CODEC {
-            0 => plain += head.len(),
-            2 | 3 => fast += head.len(),
-            _ => dense += head.len(),
+    for batch in batches(bytes, key) {
+        match batch.head.facts.attributes & BatchFacts::CODEC {
+            0 => plain += batch.bytes.len(),
+            2 | 3 => fast += batch.bytes.len(),
+            _ => dense += batch.bytes.len(),
         }
-        batches = batches.get(head.len().max(1)..)?;
     }
-    let codec = if fast > dense { BlockCodec::Lz4 } else { ZSTD };
-    (fast + dense > plain).then_some(codec)
+    let policy = if fast > dense {
+        lz4
+    } else {
+        CodecPolicy::Cheapest
+    };
+    (fast + dense > plain).then_some(policy)
 }
 
 #[cfg(test)]
-mod tests {
-    use highwater_record::{BatchBuilder, Flags, NewRecord};
-    use highwater_sim_runtime::TestRuntime;
-    use highwater_types::{LeaderEpoch, Offset, SegmentBoundary, SegmentNo, TopicId};
-
-    use super::*;
-
-    /// A response with one batch of `count` records that arrived in `codec`.
-    fn response(codec: u16, count: usize) -> PartitionFetchResponse {
-        let (topic, partition) = (TopicId([1; 16]), 2);
-        let mut builder = BatchBuilder::new(Flags::default(), codec, None, 256);
-        for _ in 0..count {
-            builder.push(&NewRecord {
-                timestamp: 1,
-                key: None,
-                value: Some(&[7; 100]),
-                headers: &[],
-            });
-        }
-        let mut batch = builder.finish();
-        batch.assign(CrcSeed::new(topic, partition), Offset(0), LeaderEpoch(0));
-        let result = FetchResult::Records {
-            from: Offset(0),
-            segment: SegmentBoundary {
-                no: SegmentNo(0),
-                start: Offset(0),
-                created_ms: 0,
-            },
-            high_watermark: Offset(0),
-            log_start: Offset(0),
-            compaction: Default::default(),
-            replicas_clean: Default::default(),
-            bytes: batch.bytes().to_vec().into(),
-        };
-        PartitionFetchResponse {
-            topic,
-            partition,
-            leader_epoch: LeaderEpoch(0),
-            result,
-            is_compressed: false,
-        }
-    }
-
-    #[test]
-    fn only_large_batches_of_compressing_producers_are_compressed_and_all_are_restored() {
-        let rt = TestRuntime::new(1);
-        let sent = [(0, 100), (3, 100), (4, 1_000), (4, 1)].map(|(a, b)| response(a, b));
-        let wire = rt.block_on(compress(&rt, Compression::Producer, sent.to_vec()));
-        let first_byte = |one| records(one).map(|bytes| bytes[0]);
-        let codecs = wire
-            .iter()
-            .map(|it| first_byte(it).filter(|_| it.is_compressed));
-        assert_eq!(codecs.collect::<Vec<_>>(), [None, Some(3), Some(4), None]);
-        assert_eq!(rt.block_on(decompress(&rt, wire)), sent);
-    }
-
-    #[test]
-    fn a_modified_block_is_never_appended_as_other_records() {
-        let (rt, sent) = (TestRuntime::new(1), response(0, 100));
-        let wire = rt.block_on(compress(&rt, Compression::Lz4, vec![sent.clone()]));
-        let block = records(&wire[0]).expect("it has records");
-        for at in 0..block.len() {
-            let (mut wire, mut block) = (wire.clone(), block.to_vec());
-            block[at] ^= 1;
-            if let FetchResult::Records { bytes, .. } = &mut wire[0].result {
-                *bytes = block.into();
-            }
-            let got = rt.block_on(decompress(&rt, wire)).remove(0);
-            assert!(
-                got == sent || got.result == FetchResult::Unavailable,
-                "byte {at}"
-            );
-        }
-    }
-}
+mod tests;

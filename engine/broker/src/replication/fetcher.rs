@@ -33,7 +33,7 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// How much longer than [`FETCH_WAIT`] a response may take.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
 
-/// Timeout for a response whose bytes keep arriving: a batch can be 56 MiB, and links may be slow.
+/// Timeout for a response whose bytes keep arriving: a batch can be 120 MiB, and links may be slow.
 const FETCH_MAX: Duration = Duration::from_secs(100);
 
 /// Timeout for connecting to a leader.
@@ -171,6 +171,7 @@ impl ReplicaFetchers {
                 }
             };
             *bytes_max = bytes_max.saturating_mul(2).min(FETCH_BYTES);
+            self.record_throttled(&update);
             self.apply_fetch_response(decompress(&ctx.runtime, update).await, ready_set);
         }
     }
@@ -224,6 +225,19 @@ impl ReplicaFetchers {
         (positions, forgotten)
     }
 
+    /// Counts the records of throttled replicas, as they were received, against the follower rate.
+    fn record_throttled(&self, update: &[PartitionFetchResponse]) {
+        let catalog = self.ctx.catalog();
+        for one in update {
+            let key = TopicIdPartition::new(one.topic, one.partition);
+            if let FetchResult::Records { bytes, .. } = &one.result
+                && is_throttled_follower(&self.ctx, &catalog, key)
+            {
+                self.throttle.record(bytes.len(), self.ctx.runtime.mono());
+            }
+        }
+    }
+
     fn apply_fetch_response(&self, update: Vec<PartitionFetchResponse>, ready_set: &Arc<ReadySet>) {
         let catalog = self.ctx.catalog();
         for one in update {
@@ -238,11 +252,6 @@ impl ReplicaFetchers {
                     ready_set.notify(key);
                 });
                 continue;
-            }
-            if let FetchResult::Records { bytes, .. } = &one.result
-                && is_throttled_follower(&self.ctx, &catalog, key)
-            {
-                self.throttle.record(bytes.len(), self.ctx.runtime.mono());
             }
             partition.apply_fetch_result(one.leader_epoch, one.result);
         }

@@ -12,6 +12,7 @@ use highwater_runtime::task::timeout;
 use highwater_types::{FetchResult, ReplicaPosition, TopicId, TopicIdPartition};
 
 use super::compression::compress;
+use super::shared_blocks::SharedBlocks;
 use super::throttle::{Budget, Deferred, Throttled};
 use crate::context::BrokerContext;
 use crate::peer::Caller;
@@ -89,6 +90,7 @@ pub(crate) struct FollowerSessions {
     by_connection: Lock<BTreeMap<u64, Arc<FollowerSession>>>,
     /// Enforces `leader.replication.throttled.rate`.
     throttle: ReplicationThrottle,
+    blocks: Arc<SharedBlocks>,
 }
 
 impl FollowerSessions {
@@ -98,7 +100,13 @@ impl FollowerSessions {
             isr_changes: Arc::clone(isr_changes),
             by_connection: Lock::default(),
             throttle: ReplicationThrottle::default(),
+            blocks: Arc::new(SharedBlocks::new()),
         })
+    }
+
+    /// Drops the compressed blocks that were not used since the last call.
+    pub(crate) fn release_idle(&self) {
+        self.blocks.release_idle();
     }
 
     fn session_of(&self, from: &Caller) -> Arc<FollowerSession> {
@@ -224,13 +232,19 @@ impl FollowerSessions {
                 leader: allowance.bytes,
                 follower,
             };
-            let update = self.read_for_session(&session, fetch.bytes_max as usize, budget);
+            let (update, counted) =
+                self.read_for_session(&session, fetch.bytes_max as usize, budget);
             let left = deadline.saturating_sub(ctx.runtime.mono());
             let needs_allowance = is_stale && session.awaits_follower_allowance();
             if !update.is_empty() || left.is_zero() || needs_allowance || ctx.is_stopping() {
                 self.resend_expired(&session);
                 let setting = ctx.settings().peer_compression;
-                return compress(&ctx.runtime, setting, update).await;
+                let update = compress(&ctx.runtime, &self.blocks, setting, update).await;
+                for at in counted {
+                    self.throttle
+                        .record(payload_len(&update[at].result), ctx.runtime.mono());
+                }
+                return update;
             }
             let left = left.min(allowance.retry_in);
             timeout(&ctx.runtime, left, session.ready.notified()).await;
@@ -254,13 +268,14 @@ impl FollowerSessions {
     }
 
     /// Reads the data that one session's follower is missing, up to about `bytes_max` bytes.
-    /// Throttled partitions come last, and stay within `budget`.
+    /// Throttled partitions come last, and stay within `budget`. Also returns the indexes of the
+    /// responses that count against the leader's rate.
     fn read_for_session(
         &self,
         session: &FollowerSession,
         bytes_max: usize,
         mut budget: Budget,
-    ) -> Vec<PartitionFetchResponse> {
+    ) -> (Vec<PartitionFetchResponse>, Vec<usize>) {
         let (catalog, asker) = (self.ctx.catalog(), session.from.node);
         let (me, now) = (self.ctx.metadata.broker(), self.ctx.runtime.mono());
         let mut of = session.positions.lock();
@@ -271,7 +286,7 @@ impl FollowerSessions {
         let throttled = round_robin(&throttled.collect(), of.last_throttled);
         let throttled = throttled.into_iter().map(|key| (key, throttle_of(key)));
         let unthrottled = round_robin(&ready, of.last).into_iter();
-        let (mut all, mut room) = (Vec::new(), bytes_max);
+        let (mut all, mut counted, mut room) = (Vec::new(), Vec::new(), bytes_max);
         for (key, throttled) in unthrottled.map(|key| (key, None)).chain(throttled) {
             let Some(position) = of.known.get(&key).copied() else {
                 continue;
@@ -291,11 +306,7 @@ impl FollowerSessions {
             let partition = catalog.with_key(key);
             let lacks = partition.and_then(|it| it.read_for_follower(asker, &position, limit));
             let Some(lacks) = lacks else { continue };
-            let len = match &lacks {
-                FetchResult::Records { bytes, .. } => bytes.len(),
-                FetchResult::Producers(page) => page.snapshot.len(),
-                _ => 0,
-            };
+            let len = payload_len(&lacks);
             room = room.saturating_sub(len);
             all.push(PartitionFetchResponse {
                 topic: key.topic,
@@ -308,13 +319,22 @@ impl FollowerSessions {
             of.sent.insert(key, (position, now));
             match throttled {
                 Some(throttled) => {
-                    budget.spend(throttled, len, &self.throttle, now);
+                    budget.spend(throttled, len);
+                    counted.extend(throttled.by_leader.then_some(all.len() - 1));
                     of.last_throttled = Some(key);
                 }
                 None => of.last = Some(key),
             }
         }
-        all
+        (all, counted)
+    }
+}
+
+fn payload_len(result: &FetchResult) -> usize {
+    match result {
+        FetchResult::Records { bytes, .. } => bytes.len(),
+        FetchResult::Producers(page) => page.snapshot.len(),
+        _ => 0,
     }
 }
 

@@ -4,4 +4,5 @@
 mod compression;
 pub(crate) mod fetcher;
 pub(crate) mod follower_fetch;
+mod shared_blocks;
 mod throttle;

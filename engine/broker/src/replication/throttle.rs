@@ -5,6 +5,7 @@
 //! the response, so it delays no other partition on the connection.
 //!
 //! Unlike in Kafka, the bytes of in-sync replicas do not count, so they cannot use up the rate.
+//! The buckets count the bytes as they are sent, after compression.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,7 +70,7 @@ impl ReplicationThrottle {
 /// The throttles that apply to one partition in one follower's fetch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Throttled {
-    by_leader: bool,
+    pub(super) by_leader: bool,
     by_follower: bool,
 }
 
@@ -126,18 +127,10 @@ impl Budget {
         limit(throttled.by_leader, self.leader).min(limit(throttled.by_follower, self.follower))
     }
 
-    /// Subtracts the `bytes` that a partition has added, and records them in the `leader`'s
-    /// throttle.
-    pub(super) fn spend(
-        &mut self,
-        throttled: Throttled,
-        bytes: usize,
-        leader: &ReplicationThrottle,
-        now: Duration,
-    ) {
+    /// Subtracts the `bytes` that a partition has added.
+    pub(super) fn spend(&mut self, throttled: Throttled, bytes: usize) {
         if throttled.by_leader {
             self.leader = self.leader.saturating_sub(bytes);
-            leader.record(bytes, now);
         }
         if throttled.by_follower {
             self.follower = self.follower.saturating_sub(bytes);

@@ -22,7 +22,7 @@ pub struct Config {
     /// consumer groups; beyond it, new members and changed subscriptions are rejected.
     pub all_members_bytes_max: usize,
     /// The maximum size in bytes of a group's record, including members and assignments. The record
-    /// is replicated, together with others, in one message of at most 64 MiB.
+    /// is replicated, together with others, in one message of at most 128 MiB.
     pub group_bytes_max: usize,
     /// The maximum number of groups that clients have joined but that have no record in the log
     /// yet.

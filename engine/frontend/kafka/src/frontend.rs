@@ -17,6 +17,7 @@ use highwater_types::{TopicId, TopicIdPartition};
 use crate::authorization::Access;
 use crate::buffers::Buffers;
 use crate::client::{Caller, Client, ClientSoftware};
+use crate::compressed_batches::CompressedBatches;
 use crate::connection;
 use crate::context::Context;
 use crate::fetch_session::SessionCache;
@@ -42,6 +43,7 @@ pub struct KafkaFrontend {
     pub(crate) transactions: Coordinators<Transactions>,
     pub(crate) scratch: ScratchPool,
     pub(crate) buffers: Buffers,
+    pub(crate) compressed: Arc<CompressedBatches>,
     /// Idempotent batches that were rejected with a retriable error.
     pub(crate) sequence_gaps: SequenceGaps,
     pub(crate) forwarding: Forwarding,
@@ -70,6 +72,7 @@ impl KafkaFrontend {
             quotas,
             scratch: ScratchPool::default(),
             buffers: Buffers::default(),
+            compressed: Arc::new(CompressedBatches::new()),
             sequence_gaps: SequenceGaps::default(),
             forwarding: Forwarding::default(),
             sessions: Lock::new(SessionCache::new(slots, stale_after)),
@@ -219,6 +222,7 @@ impl Frontend for KafkaFrontend {
 
     fn release_idle(&self) {
         self.buffers.release_idle();
+        self.compressed.release_idle();
     }
 
     fn close(&self) {

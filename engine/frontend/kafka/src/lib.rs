@@ -8,6 +8,7 @@ mod admin;
 mod authorization;
 mod buffers;
 mod client;
+mod compressed_batches;
 mod compression;
 mod connection;
 mod context;

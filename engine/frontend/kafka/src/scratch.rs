@@ -19,7 +19,8 @@ impl ScratchPool {
     }
 
     /// Returns a context to the pool.
-    pub(crate) fn put(&self, scratch: Scratch) {
+    pub(crate) fn put(&self, mut scratch: Scratch) {
+        scratch.shrink();
         let mut free = self.free.lock();
         if free.len() < KEPT_MAX {
             free.push(scratch);

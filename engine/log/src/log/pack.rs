@@ -158,7 +158,10 @@ impl Log {
             }
         };
         let rest = &self.segments[1..];
-        rest.windows(2).map(counted).sum::<u64>() + rest.last().map_or(0, |active| active.len)
+        // Such an active segment rolls early, which bounds the bytes that are not counted.
+        let will_shrink = self.active.compression_balance > 0 && self.packed_roll_bytes().is_some();
+        let active = rest.last().filter(|_| !will_shrink);
+        rest.windows(2).map(counted).sum::<u64>() + active.map_or(0, |active| active.len)
     }
 
     fn awaits_packing(&self, segment: &Segment) -> bool {

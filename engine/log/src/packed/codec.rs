@@ -5,6 +5,7 @@
 //! ```
 
 use bytes::BufMut;
+use highwater_record::crc::crc32c;
 use highwater_record::{Corrupt, CrcSeed, from_columns, to_columns};
 use highwater_types::Position;
 
@@ -51,7 +52,7 @@ pub fn compress_batches(
     let mut out = Vec::with_capacity(13 + compressed.len());
     out.put_u8(id);
     out.put_u32(len(batches));
-    out.put_u32(crc32c::crc32c(batches));
+    out.put_u32(crc32c(batches));
     out.put_u32(len(&columns));
     out.put_slice(&compressed);
     Ok(out)
@@ -62,7 +63,7 @@ pub fn compress_batches(
 #[must_use]
 pub fn decompress_batches(block: &[u8], len_max: usize) -> Option<Vec<u8>> {
     let (batches, crc) = decompress_unchecked(block, len_max)?;
-    (crc32c::crc32c(&batches) == crc).then_some(batches)
+    (crc32c(&batches) == crc).then_some(batches)
 }
 
 /// Returns the batches, and the CRC that they must have.

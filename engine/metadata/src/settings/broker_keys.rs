@@ -138,7 +138,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key(
         "inflated.batch.bytes.max",
         int(1024),
-        Some("33554432"),
+        Some("67108864"),
         "Default of the topic setting `inflated.batch.bytes.max`.",
     ),
     key(
@@ -342,7 +342,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "peer.compression",
         Kind::Choice { supported: &["producer", "lz4", "zstd", "none"] },
         Some("producer"),
-        "How a leader compresses records for its followers, if a partition has at least 4 KiB to send. `producer`: with lz4 if most of them arrived in lz4 or Snappy batches, with zstd if in zstd or gzip batches, else not at all. `none` saves CPU time where the network is free. Specific to Highwater.",
+        "How a leader compresses records for its followers, if a partition has at least 1 KiB to send. `producer`: only if most of them arrived compressed; with lz4, or with zstd if lz4 would take more than twice the producer's bytes. `none` saves CPU time where the network is free. Specific to Highwater.",
     ),
     key(
         "producer.id.expiration.ms",

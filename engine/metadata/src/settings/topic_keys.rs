@@ -61,7 +61,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "The codec in which consumers receive batches; for the disk, see `segment.compression`. With `producer`, recent batches keep the producer's codec and older ones are sent uncompressed. With a codec, the broker compresses on each fetch, except recent batches that the producer sent in that codec. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
+        "The codec in which consumers receive batches; for the disk, see `segment.compression`. `producer` keeps each batch's codec. The broker compresses when a batch is fetched, except recent batches that the producer sent in that codec; `uncompressed` saves that CPU time. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
     )
     .synonyms(&[same("compression.type")]),
     key(
@@ -115,8 +115,8 @@ pub static TOPIC_KEYS: &[Key] = &[
     key(
         "inflated.batch.bytes.max",
         int(1024),
-        Some("33554432"),
-        "The maximum size of a batch after decompression. A larger batch is rejected with MESSAGE_TOO_LARGE. Specific to Highwater.",
+        Some("67108864"),
+        "The maximum size of a batch after decompression. In the log it may take twice as much, up to 120 MiB. A larger batch is rejected with MESSAGE_TOO_LARGE. Specific to Highwater.",
     )
     .synonyms(&[same("inflated.batch.bytes.max")]),
     key(

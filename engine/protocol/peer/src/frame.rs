@@ -15,7 +15,7 @@ use crate::{AnyResponse, EncodedRequest, PeerRejection, Request};
 pub const PEER_LEN_BYTES: usize = 4;
 
 /// Maximum size of a frame in bytes, excluding the length prefix.
-pub const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
+pub const PEER_FRAME_BYTES_MAX: usize = 128 << 20;
 
 /// Bytes of the kind and the id.
 const HEAD_BYTES: usize = 9;

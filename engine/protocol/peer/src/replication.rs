@@ -81,7 +81,7 @@ encoded! {
         pub leader_epoch: LeaderEpoch,
         /// The result of the fetch.
         pub result: FetchResult,
-        /// The bytes of [`FetchResult::Records`] are one compressed block (`docs/format/packed.md`).
+        /// The bytes of [`FetchResult::Records`] are compressed blocks (`docs/format/peer.md`).
         pub is_compressed: bool,
     }
 }

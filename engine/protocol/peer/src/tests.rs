@@ -232,11 +232,11 @@ fn a_message_larger_than_a_frame_is_rejected_before_it_is_sent() {
 }
 
 #[test]
-fn a_frame_has_at_least_a_kind_and_an_id_and_at_most_64_mib() {
-    for len in [9, 64 << 20] {
+fn a_frame_has_at_least_a_kind_and_an_id_and_at_most_128_mib() {
+    for len in [9, 128 << 20] {
         assert_eq!(peer_frame_len((len as u32).to_be_bytes()), Ok(len));
     }
-    for len in [0, 8, (64 << 20) + 1, u32::MAX] {
+    for len in [0, 8, (128 << 20) + 1, u32::MAX] {
         let got = peer_frame_len(len.to_be_bytes()).map_err(|bad| bad.reason);
         assert_eq!(got, Err(BadReason::Len(len)));
     }

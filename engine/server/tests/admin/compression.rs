@@ -153,3 +153,79 @@ fn a_corrupt_value_is_never_compressed() {
         }
     });
 }
+
+/// The sizes cover a read that is encoded at once, one in windows, and batches in pieces.
+#[test]
+fn by_default_each_batch_from_the_log_is_served_in_its_producers_codec() {
+    for (value_len, piece_count) in [(200, 1), (50_000, 1), (600_000, 2)] {
+        let world = TestRuntime::new(1);
+        world.block_on(async {
+            let (_broker, _, address) =
+                start_with_tail_cache(&world, &[("message.max.bytes", "2000000")], 0).await;
+            let mut client = KafkaClient::connect(&world, &address).await;
+            client.auto_create("t").await;
+            let (value, sent) = ("x".repeat(value_len), Codec::ALL.repeat(2));
+            for codec in &sent {
+                let records = batch::write(&batch_of(&[&value, &value]), *codec).freeze();
+                client.send_batches("t", &[&[0]], &records, -1).await;
+                assert_eq!(client.produced().await.error_code, 0);
+            }
+            for version in [10, 9, 12] {
+                let (mut got, mut from) = (Vec::new(), 0);
+                while from < 20 {
+                    let (_, batches) = fetch(&mut client, version, &["t"], from).await.remove(0);
+                    assert!(!batches.is_empty(), "offset {from}");
+                    for record in batches.iter().flat_map(|batch| &batch.records) {
+                        assert_eq!(record.offset, from);
+                        assert_eq!(record.value.as_deref(), Some(value.as_bytes()));
+                        from += 1;
+                    }
+                    got.extend(codecs(&batches));
+                }
+                let expected = sent.iter().flat_map(|codec| match (codec, version) {
+                    (Codec::Zstd, 9) => vec![Codec::None; piece_count],
+                    _ => vec![*codec; piece_count],
+                });
+                assert_eq!(got, expected.collect::<Vec<_>>(), "{value_len}, v{version}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_fetch_in_the_producers_codec_compresses_a_bounded_number_of_bytes() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], 0).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        let topics = ["a", "b", "c", "d", "e"];
+        for topic in topics {
+            client.auto_create(topic).await;
+            for _ in 0..6 {
+                produce(&mut client, topic, &"x".repeat(1_000_000), Codec::Lz4).await;
+            }
+        }
+        let fetched = fetch(&mut client, 12, &topics, 0).await;
+        let counts: Vec<_> = fetched.iter().map(|(_, batches)| batches.len()).collect();
+        assert_eq!(counts, [5, 5, 5, 5, 0]);
+    });
+}
+
+#[test]
+fn a_consumer_quota_counts_compressed_bytes() {
+    let world = TestRuntime::new(1);
+    world.block_on(async {
+        let (_broker, _, address) = start_with_tail_cache(&world, &[], 0).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        let (entity, key) = (("client-id", None), "consumer_byte_rate");
+        crate::support::quotas::set_quota(&mut client, entity, key, Some(10_000)).await;
+        for offset in 0..20 {
+            produce(&mut client, "t", &"x".repeat(100_000), Codec::Zstd).await;
+            let began = world.mono();
+            assert_eq!(client.read("t", offset).await.len(), 1);
+            client.metadata("t").await;
+            assert_eq!((world.mono() - began).as_secs(), 0);
+        }
+    });
+}

@@ -122,3 +122,20 @@ fn a_tiny_rate_makes_progress_and_delays_no_in_sync_replica_until_it_is_deleted(
         });
     }
 }
+
+#[test]
+fn both_rates_count_compressed_bytes() {
+    for rate in [LEADER_RATE, FOLLOWER_RATE] {
+        let world = TestRuntime::new(5);
+        world.block_on(async {
+            let nodes = three_with_topic(&world).await;
+            let mut client = fill(&world, "u", 1).await;
+            configure(&mut client, (BROKER, ""), "peer.compression", Some("lz4")).await;
+            configure(&mut client, (BROKER, ""), rate, Some("2000")).await;
+            reassign(&mut client, "u", &[1, 2]).await;
+            // A batch shrinks to about 150 bytes. Uncompressed, they would take 500 s.
+            let seconds = seconds_until_in_sync(&nodes[0], &["u"], 2).await;
+            assert!((4..10).contains(&seconds), "{rate}: {seconds} s");
+        });
+    }
+}

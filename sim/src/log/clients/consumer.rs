@@ -22,7 +22,7 @@ use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::Target;
-use crate::workload::records::{decode, last_leader_epoch};
+use crate::workload::records::{decode, has_zstd, last_leader_epoch};
 use crate::workload::route::{Leader, Router};
 use crate::workload::{Phase, Workload, is_retriable};
 
@@ -382,6 +382,11 @@ impl Consumer {
         if let (true, Ok(epoch)) = (is_fenced && is_leader, u32::try_from(cursor.epoch)) {
             let mut history = self.workload.history.borrow_mut();
             history.record_committed(place, epoch, high_watermark);
+        }
+        if self.workload.plan.fetch_version < 10 && has_zstd(records.clone()) {
+            let property = "codecs: a Fetch below version 10 returns no zstd";
+            let what = format!("{name}, {place} at offset {}", cursor.next);
+            self.workload.fail(Failure::safety(property, what));
         }
         let last_epoch = last_leader_epoch(records.clone());
         let reads = decode(records).map_err(|why| {

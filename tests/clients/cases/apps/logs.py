@@ -6,7 +6,9 @@ import random
 import confluent_kafka as ck
 
 from harness.checks import equal
+from harness.kafka.record_batch import batch, record
 
+from .. import wire
 from .deployment import WAIT_S, Follower, case, until_exit
 
 RECORD_COUNT = 60_000
@@ -36,4 +38,18 @@ def zstd_logs_are_packed_and_survive_sigkill(deployment):
         deployment.crash_broker(number, lambda: None)
     consumer = Follower(deployment.client, "logs", 1)
     deployment.wait(lambda: len(consumer.poll()) >= RECORD_COUNT, "all records are read")
+    assert [one.value for one in consumer.records] == values, "the records differ from those that were produced"
+
+
+@case("confluent-kafka", faults=True, alone=True)
+def a_zstd_batch_of_60_mib_is_replicated_and_read(deployment):
+    deployment.create_topics(1, "large")
+    # In the log, these records take more than 64 MiB.
+    values = [b"%08d" % number + b"x" * 504 for number in range(60 << 11)]
+    large = batch([record(value) for value in values], codec="zstd")
+    equal(wire.produce_error(deployment.client.bootstrap, "large", large), 0, "the error code with acks=all")
+    for number in range(1, deployment.count + 1):
+        deployment.crash_broker(number, lambda: None)
+    consumer = Follower(deployment.client, "large", 1)
+    deployment.wait(lambda: len(consumer.poll()) >= len(values), "all records are read")
     assert [one.value for one in consumer.records] == values, "the records differ from those that were produced"

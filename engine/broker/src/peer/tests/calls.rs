@@ -73,13 +73,16 @@ fn large_messages_pass_and_oversized_ones_are_rejected_on_both_sides() {
         let got = pair.peers.call(TWO, ask("bytes 9000000", b""), LONG).await;
         assert_eq!(got, Ok(Ok(vec![0; 9_000_000].into())));
 
-        let got = pair.peers.call(TWO, ask("bytes 70000000", b""), LONG).await;
+        let got = pair
+            .peers
+            .call(TWO, ask("bytes 140000000", b""), LONG)
+            .await;
         let is_refused = matches!(got, Ok(Err(PeerRejection::Impossible(_))));
         assert!(is_refused, "{got:?}");
 
         let call = Scripted {
             script: String::new(),
-            body: vec![0; 70_000_000].into(),
+            body: vec![0; 140_000_000].into(),
         };
         let got = pair.peers.call(TWO, call, LONG).await;
         assert!(matches!(got, Err(PeerError::TooLarge(_))), "{got:?}");

@@ -391,6 +391,22 @@ fn retention_by_size_ignores_segments_that_await_packing_until_they_are_overdue(
 }
 
 #[test]
+fn retention_by_size_ignores_an_active_segment_of_compressing_producers() {
+    for (codec, deleted) in [(ZSTD, 0), (0, 1)] {
+        let rt = TestRuntime::new(1);
+        let mut log = create_synced(&rt);
+        let mut config = packing(SegmentCompression::Producer);
+        (config.retention_bytes, config.retention_ms) = (Some(500), None);
+        log.reconfigure(config);
+        while log.segments().count() < 2 {
+            append_in(&mut log, codec, 1, &[0; 1_000]);
+        }
+        sync(&rt, &mut log);
+        assert_eq!(log.apply_retention(log.end(), NOW_MS).by_size, deleted);
+    }
+}
+
+#[test]
 fn an_idle_active_segment_of_compressing_producers_rolls_after_a_restart_too() {
     for codec in [ZSTD, 0] {
         let rt = TestRuntime::new(1);

@@ -15,7 +15,8 @@ use super::{framing, varint};
 pub struct Limits {
     /// Maximum size of the batch as sent, in bytes (`max.message.bytes`).
     pub batch_bytes_max: usize,
-    /// Maximum size in bytes of a compressed batch after decompression, and of its frames.
+    /// Maximum size in bytes of a compressed batch after decompression. Its frames, which add
+    /// about 40 bytes to each record, may take twice as much.
     pub inflated_bytes_max: usize,
     /// The accepted timestamps.
     pub timestamps: Timestamps,
@@ -497,7 +498,7 @@ impl Records {
             self.push(&record);
             let consumed = window.len() - rest.len();
             inflate.consume(consumed);
-            if self.builder.len() > inflate.max() {
+            if self.builder.len() / 2 > inflate.max() {
                 return Err(BatchError::InflatedTooLarge { max: inflate.max() });
             }
         }

@@ -67,13 +67,8 @@ impl Scratch {
         &self.buffer[..self.inflated_len]
     }
 
-    /// Returns a stream that decompresses `compressed` to at most `max` bytes.
-    pub(super) fn inflate<'a>(
-        &'a mut self,
-        codec: Codec,
-        compressed: &'a [u8],
-        max: usize,
-    ) -> Inflate<'a> {
+    /// Discards the last result, and frees the memory that an unusually large batch has needed.
+    pub fn shrink(&mut self) {
         self.inflated_len = 0;
         if self.buffer.len() > KEPT_BYTES_MAX {
             self.buffer = Vec::new();
@@ -86,6 +81,16 @@ impl Scratch {
         {
             self.zstd = None;
         }
+    }
+
+    /// Returns a stream that decompresses `compressed` to at most `max` bytes.
+    pub(super) fn inflate<'a>(
+        &'a mut self,
+        codec: Codec,
+        compressed: &'a [u8],
+        max: usize,
+    ) -> Inflate<'a> {
+        self.shrink();
         let source = match codec {
             Codec::None => Source::Raw(compressed),
             Codec::Gzip => Source::Gzip(Box::new(GzDecoder::new(compressed))),

@@ -1,44 +1,43 @@
-//! Applies `compression.type` to the re-encoded batches of a Fetch response.
+//! Compresses the re-encoded batches of a Fetch response.
 //!
-//! The log stores uncompressed frames, so a topic's codec is applied on every read that the tail
-//! cache does not serve. The work runs on the compute pool, not on the connection's core.
+//! The log stores uncompressed frames, so a codec is applied on every read that the tail cache does
+//! not serve. The work runs on the compute pool, not on the connection's core.
 
-use bytes::{Bytes, BytesMut};
-use highwater_metadata::settings::Compression;
-use highwater_protocol_kafka::batch::{BatchError, Codec, Compressor};
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use highwater_protocol_kafka::batch::{BatchError, BatchHeader};
 use highwater_protocol_kafka::message::messages::FetchResponse;
+use highwater_types::TopicIdPartition;
 
+use super::codecs::Codecs;
 use super::{Fetch, FetchTarget, Records};
-use crate::compression::codec_of;
+use crate::compressed_batches::CachingCompressor;
 
-/// A fetch that includes a topic with a codec reads at most this many bytes, or one batch. This
-/// bounds how long it occupies a thread of the compute pool.
+/// At most this many bytes of a partition are compressed, or one batch. This bounds how long a job
+/// occupies a thread of the compute pool. It also limits the whole response if a topic has a codec,
+/// whose level may be slow.
 pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 
-/// The first Fetch version whose clients can read zstd (KIP-110).
-const ZSTD_SINCE: i16 = 10;
-
-/// Returns the codec and level for re-encoded batches, or `None` if they stay uncompressed.
-pub(super) fn codec_and_level(
-    compression: Compression,
-    version: i16,
-) -> Option<(Codec, Option<i32>)> {
-    let level = match compression {
-        Compression::Producer | Compression::Uncompressed => return None,
-        Compression::Zstd { .. } if version < ZSTD_SINCE => return None,
-        Compression::Gzip { level } | Compression::Zstd { level } => Some(level),
-        Compression::Snappy | Compression::Lz4 => None,
-    };
-    Some((codec_of(compression)?, level))
-}
+/// A job takes no further partition once it has this many bytes, so that consumers take turns.
+const JOB_BYTES: usize = 512 << 10;
 
 /// A partition of a response whose batches are still uncompressed.
 pub(super) struct Uncompressed<'a> {
     /// The position among the partitions of the response.
     pub(super) at: usize,
     pub(super) target: &'a FetchTarget,
-    pub(super) codec_and_level: (Codec, Option<i32>),
 }
+
+/// The uncompressed v2 batches of one partition.
+struct Input {
+    partition: TopicIdPartition,
+    parts: Vec<Bytes>,
+    codecs: Codecs,
+}
+
+/// The compressed batches of one partition, up to the first error.
+type Output = (Bytes, Result<(), BatchError>);
 
 impl Fetch<'_> {
     /// Replaces the records of the `uncompressed` partitions by compressed batches. `records` has
@@ -53,8 +52,12 @@ impl Fetch<'_> {
     ) {
         let input_len = uncompressed.iter().map(|one| records[one.at].len());
         let _reservation = self.broker.response_memory().hold(input_len.sum());
-        let mut inputs = Vec::with_capacity(uncompressed.len());
+        let (mut inputs, mut outputs, mut job_len) = (Vec::new(), Vec::new(), 0);
         for one in &uncompressed {
+            if job_len >= JOB_BYTES {
+                outputs.extend(self.run_job(std::mem::take(&mut inputs)).await);
+                job_len = 0;
+            }
             let mut input = std::mem::take(&mut records[one.at]);
             while let Some(remainder) = &mut input.remainder
                 && let Some(window) = remainder
@@ -64,10 +67,14 @@ impl Fetch<'_> {
                 input.encoded.push(window);
                 self.broker.runtime().yield_to_io().await;
             }
-            inputs.push((one.codec_and_level, input.encoded));
+            job_len += input.encoded_len();
+            inputs.push(Input {
+                partition: one.target.partition.as_ref().expect("it was read").key(),
+                parts: input.encoded,
+                codecs: input.codecs,
+            });
         }
-        let job = move || -> Vec<_> { inputs.into_iter().map(compress_partition).collect() };
-        let outputs = self.broker.runtime().compute(job).await;
+        outputs.extend(self.run_job(inputs).await);
 
         let topics = response.responses.iter_mut();
         let mut partitions: Vec<_> = topics.flat_map(|topic| &mut topic.partitions).collect();
@@ -82,14 +89,44 @@ impl Fetch<'_> {
             }
         }
     }
+
+    async fn run_job(&self, inputs: Vec<Input>) -> Vec<Output> {
+        let (runtime, cache) = (self.broker.runtime(), Arc::clone(&self.frontend.compressed));
+        let job = move || {
+            let mut compressor = cache.compressor();
+            let outputs = inputs.iter().map(|input| {
+                let mut out = BytesMut::new();
+                let verified = input.compress(&mut compressor, &mut out);
+                (out.freeze(), verified)
+            });
+            (outputs.collect(), compressor.hit_count)
+        };
+        let (outputs, hit_count) = runtime.compute(job).await;
+        runtime.mark("fetch.compressed");
+        if hit_count > 0 {
+            runtime.mark("fetch.compressed-shared");
+        }
+        outputs
+    }
 }
 
-fn compress_partition(
-    ((codec, level), parts): ((Codec, Option<i32>), Vec<Bytes>),
-) -> (Bytes, Result<(), BatchError>) {
-    let mut compressor = Compressor::new(codec, level);
-    let mut out = BytesMut::new();
-    let mut parts = parts.iter();
-    let verified = parts.try_for_each(|batches| compressor.compress_batches(batches, &mut out));
-    (out.freeze(), verified)
+impl Input {
+    fn compress(
+        &self,
+        compressor: &mut CachingCompressor<'_>,
+        out: &mut BytesMut,
+    ) -> Result<(), BatchError> {
+        for mut rest in self.parts.iter().map(|part| &part[..]) {
+            while !rest.is_empty() {
+                let header = BatchHeader::parse(rest)?;
+                let (batch, after) = rest.split_at(header.wire_len());
+                match self.codecs.at(header.base_offset) {
+                    Some(codec) => compressor.compress(self.partition, batch, codec, out)?,
+                    None => out.put_slice(batch),
+                }
+                rest = after;
+            }
+        }
+        Ok(())
+    }
 }

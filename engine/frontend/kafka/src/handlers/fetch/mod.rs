@@ -1,6 +1,7 @@
 //! Fetch: reads, long polling and incremental fetch sessions (KIP-227).
 
 mod access;
+mod codecs;
 mod compress;
 mod read;
 mod read_result;
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 use highwater_broker::{Broker, Catalog, PartitionLookupError};
 use highwater_metadata::acl::Operation;
+use highwater_metadata::settings::Compression;
 use highwater_partition::{Isolation, Partition};
-use highwater_protocol_kafka::batch::Codec;
 use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
 use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId, plant};
 
@@ -92,7 +93,7 @@ pub(crate) async fn handle(
     // The partitions of a session are checked in every request, so a revocation applies at once.
     let is_checked = !(context.access.is_exempt()
         || is_follower && context.access.allows_on_cluster(Operation::ClusterAction));
-    let mut plan = resolve_all(&broker.catalog(), plan, version);
+    let mut plan = resolve_all(&broker.catalog(), plan);
     if is_checked {
         let mut reader = ReadAccess::new(broker, context.access);
         for target in &mut plan {
@@ -101,7 +102,8 @@ pub(crate) async fn handle(
             }
         }
     }
-    if plan.iter().any(|target| target.codec_and_level.is_some()) {
+    let has_codec = |it: &FetchTarget| codecs::of_topic(it.compression, version).is_some();
+    if plan.iter().any(has_codec) {
         answer_bytes_max = answer_bytes_max.min(compress::READ_BYTES_MAX);
     }
     let bytes_max = usize::try_from(request.max_bytes)
@@ -254,13 +256,13 @@ struct FetchTarget {
     key: Key,
     params: FetchParams,
     partition: Result<Arc<Partition>, ResponseError>,
-    /// How re-encoded batches are compressed; `None` if they are not.
-    codec_and_level: Option<(Codec, Option<i32>)>,
+    /// The topic's `compression.type`.
+    compression: Compression,
 }
 
 /// Looks up the partitions to read. As in Kafka, those that do not exist come last.
-fn resolve_all(catalog: &Catalog, plan: Vec<(Key, FetchParams)>, version: i16) -> Vec<FetchTarget> {
-    let resolve = |(key, asked)| FetchTarget::resolve(catalog, key, asked, version);
+fn resolve_all(catalog: &Catalog, plan: Vec<(Key, FetchParams)>) -> Vec<FetchTarget> {
+    let resolve = |(key, asked)| FetchTarget::resolve(catalog, key, asked);
     let mut targets: Vec<_> = plan.into_iter().map(resolve).collect();
     if targets.iter().any(FetchTarget::is_unknown) {
         targets.sort_by_key(FetchTarget::is_unknown);
@@ -269,7 +271,7 @@ fn resolve_all(catalog: &Catalog, plan: Vec<(Key, FetchParams)>, version: i16) -
 }
 
 impl FetchTarget {
-    fn resolve(catalog: &Catalog, key: Key, asked: FetchParams, version: i16) -> Self {
+    fn resolve(catalog: &Catalog, key: Key, asked: FetchParams) -> Self {
         let topic = match &key.name {
             Some(name) => catalog
                 .named(name)
@@ -284,7 +286,7 @@ impl FetchTarget {
             key,
             params: asked,
             partition: partition.map_err(|error| error.wire()),
-            codec_and_level: compression.and_then(|one| compress::codec_and_level(one, version)),
+            compression: compression.unwrap_or(Compression::Uncompressed),
         }
     }
 

@@ -17,8 +17,9 @@ use highwater_record::Corrupt;
 use highwater_runtime::task::timeout;
 use highwater_types::{LeaderEpoch, Offset, plant};
 
+use super::codecs::Codecs;
 use super::stored::StoredRead;
-use super::{Fetch, FetchTarget, ReadResult, Records, compress};
+use super::{Fetch, FetchTarget, ReadResult, Records};
 use crate::error_code::ResponseError;
 use crate::fetch_session::FetchParams;
 use crate::response_stream::WINDOW_BYTES;
@@ -33,6 +34,9 @@ const LOADS_MAX: usize = 16;
 /// A response ends once this many of its bytes had to be loaded from disk or unpacked. The blocks
 /// of a larger one would leave the block cache before they are sent.
 const LOADED_BYTES_MAX: usize = 16 << 20;
+
+/// A response also ends once this many of its bytes have to be compressed, which bounds its delay.
+const COMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 impl Fetch<'_> {
     /// Reads the partitions, waiting as a delayed fetch until `min_bytes` are available or `wait`
@@ -57,7 +61,11 @@ impl Fetch<'_> {
             // Simulates a response that is sent before `min_bytes` or the deadline is reached.
             let is_early = runtime.buggify("fetch.early-response");
             plant!(MinBytesIgnored => let is_early = is_early || bytes > 0);
-            let is_due = bytes >= self.bytes_min || left.is_zero() || is_early;
+            let to_compress = found.iter().map(|found| found.records.len_to_compress());
+            let is_due = bytes >= self.bytes_min
+                || to_compress.sum::<usize>() >= COMPRESSED_BYTES_MAX
+                || left.is_zero()
+                || is_early;
             if is_due || urgent || found.is_empty() || self.reads_older_segment(&found) {
                 if left.is_zero() {
                     self.redirect_if_lease_expired(&mut found);
@@ -127,7 +135,7 @@ impl Fetch<'_> {
         let mut left = self.bytes_max.min(memory.room());
         let mut results = Vec::with_capacity(self.plan.len());
         let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
-        let mut loadable = LOADED_BYTES_MAX;
+        let (mut loadable, mut to_compress) = (LOADED_BYTES_MAX, 0);
         let (mut none_yet, mut work, mut reservations) = (true, 0, Vec::new());
         for (at, planned) in self.plan.iter().enumerate() {
             if work >= WINDOW_BYTES {
@@ -164,7 +172,8 @@ impl Fetch<'_> {
                 len => len,
             };
             loadable = loadable.saturating_sub(if stall { spent } else { 0 });
-            left = if loadable == 0 {
+            to_compress += found.records.len_to_compress();
+            left = if loadable == 0 || to_compress >= COMPRESSED_BYTES_MAX {
                 0
             } else {
                 left.saturating_sub(spent)
@@ -309,9 +318,6 @@ impl Fetch<'_> {
                 if !bytes.is_empty() {
                     let mut max_bytes = usize::try_from(planned.params.max_bytes).unwrap_or(0);
                     max_bytes = max_bytes.min(self.broker.response_memory().room());
-                    if planned.codec_and_level.is_some() {
-                        max_bytes = max_bytes.min(compress::READ_BYTES_MAX);
-                    }
                     let read = StoredRead {
                         partition,
                         bytes: &bytes,
@@ -320,12 +326,8 @@ impl Fetch<'_> {
                         max_bytes,
                     };
                     let (runtime, buffers) = (self.broker.runtime(), &self.frontend.buffers);
-                    let (first, remainder) = read.encode(runtime, buffers, self.counters)?;
-                    records = Records {
-                        encoded: vec![first],
-                        remainder,
-                        is_from_log: true,
-                    };
+                    let codecs = Codecs::new(planned.compression, self.version);
+                    records = read.encode(codecs, runtime, buffers, self.counters)?;
                 }
                 (bytes.len(), offsets, aborted)
             }

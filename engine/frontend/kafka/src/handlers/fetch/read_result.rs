@@ -5,6 +5,7 @@ use highwater_log::AbortedTransaction;
 use highwater_partition::{Fetching, OffsetError, Offsets};
 use highwater_types::{BrokerId, LeaderEpoch, Offset};
 
+use super::codecs::Codecs;
 use super::stored::Remainder;
 use crate::error_code::{ResponseError, WireCode};
 
@@ -70,8 +71,8 @@ pub(super) struct Records {
     pub(super) encoded: Vec<Bytes>,
     /// The batches after `encoded`.
     pub(super) remainder: Option<Remainder>,
-    /// Whether the batches were encoded from the log, and so are uncompressed.
-    pub(super) is_from_log: bool,
+    /// How the batches still have to be compressed.
+    pub(super) codecs: Codecs,
 }
 
 impl Records {
@@ -81,6 +82,14 @@ impl Records {
 
     pub(super) fn remainder_len(&self) -> usize {
         self.remainder.as_ref().map_or(0, Remainder::len)
+    }
+
+    pub(super) fn len_to_compress(&self) -> usize {
+        if self.codecs.compresses() {
+            self.len()
+        } else {
+            0
+        }
     }
 
     pub(super) fn len(&self) -> usize {

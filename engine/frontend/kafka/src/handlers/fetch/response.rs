@@ -30,13 +30,10 @@ impl Fetch<'_> {
         let mut uncompressed = Vec::new();
         for ((planned, found), reported) in self.plan.iter().zip(found).zip(reported) {
             if reported {
-                if let Some(codec_and_level) = planned.codec_and_level
-                    && found.records.is_from_log
-                {
+                if found.records.codecs.compresses() {
                     uncompressed.push(Uncompressed {
                         at: records.len(),
                         target: planned,
-                        codec_and_level,
                     });
                 }
                 push(

@@ -321,8 +321,10 @@ fn the_two_size_limits_hold() {
             max: 4 << 20
         }
     );
-    // Small records: the limit also applies to their size in the log.
-    let records = vec![WireRecord::new(1, None, None); 100_000];
+    // Small records: twice the limit applies to their size in the log.
+    let records = vec![WireRecord::new(1, None, None); 200_000];
+    let fewer = write(&WireBatch::of(records[..150_000].to_vec()), Codec::Zstd);
+    assert!(decode(&fewer, &limits, &mut Scratch::new()).is_ok());
     for codec in &Codec::ALL[1..] {
         let got = refused(&write(&WireBatch::of(records.clone()), *codec));
         assert_eq!(
