@@ -5,4 +5,5 @@ mod compression;
 pub(crate) mod fetcher;
 pub(crate) mod follower_fetch;
 mod positions;
+mod shared_blocks;
 mod throttle;

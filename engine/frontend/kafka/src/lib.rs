@@ -12,6 +12,7 @@ mod admin_limits;
 mod authorization;
 mod buffers;
 mod client;
+mod compressed_batches;
 mod compression;
 mod connection;
 mod context;
