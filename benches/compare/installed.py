@@ -174,7 +174,8 @@ def device_writes(bench):
     """Bytes a day that one MQTT message a second writes to an ext4 device. Highwater only; needs root."""
     bench.stop()
     seconds = bench.options.device_seconds
-    warmup = max(2, seconds // 20)
+    # The journal files are filled with zeros only once, in the first minutes.
+    warmup = seconds * 6 // 5
     with contextlib.ExitStack() as stack:
         pool, devices, loads = stack.enter_context(concurrent.futures.ThreadPoolExecutor()), {}, []
         for row, arguments in (("device_writes_qos0", ()), ("device_writes_retained", ("--retained",))):
@@ -186,7 +187,7 @@ def device_writes(bench):
             stack.callback(side.discard)
             side.start()
             loads.append(pool.submit(bench.load, "mqtt", "sensor", "--mqtt", side.mqtt, *arguments,
-                                     "--messages", warmup + seconds + 3, limit=2 * seconds + 60))
+                                     "--messages", warmup + seconds + 3, limit=3 * seconds + 60))
         time.sleep(warmup)
         # What the startup wrote must not be written back during the measurement.
         subprocess.run(["sync", "--file-system", *(device.path for device in devices.values())], check=True)

@@ -21,8 +21,8 @@ pub(crate) const FILES_MAX: usize = 3 * FILE_COUNT;
 const FILE_BYTES_INITIAL: u64 = 256 << 10;
 const FILE_BYTES_MIN: u64 = 16 << 10;
 const FILE_BYTES_MAX: u64 = 1 << 30;
-/// If a file fills up faster than this, new files are [`GROWTH`] times as large.
-const FILL_TIME_MIN: Duration = Duration::from_secs(45);
+/// New files grow, by at most [`GROWTH`] times at each roll, until one lasts this long.
+const FILL_TIME_MS: u64 = 60_000;
 const GROWTH: u64 = 4;
 
 /// A file that this process has written in full, so that a commit changes no file system metadata.
@@ -141,9 +141,9 @@ impl Files {
         if let Some(old) = self.active.take() {
             let listed = self.listed.get_mut(&old.sequence).expect("it is listed");
             (listed.len, listed.is_sealed) = (old.place.position, true);
-            if now < old.since + FILL_TIME_MIN {
-                self.len_wanted = (self.file_len() * GROWTH).min(self.len_max);
-            }
+            let elapsed_ms = now.saturating_sub(old.since).as_millis() as u64;
+            let needed = (old.file.len * FILL_TIME_MS / elapsed_ms.max(1)).next_power_of_two();
+            self.len_wanted = needed.clamp(self.file_len(), self.file_len() * GROWTH);
             self.reusable.push(old.file);
         }
         let file = self.spares.pop().expect("the caller checked for a spare");

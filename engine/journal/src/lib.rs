@@ -13,6 +13,8 @@
 //!
 //! The files are specified in `docs/format/journal.md`.
 
+#![forbid(unsafe_code)]
+
 mod buffer;
 mod commit;
 mod files;

@@ -107,10 +107,16 @@ impl Plan {
                 tear: chance(rng, 500).then(|| draw_tear(rng)),
             }
         } else {
+            let points = [
+                ("sync", SESSIONS_TOPIC),
+                ("sync", ".wal"),
+                ("rename", SESSIONS_TOPIC),
+            ];
+            let (op, file) = points[pick(rng, 0, 2) as usize];
             Fault::PowerAt {
                 trap: CrashPoint {
-                    op: ["sync", "sync", "rename"][pick(rng, 0, 2) as usize].to_owned(),
-                    file: SESSIONS_TOPIC.to_owned(),
+                    op: op.to_owned(),
+                    file: file.to_owned(),
                 },
                 limit,
                 down,
