@@ -9,6 +9,7 @@ mod counted;
 mod epochs;
 mod health;
 mod isr;
+mod journal;
 mod keys;
 mod lag;
 mod leaders;
@@ -175,6 +176,9 @@ pub async fn run(workload: Rc<Workload>) {
         workload.observe_logs();
         if has_bad_disks {
             workload.cluster.observe_repairs();
+        } else if let Err(failure) = journal::check(&workload) {
+            workload.fail(failure);
+            return;
         }
         if !workload.cluster.is_single_node()
             && let Err(failure) = memory.check(&workload)

@@ -107,7 +107,7 @@ impl Commit {
                 journal.on_write_error(error);
             } else {
                 let mut inner = journal.lock();
-                inner.state.files.advance(len);
+                inner.state.on_commit(len, self.began);
                 inner.counts.commits += 1;
             }
         }

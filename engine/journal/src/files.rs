@@ -140,7 +140,7 @@ impl Files {
     pub(crate) fn roll(&mut self, salt: u64, now: Duration) {
         if let Some(old) = self.active.take() {
             let listed = self.listed.get_mut(&old.sequence).expect("it is listed");
-            (listed.len, listed.is_sealed) = (old.place.position, true);
+            listed.len = listed.committed;
             let elapsed_ms = now.saturating_sub(old.since).as_millis() as u64;
             let needed = (old.file.len * FILL_TIME_MS / elapsed_ms.max(1)).next_power_of_two();
             self.len_wanted = needed.clamp(self.file_len(), self.file_len() * GROWTH);
@@ -155,7 +155,7 @@ impl Files {
                 no,
                 salt,
                 len,
-                is_sealed: false,
+                committed: 0,
             },
         );
         let place = Place { salt, position: 0 };
@@ -172,6 +172,10 @@ impl Files {
     pub(crate) fn advance(&mut self, len: u64) {
         if let Some(active) = &mut self.active {
             active.place.position += len;
+            self.listed
+                .get_mut(&active.sequence)
+                .expect("it is listed")
+                .committed += len;
         }
         self.check();
     }

@@ -4,10 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use highwater_runtime::task::Semaphore;
 use highwater_runtime::{DiskError, Lock, LogLimiter, Runtime, warn};
 use highwater_types::plant;
 
 use crate::manifest::RUNS_MAX;
+use crate::restore::LastReplay;
 use crate::runs::Runs;
 use crate::state::State;
 use crate::store::Store;
@@ -26,6 +28,8 @@ struct Shared {
     is_enabled: AtomicBool,
     /// The bytes in all append buffers.
     buffered: AtomicUsize,
+    /// Allows one replay at a time.
+    replays: Semaphore,
     inner: Lock<Inner>,
 }
 
@@ -35,6 +39,7 @@ pub(crate) struct Inner {
     pub(crate) store: Option<Store>,
     pub(crate) counts: JournalSample,
     pub(crate) is_committing: bool,
+    pub(crate) last_replay: LastReplay,
     error_log: LogLimiter,
 }
 
@@ -57,18 +62,20 @@ impl Journal {
             runtime: runtime.clone(),
             is_enabled: AtomicBool::new(false),
             buffered: AtomicUsize::new(0),
+            replays: Semaphore::new(1),
             inner: Lock::new(Inner {
                 state,
                 store: Some(store),
                 counts: JournalSample::default(),
                 is_committing: false,
+                last_replay: LastReplay::default(),
                 error_log: LogLimiter::default(),
             }),
         }))
     }
 
     /// Limits the files to `bytes` in total, and to 2 % of the file system. Less than 64 KiB turns
-    /// the journal off. Call it periodically: it also retries failed background work.
+    /// the journal off. Call it periodically: it also starts background work that is due.
     pub fn set_limit(&self, bytes: u64) {
         let limits = self.runtime().limits();
         let mut inner = self.lock();
@@ -83,6 +90,7 @@ impl Journal {
         if state.files.set_limit(bytes.min(share)) {
             state.abandon_files();
         }
+        state.on_tick(self.runtime().mono());
         (self.0.is_enabled).store(state.files.file_len() > 0, Ordering::Relaxed);
         self.start_store(inner);
     }
@@ -123,6 +131,7 @@ impl Journal {
     fn end_runs(&self, dir: &str, end: fn(&mut Runs, &str) -> bool) {
         let mut inner = self.lock();
         if end(&mut inner.state.runs, dir) {
+            inner.last_replay.unrestored.remove(dir);
             inner.state.on_runs_ended(dir);
             self.start_store(inner);
         }
@@ -225,6 +234,10 @@ impl Journal {
 
     pub(crate) fn is_enabled(&self) -> bool {
         self.0.is_enabled.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn replays(&self) -> &Semaphore {
+        &self.0.replays
     }
 
     pub(crate) fn buffered(&self) -> &AtomicUsize {

@@ -24,6 +24,7 @@ mod manifest;
 mod reader;
 mod recovery;
 mod replay;
+mod restore;
 mod runs;
 mod state;
 mod store;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! generation u64 | is_corrupt u8 | next_run u64
-//!   | file_count u32 | (no u64 | salt u64 | len u32 | is_sealed u8)*
+//!   | file_count u32 | (no u64 | salt u64 | len u32 | committed u32)*
 //!   | run_count u32  | (run u64)*
 //! ```
 //!
@@ -42,9 +42,10 @@ pub(crate) struct Manifest {
 pub(crate) struct ListedFile {
     pub(crate) no: u64,
     pub(crate) salt: u64,
-    /// The end of the last commit if the file `is_sealed`, and the file's length otherwise.
+    /// The end of the last commit if the file is sealed, and the file's length otherwise.
     pub(crate) len: u64,
-    pub(crate) is_sealed: bool,
+    /// All commits before this position were durable.
+    pub(crate) committed: u64,
 }
 
 impl Manifest {
@@ -62,7 +63,7 @@ impl Manifest {
             out.put_u64(file.no);
             out.put_u64(file.salt);
             out.put_u32(file.len as u32);
-            out.put_u8(file.is_sealed.into());
+            out.put_u32(file.committed as u32);
         }
         out.put_u32(self.runs.len() as u32);
         self.runs.iter().for_each(|run| out.put_u64(run.0));
@@ -86,7 +87,7 @@ impl Manifest {
                 no: body.try_get_u64()?,
                 salt: body.try_get_u64()?,
                 len: body.try_get_u32()?.into(),
-                is_sealed: body.try_get_u8()? != 0,
+                committed: body.try_get_u32()?.into(),
             });
         }
         for _ in 0..body.try_get_u32()? {
@@ -187,7 +188,7 @@ mod tests {
             no: 1,
             salt: 2,
             len: 4096,
-            is_sealed: true,
+            committed: 4096,
         };
         let manifest = Manifest {
             is_corrupt: true,

@@ -11,7 +11,7 @@ const READ_BYTES: usize = 4 << 20;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// Passes the entries of all valid commits of `listed` to `visit`. Returns false if commits are
-/// missing. An invalid last commit of a file that is not sealed is a torn write, and does not count.
+/// missing. An invalid last commit that the manifest does not record is a torn write.
 ///
 /// # Errors
 /// No part of the file can be read; retry later.
@@ -30,6 +30,7 @@ pub(crate) fn scan(
         let salt = listed.salt;
         let Some(mut body) = reader.frame(Place { salt, position })? else {
             has_gap = true;
+            is_intact &= position >= listed.committed;
             position += BLOCK;
             continue;
         };
@@ -39,7 +40,7 @@ pub(crate) fn scan(
         }
         is_intact &= !has_gap && body.is_empty();
     }
-    Ok(is_intact && !reader.is_short && !(has_gap && listed.is_sealed))
+    Ok(is_intact && !reader.is_short)
 }
 
 /// A forward reader of the first `len` bytes of a file. Unreadable blocks read as zeros.

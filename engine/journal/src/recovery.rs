@@ -1,7 +1,6 @@
-//! The three readers of the journal: startup, the recovery of a failed log, and offline tools.
+//! Replays the journal at startup, and tells offline tools whether that is needed.
 
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime, error};
-use highwater_types::plant;
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 
 use crate::Journal;
 use crate::files::Files;
@@ -9,6 +8,7 @@ use crate::format::{DIR, Entry, dir_of};
 use crate::manifest::{Manifest, ManifestFile};
 use crate::reader::scan;
 use crate::replay::Replay;
+use crate::restore::{LastReplay, Unrestored};
 use crate::runs::{RunId, Runs};
 use crate::state::State;
 use crate::store::Store;
@@ -32,8 +32,9 @@ impl Journal {
     /// Opens the journal of the data directory, and replays and releases all runs. Afterwards each
     /// file is as if its entries had been fsynced, unless [`Journal::is_corrupt`].
     ///
-    /// A file that cannot be written does not fail the call: await [`Journal::restore`] before
-    /// using a directory. `on_sync_error` is called as soon as an fsync has failed.
+    /// A file that is missing or cannot be written does not fail the call: await
+    /// [`Journal::restore`] before using a directory.
+    /// `on_sync_error` is called as soon as an fsync has failed.
     ///
     /// # Errors
     /// The journal cannot be read, or its manifest not be changed. Nothing is lost; the operator
@@ -54,14 +55,21 @@ impl Journal {
         };
         let manifest: Manifest = manifest.unwrap_or_default();
         let replay = Replay::run(runtime, &manifest, on_sync_error).await?;
-        let mut report = ReplayReport {
+        let unrestored = replay.unrestored();
+        let report = ReplayReport {
             files: replay.targets.len(),
             bytes: replay.bytes,
-            failed_files: 0,
+            failed_files: unrestored
+                .values()
+                .filter(|it| matches!(it, Unrestored::Failed(_)))
+                .count(),
         };
         let mut runs = Runs::starting_at(RunId(manifest.next_run.0 + UNLISTED_RUNS_MAX));
-        for (path, target) in replay.targets.iter().filter(|(_, it)| it.file.is_err()) {
-            report.failed_files += 1;
+        for (path, target) in replay
+            .targets
+            .iter()
+            .filter(|(path, _)| unrestored.contains_key(dir_of(path)))
+        {
             for id in &target.runs {
                 runs.insert_failed(dir_of(path), *id, 0..=manifest.files.len() as u64 - 1);
             }
@@ -75,37 +83,12 @@ impl Journal {
         let files = Files::found(&manifest.files, obsolete);
         let state = State::recovered(runs, files, manifest.is_corrupt || replay.is_corrupt);
         let journal = Self::new(runtime, state, Store::found(file, next_no));
+        journal.lock().last_replay = LastReplay {
+            unrestored,
+            ended: runtime.mono(),
+        };
         journal.write_manifest().await?;
         Ok((journal, report))
-    }
-
-    /// Replays and releases the runs of `dir`, if it has any. Nothing else may use its files
-    /// meanwhile. Returns false if entries were lost, because the journal is corrupt.
-    ///
-    /// # Errors
-    /// An I/O error. The entries are kept, and the files must not be used until a retry succeeds.
-    pub async fn restore(&self, dir: &str) -> Result<bool, DiskError> {
-        let (runtime, mut is_intact) = (self.runtime(), true);
-        plant!(JournalDropsFailedRun => self.discard(dir));
-        let manifest = self.lock().state.manifest_of(dir);
-        if let Some(manifest) = manifest {
-            self.lock().state.runs.fail(dir);
-            let replay = Replay::run(runtime, &manifest, &|| {}).await?;
-            replay
-                .targets
-                .into_values()
-                .try_for_each(|it| it.file.map(drop))?;
-            runtime.mark("journal.restored");
-            is_intact = !replay.is_corrupt;
-            if !is_intact {
-                error!(
-                    runtime,
-                    "the journal is corrupt, so {dir} may have lost records"
-                );
-            }
-            self.discard(dir);
-        }
-        self.release(dir).await.map(|()| is_intact)
     }
 }
 

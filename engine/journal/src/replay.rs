@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 
-use crate::format::Entry;
+use crate::format::{Entry, dir_of};
 use crate::manifest::Manifest;
 use crate::reader::scan;
+use crate::restore::Unrestored;
 use crate::runs::RunId;
 
 /// Adjacent entries are joined into writes of this size.
@@ -21,14 +22,13 @@ pub(crate) struct Replay {
     /// The files with entries, by path.
     pub(crate) targets: BTreeMap<String, Target>,
     pub(crate) bytes: u64,
-    /// Whether commits, or files that they refer to, are missing.
+    /// Whether commits are missing, which may have had entries of any file.
     pub(crate) is_corrupt: bool,
 }
 
 /// A file with entries.
 pub(crate) struct Target {
-    /// After an error, the journal must keep the `runs`.
-    pub(crate) file: Result<File, DiskError>,
+    file: Result<File, DiskError>,
     pub(crate) runs: BTreeSet<RunId>,
     /// Bytes that belong at `position` and are not written yet.
     pending: Vec<u8>,
@@ -41,7 +41,7 @@ impl Replay {
     /// Replays what `manifest` lists. Calls `on_sync_error` as soon as an fsync has failed.
     ///
     /// # Errors
-    /// The journal cannot be read; retry later. Errors of other files are in [`Target::file`].
+    /// The journal cannot be read; retry later. For other files, see [`Replay::unrestored`].
     pub(crate) async fn run(
         runtime: &Runtime,
         manifest: &Manifest,
@@ -54,11 +54,6 @@ impl Replay {
                 .compute(move || replay.apply(&disk, &manifest, at))
                 .await?;
         }
-        replay.targets.retain(|_, target| {
-            let is_missing = matches!(&target.file, Err(it) if it.kind == DiskErrorKind::NotFound);
-            replay.is_corrupt |= is_missing || target.has_gap;
-            !is_missing
-        });
         // All fsyncs start before the first is awaited.
         let targets = replay.targets.values_mut();
         let syncs = targets.filter_map(|it| Some((it.file.as_ref().ok()?.sync(), it)));
@@ -69,6 +64,21 @@ impl Replay {
             }
         }
         Ok(replay)
+    }
+
+    /// The directories whose runs the journal must keep.
+    pub(crate) fn unrestored(&self) -> BTreeMap<String, Unrestored> {
+        let all = self.targets.iter().filter_map(|(path, target)| {
+            let why = match &target.file {
+                Ok(_) if !target.has_gap => return None,
+                Err(error) if error.kind != DiskErrorKind::NotFound => {
+                    Unrestored::Failed(error.clone())
+                }
+                _ => Unrestored::Incomplete,
+            };
+            Some((dir_of(path).to_owned(), why))
+        });
+        all.collect()
     }
 
     /// Writes the live entries of the journal file with index `at`.

@@ -69,13 +69,18 @@ impl Runs {
         self.by_dir.values().flatten().map(|run| run.id).collect()
     }
 
-    /// The runs of `dir`, each with its journal files.
-    pub(crate) fn of(&self, dir: &str) -> impl Iterator<Item = (RunId, &RangeInclusive<u64>)> {
-        self.by_dir
-            .get(dir)
-            .into_iter()
-            .flatten()
-            .map(|run| (run.id, &run.files))
+    pub(crate) fn has(&self, dir: &str) -> bool {
+        self.by_dir.contains_key(dir)
+    }
+
+    /// The failed runs, each with its directory.
+    pub(crate) fn failed(&self) -> impl Iterator<Item = (String, RunId)> {
+        let all = self
+            .by_dir
+            .iter()
+            .flat_map(|(dir, runs)| runs.iter().map(move |run| (dir, run)));
+        all.filter(|(_, run)| run.status == Status::Failed)
+            .map(|(dir, run)| (dir.clone(), run.id))
     }
 
     /// Whether journal file `file` holds entries of a live run.

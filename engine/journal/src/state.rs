@@ -1,6 +1,6 @@
 //! The journal's decisions: what a commit may hold, whose file to fsync, and what to write next.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_runtime::DiskError;
@@ -14,6 +14,11 @@ use crate::runs::{RunId, Runs};
 const RUN_AGE_MAX: Duration = Duration::from_secs(180);
 /// After an I/O error, no journal file is created for this long.
 const ERROR_PAUSE: Duration = Duration::from_secs(10);
+
+/// The manifest records the end of the commits after this time and this many commits, so that their
+/// loss is not taken for a torn write. A slow writer waits longer, to spare the device.
+const RECORD_AFTER: [(Duration, u64); 2] =
+    [(Duration::from_secs(2), 128), (Duration::from_secs(30), 1)];
 
 /// Counts the changes to the manifest.
 pub(crate) type Version = u64;
@@ -52,6 +57,10 @@ pub(crate) struct State {
     /// Whether commits have asked for another file.
     wants_spare: bool,
     paused_until: Duration,
+    /// The time of the first commit that the manifest may not record, and the number of them.
+    unrecorded: Option<(Duration, u64)>,
+    /// A version that must be written although nothing waits for it.
+    due: Version,
 }
 
 impl State {
@@ -84,6 +93,7 @@ impl State {
 
     pub(crate) fn roll(&mut self, salt: u64, now: Duration) {
         self.files.roll(salt, now);
+        self.unrecorded = None;
         self.wants_spare = false;
         self.version += 1;
     }
@@ -109,6 +119,24 @@ impl State {
         let has_room = self.runs.count() < self.runs_max;
         let extended = self.runs.extend(dir, file, start, end);
         extended.or_else(|| has_room.then(|| self.runs.begin(dir, file, end, now)))
+    }
+
+    /// Records a successful commit of `len` bytes.
+    pub(crate) fn on_commit(&mut self, len: u64, now: Duration) {
+        self.files.advance(len);
+        self.unrecorded.get_or_insert((now, 0)).1 += 1;
+    }
+
+    /// Makes a write of the manifest due if it lags too far behind the commits.
+    pub(crate) fn on_tick(&mut self, now: Duration) {
+        if let Some((since, count)) = self.unrecorded
+            && RECORD_AFTER
+                .iter()
+                .any(|(age, least)| now >= since + *age && count >= *least)
+        {
+            self.version += 1;
+            (self.unrecorded, self.due) = (None, self.version);
+        }
     }
 
     /// Whether the owner of the oldest run should fsync its file.
@@ -160,7 +188,7 @@ impl State {
     /// Chooses the next step. `exists` is set if any file of the journal may be on disk.
     pub(crate) fn next_step(&self, exists: bool) -> Option<Step> {
         let unlisted = Vec::from_iter(self.files.inactive().filter(|it| !self.runs.needs(*it)));
-        let is_due = !self.waiters.is_empty() || !unlisted.is_empty();
+        let is_due = !self.waiters.is_empty() || !unlisted.is_empty() || self.durable < self.due;
         let change = Change {
             version: self.version,
             unlisted,
@@ -192,22 +220,26 @@ impl State {
         }
     }
 
-    /// A manifest with only the runs of `dir`; `None` if it has none.
-    pub(crate) fn manifest_of(&self, dir: &str) -> Option<Manifest> {
-        self.runs.of(dir).next()?;
+    /// The directories with failed runs, and a manifest with only those runs.
+    pub(crate) fn failed_runs(&self) -> (BTreeSet<String>, Manifest) {
+        let (dirs, runs) = self.runs.failed().unzip();
         let mut files = self.files.listed().clone();
         if let Some(active) = self.files.active() {
             // Commits of other owners continue after this position.
             let file = files.get_mut(&active.sequence).expect("it is listed");
-            (file.len, file.is_sealed) = (active.place.position, true);
+            file.len = file.committed;
         }
-        files.retain(|at, _| self.runs.of(dir).any(|(_, files)| files.contains(at)));
-        Some(Manifest {
-            is_corrupt: false,
-            files: files.into_values().collect(),
-            next_run: RunId(u64::MAX),
-            runs: self.runs.of(dir).map(|(id, _)| id).collect(),
-        })
+        files.retain(|at, _| self.runs.pins(*at));
+        let (files, next_run) = (files.into_values().collect(), RunId(u64::MAX));
+        (
+            dirs,
+            Manifest {
+                is_corrupt: false,
+                files,
+                next_run,
+                runs,
+            },
+        )
     }
 
     /// Records that `change` is durable.

@@ -85,6 +85,15 @@ impl World {
         self.rt.advance(Duration::from_millis(1));
     }
 
+    /// Returns false if a loss was reported.
+    fn restore(&self, dir: &str) -> bool {
+        let mut is_intact = true;
+        self.rt
+            .block_on(self.journal.restore(dir, async { is_intact = false }))
+            .expect("no fault");
+        is_intact
+    }
+
     fn has_journal(&self) -> bool {
         self.rt.disk().open(MANIFEST).is_ok() || self.rt.disk().list(DIR).is_ok()
     }
@@ -149,12 +158,36 @@ fn the_last_commit_of_a_sealed_file_cannot_be_torn() {
 }
 
 #[test]
-fn a_missing_file_is_corruption() {
-    for path in ["journal/0.wal", "b/f"] {
-        let world = three_commits();
-        world.rt.sim_disk().lose_file(path);
-        assert!(world.lose_power().journal.is_corrupt(), "{path}");
-    }
+fn the_last_commit_cannot_be_torn_once_the_manifest_records_it() {
+    let world = three_commits();
+    world.rt.advance(Duration::from_secs(30));
+    world.journal.set_limit(TINY);
+    world.rt.advance(Duration::from_millis(1));
+    world
+        .rt
+        .sim_disk()
+        .corrupt("journal/0.wal", 2 * BLOCK + 30, 1);
+    assert!(world.lose_power().journal.is_corrupt());
+}
+
+#[test]
+fn a_missing_journal_file_is_corruption() {
+    let world = three_commits();
+    world.rt.sim_disk().lose_file("journal/0.wal");
+    assert!(world.lose_power().journal.is_corrupt());
+}
+
+#[test]
+fn a_missing_file_is_reported_once_and_only_for_its_directory() {
+    let world = three_commits();
+    world.rt.sim_disk().lose_file("b/f");
+    let world = world.lose_power().lose_power();
+    assert!(!world.journal.is_corrupt());
+    assert_eq!(
+        ["a", "b", "b"].map(|dir| world.restore(dir)),
+        [true, false, true]
+    );
+    assert!(!world.has_journal());
 }
 
 #[test]
@@ -223,7 +256,8 @@ fn a_file_that_cannot_be_replayed_keeps_its_entries_and_does_not_block_others() 
         assert!(world.append("b", b"y"), "round {round}");
         world.reclaim();
     }
-    assert_eq!(world.rt.block_on(world.journal.restore("a")), Ok(true));
+    world.rt.advance(Duration::from_secs(1));
+    assert!(world.restore("a"));
     assert_eq!(world.lose_power().content("a"), [b'x'; 16]);
 }
 

@@ -231,12 +231,6 @@ impl Partition {
         state.subscribers.notify(self.key());
     }
 
-    /// Starts the fsync that [`Partition::close`] waits for, so that those of many partitions overlap.
-    pub fn prepare_close(self: &Arc<Self>) {
-        self.lock().log.set_journal(None);
-        self.flush();
-    }
-
     /// Syncs and closes the log for a clean shutdown. Later appends and replication are rejected,
     /// because the next startup trusts the returned checkpoint to cover the whole log.
     ///
@@ -249,7 +243,7 @@ impl Partition {
         /// shutdown marker, the next startup and offset commits need them.
         const RESERVE: u64 = 48;
 
-        self.prepare_close();
+        self.lock().log.set_journal(None);
         self.sync_now().await;
         let limits = self.runtime.limits();
         let has_space = limits.is_none_or(|it| it.free_inodes.min(it.free_bytes >> 20) > RESERVE);

@@ -257,11 +257,8 @@ impl Partition {
             let mut restored = Ok(());
             if let Some(group_commit) = group_commit {
                 // Records that a corrupt journal has lost are found missing when the log is opened.
-                restored = group_commit
-                    .journal()
-                    .restore(&self.name().to_string())
-                    .await
-                    .map(drop);
+                let dir = self.name().to_string();
+                restored = group_commit.journal().restore(&dir, async {}).await;
             }
             let mut state = self.lock();
             if state.sync.end_flush() {

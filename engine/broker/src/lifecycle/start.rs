@@ -222,7 +222,7 @@ fn log_replay(runtime: &Runtime, data_dir: &DataDir) {
         runtime.mark("journal.corrupt");
         error!(
             runtime,
-            "the journal is corrupt, or files that it refers to are missing: any partition may have \
+            "the journal is corrupt, or some of its files are missing: any partition may have \
              lost its last records. They are fetched from other replicas where those exist. Check \
              the disk"
         );

@@ -80,13 +80,12 @@ impl LogManager {
         topic_id: TopicId,
     ) -> Result<(), DiskError> {
         let data_dir = &self.ctx.data_dir;
-        let restored = data_dir.journal().restore(&name.to_string()).await;
-        if !restored.inspect_err(|_| self.page_cache.sync_failed(self.ctx.runtime.disk()))? {
-            data_dir
-                .record_possible_loss(topic_id, name.partition)
-                .await;
-        }
-        Ok(())
+        let report_loss = data_dir.record_possible_loss(topic_id, name.partition);
+        let restored = data_dir
+            .journal()
+            .restore(&name.to_string(), report_loss)
+            .await;
+        restored.inspect_err(|_| self.page_cache.sync_failed(self.ctx.runtime.disk()))
     }
 
     fn topic_id_exists(&self, topic: TopicId) -> bool {

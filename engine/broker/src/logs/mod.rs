@@ -13,12 +13,16 @@ use highwater_log::{
     SegmentCompression,
 };
 use highwater_metadata::settings::{Compression, Durability, TopicSettings};
-use highwater_partition::{GroupCommit, Partition, PartitionConfig, ReadySet, TailBudget};
+use highwater_partition::{GroupCommit, PartitionConfig, ReadySet, TailBudget};
+use highwater_runtime::task::{Semaphore, oneshot};
 use highwater_runtime::{DiskError, warn};
 use highwater_types::{TopicId, TopicPartition};
 
 use crate::catalog::Catalog;
 use crate::context::BrokerContext;
+
+/// How many logs are closed concurrently at shutdown, so that their fsyncs overlap.
+const CLOSES_MAX: usize = 16;
 
 /// The resources that all logs of a broker share.
 pub(crate) struct LogManager {
@@ -173,11 +177,19 @@ impl LogManager {
     /// Fsyncs and closes every log, and returns their final checkpoints.
     pub(crate) async fn close(&self) -> Vec<(TopicId, u32, LogCheckpoint)> {
         let catalog = self.ctx.catalog();
-        catalog.partitions().for_each(Partition::prepare_close);
         let mut checkpoints = self.offline_checkpoints(&catalog);
-        for partition in catalog.partitions() {
-            let checkpoint = partition.close().await;
-            checkpoints.push((partition.topic_id(), partition.name().partition, checkpoint));
+        let permits = Arc::new(Semaphore::new(CLOSES_MAX));
+        let closes = catalog.partitions().cloned().map(|partition| {
+            let (permits, (sender, closed)) = (Arc::clone(&permits), oneshot::channel());
+            self.ctx.runtime.spawn("partition-close", async move {
+                let _permit = permits.acquire().await;
+                let checkpoint = partition.close().await;
+                let _ = sender.send((partition.topic_id(), partition.name().partition, checkpoint));
+            });
+            closed
+        });
+        for closed in Vec::from_iter(closes) {
+            checkpoints.push(closed.await.expect("the task runs on this core"));
         }
         if let Some(kv) = &self.ctx.kv {
             // If the sync fails, the index store is rebuilt from the log.

@@ -59,6 +59,17 @@ impl LogManager {
             report.topics += 1;
             catalog.put(entry);
         }
+        // The losses of this broker's replicas were recorded when they were opened.
+        let journal = ctx.data_dir.journal();
+        for dir in journal.incomplete_dirs() {
+            if !report
+                .offline
+                .iter()
+                .any(|(name, _)| name.to_string() == dir)
+            {
+                journal.discard(&dir);
+            }
+        }
         report.partitions = created.len();
         let is_whole = |partition: &Arc<Partition>| partition.status() == Status::Online;
         if report.offline.is_empty() && created.iter().all(is_whole) {

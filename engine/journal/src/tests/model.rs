@@ -46,7 +46,7 @@ fn crash_after(seed: u64, count: u64) -> bool {
     drop(rt.block_on(Journal::open(&rt, &|| {})));
     let world = World::open(rt.power_loss(Tear::default())).lose_power();
     assert!(
-        !world.journal.is_corrupt(),
+        !world.journal.is_corrupt() && world.journal.incomplete_dirs().is_empty(),
         "seed {seed}, operation {count}"
     );
     for (dir, promise) in DIRS.into_iter().zip(promises) {
@@ -83,7 +83,9 @@ async fn run(world: &World, seed: u64, promises: &mut [Promise; 2]) -> Result<()
             1 => {
                 world.rt.sim_disk().fail_syncs(1);
                 fsync(dir).await.expect_err("the fault was injected");
-                assert!(journal.restore(dir).await?);
+                journal
+                    .restore(dir, async { panic!("{dir} lost entries") })
+                    .await?;
             }
             2..=4 => {
                 while let Some(dir) = journal.next_to_reclaim() {
