@@ -91,7 +91,7 @@ def decompress(codec, raw):
 
 
 def encode_records(records, base_timestamp=NOW, deltas=None):
-    out = b""
+    out = bytearray()
     for i, one in enumerate(records):
         offset_delta = i if deltas is None else deltas[i]
         data = (
@@ -105,7 +105,7 @@ def encode_records(records, base_timestamp=NOW, deltas=None):
         for key, value in one["headers"]:
             data += varint(len(key)) + key + _bytes(value)
         out += varint(len(data)) + data
-    return out
+    return bytes(out)
 
 
 def batch(

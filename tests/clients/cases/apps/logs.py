@@ -47,7 +47,9 @@ def a_zstd_batch_of_60_mib_is_replicated_and_read(deployment):
     # In the log, these records take more than 64 MiB.
     values = [b"%08d" % number + b"x" * 504 for number in range(60 << 11)]
     large = batch([record(value) for value in values], codec="zstd")
-    equal(wire.produce_error(deployment.client.bootstrap, "large", large), 0, "the error code with acks=all")
+    leader = wire.leader_of(deployment.client.bootstrap.split(",")[0], "large")
+    response = wire.call(leader, "Produce", 7, wire.produce("large", large) | {"TimeoutMs": 20_000})
+    equal(response["Responses"][0]["PartitionResponses"][0]["ErrorCode"], 0, "the error code with acks=all")
     for number in range(1, deployment.count + 1):
         deployment.crash_broker(number, lambda: None)
     consumer = Follower(deployment.client, "large", 1)
