@@ -78,18 +78,24 @@ fn records_that_only_the_journal_has_stop_the_tools_until_a_broker_has_replayed_
         tempfile::tempdir().expect("a directory"),
         tempfile::tempdir().expect("another"),
     );
-    let (log, manifest) = (dir.path().join("t-0"), dir.path().join("journal.manifest"));
+    let (log, manifest) = (
+        dir.path().join("data/t-0"),
+        dir.path().join("data/journal.manifest"),
+    );
     let broker = Broker::start(dir.path(), &[]);
     eventually("a record is in the journal", || {
         produce(&broker, "t", &[], "needle\n");
-        let journal = std::fs::read(dir.path().join("journal/0.wal")).unwrap_or_default();
+        let journal = std::fs::read(dir.path().join("data/journal/0.wal")).unwrap_or_default();
         journal.windows(6).any(|bytes| bytes == b"needle")
     });
     let expected = consume(&broker, "t", &[]);
     broker.kill();
     // As after a reboot, at first with everything written back.
-    std::fs::remove_file(dir.path().join("no-failed-sync")).expect("it exists");
-    let (data, out) = (text(dir.path()), text(&out.path().join("kafka")));
+    std::fs::remove_file(dir.path().join("data/no-failed-sync")).expect("it exists");
+    let (data, out) = (
+        text(&dir.path().join("data")),
+        text(&out.path().join("kafka")),
+    );
     stdout_of(&["log", "verify", &data]);
     let segment = std::fs::read(log.join("0.msg")).expect("it exists");
     std::fs::write(log.join("0.msg"), &segment[..segment.len() - 10]).expect("space");

@@ -204,7 +204,10 @@ fn records_served_after_a_startup_on_a_full_disk_are_durable() {
         let acked = client.produce("t", &batch_of(&["a"])).await;
         assert_eq!(acked.error_code, NONE);
         world.sim_disk().fail_syncs(1);
-        let rejected = client.produce("t", &batch_of(&["b"])).await;
+        // Too large for the journal, so that the fsync of the segment fails.
+        let rejected = client
+            .produce("t", &batch_of(&[&"b".repeat(300_000)]))
+            .await;
         assert_eq!(rejected.error_code, REQUEST_TIMED_OUT);
     });
     let world = world.kill();

@@ -102,3 +102,17 @@ fn closing_fsyncs_what_only_the_journal_had() {
     assert!(rt.block_on(partitions[0].close()).clean);
     assert!(rt.sim_disk().is_clean("orders-0/0.msg"));
 }
+
+#[test]
+fn a_full_disk_does_not_truncate_in_place_what_a_commit_in_progress_would_restore() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (_, partitions) = journaled(&rt, 1);
+    append(&partitions[0], 1, "b").expect("space");
+    rt.advance(2 * SYNC + SYNC / 2);
+    append(&partitions[0], 2, "c").expect("space");
+    rt.sim_disk().set_free(0);
+    let log = &mut partitions[0].lock().log;
+    assert_eq!(log.synced(), Offset(1));
+    assert!(log.truncate_to(Offset(1), NOW_MS).is_err());
+    assert_eq!(log.truncate_to(Offset(2), NOW_MS).ok(), Some(Offset(2)));
+}
