@@ -90,8 +90,6 @@ fn records_that_only_the_journal_has_stop_the_tools_until_a_broker_has_replayed_
     });
     let expected = consume(&broker, "t", &[]);
     broker.kill();
-    // As after a reboot, at first with everything written back.
-    std::fs::remove_file(dir.path().join("data/no-failed-sync")).expect("it exists");
     let (data, out) = (
         text(&dir.path().join("data")),
         text(&out.path().join("kafka")),

@@ -117,6 +117,12 @@ pub(crate) fn reject_unreplayed(dir: &Path) -> Result<(), ToolError> {
         .ancestors()
         .take(2)
         .find(|it| it.join(META_FILE).is_file());
+    // A running broker has replayed the journal, and its page cache has all later records.
+    let is_locked = |root: &Path| {
+        let locked = fs::File::open(root.join("LOCK")).map(|file| file.try_lock_shared());
+        matches!(locked, Ok(Err(fs::TryLockError::WouldBlock)))
+    };
+    let root = root.filter(|it| !is_locked(it));
     let Some((root, Ok(disk))) = root.map(|it| (it.display(), RealDisk::open_read_only(it))) else {
         return Ok(());
     };

@@ -422,15 +422,6 @@ impl DataDir {
     }
 }
 
-/// Whether the logs on `disk` may lack acknowledged records until a broker has replayed the journal.
-/// A broker may be running on `disk`.
-///
-/// # Errors
-/// The journal cannot be read.
-pub fn needs_replay(disk: &Disk) -> Result<bool, DiskError> {
-    Ok(!page_cache::same_boot(disk) && highwater_journal::needs_replay(disk)?)
-}
-
 /// Durably removes `file` from the data directory, if it exists. This also works on a full disk.
 async fn remove_durably(disk: &Disk, file: &str) -> Result<(), DiskError> {
     match disk.remove(file) {

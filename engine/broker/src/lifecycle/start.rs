@@ -213,10 +213,7 @@ fn log_replay(runtime: &Runtime, data_dir: &DataDir) {
     let ReplayReport { files, bytes, .. } = data_dir.replayed();
     if files > 0 {
         runtime.mark("journal.replayed");
-        info!(
-            runtime,
-            "replayed {bytes} bytes of the journal into {files} segments"
-        );
+        info!(runtime, "replayed {bytes} bytes of the journal");
     }
     if data_dir.journal().is_corrupt() {
         runtime.mark("journal.corrupt");

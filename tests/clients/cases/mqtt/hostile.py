@@ -192,8 +192,8 @@ def a_reconnect_storm_leaks_neither_memory_nor_descriptors(world):
     with unharmed(world, 32):
         before = len(os.listdir(descriptors))
         in_threads([lambda seed=seed: storm(seed) for seed in range(8)], 120)
-        # Connections between nodes may have been opened meanwhile.
-        eventually(lambda: len(os.listdir(descriptors)) <= before + 10 * world.count, "the descriptors are closed")
+        # Connections between nodes may have been opened meanwhile, and the five files of each journal.
+        eventually(lambda: len(os.listdir(descriptors)) <= before + (10 + 5) * world.count, "the descriptors are closed")
 
 
 @claim
