@@ -9,6 +9,8 @@ use crate::Journal;
 
 /// For more bytes of one file, an fsync costs less than writing them twice.
 const FILE_BYTES_MAX: usize = 256 << 10;
+/// The same for one append. A producer of larger batches amortizes the fsync by itself (ADR 33).
+const APPEND_BYTES_MAX: usize = 32 << 10;
 /// The limit of all buffers together, which matters while the device stalls.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 
@@ -42,6 +44,7 @@ impl AppendBuffer {
         let total = self.journal.buffered();
         if !self.is_incomplete
             && self.journal.is_enabled()
+            && bytes.len() <= APPEND_BYTES_MAX
             && self.bytes.len() + bytes.len() <= FILE_BYTES_MAX
             && total.load(Ordering::Relaxed) < TOTAL_BYTES_MAX
         {

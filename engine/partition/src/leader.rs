@@ -116,7 +116,10 @@ impl Partition {
             match state.log.replica_read(position.end, bytes_max) {
                 Ok(slice) => (slice.segment, slice.bytes),
                 Err(error) => {
-                    if state.suspects.on_failed_replica_read(position.end) {
+                    if state
+                        .suspects
+                        .on_failed_replica_read(position.end, bytes_max)
+                    {
                         let name = self.name();
                         error!(
                             self.runtime,

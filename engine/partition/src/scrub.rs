@@ -137,10 +137,11 @@ impl Partition {
     pub fn stuck_at(&self) -> Option<Offset> {
         let state = self.lock();
         let leads = matches!(state.role, Role::Leading(_)) && state.lifecycle.is_online();
-        let rejected = state.suspects.unreadable_at().filter(|_| leads)?;
+        let (rejected, bytes_max) = state.suspects.unreadable_at().filter(|_| leads)?;
         let is_uncommitted = rejected >= state.offsets.high_watermark && rejected < state.log.end();
         // The device may have failed only once, and the segment may have been repaired since.
-        (is_uncommitted && state.log.replica_read(rejected, 1).is_err()).then_some(rejected)
+        // The whole read is repeated, because an unreadable sector in any of its batches fails it.
+        (is_uncommitted && state.log.replica_read(rejected, bytes_max).is_err()).then_some(rejected)
     }
 
     /// Whether the log still has a segment in which a read failed, and that was not verified since.

@@ -18,8 +18,8 @@ pub(crate) struct SuspectSegments {
     /// Segments whose header was unreadable when the log was opened. They are not served.
     broken: Vec<SegmentNo>,
     is_active_corrupt: bool,
-    /// The offset of the last failed read for a follower.
-    unreadable_at: Option<Offset>,
+    /// The offset and the byte limit of the last failed read for a follower.
+    unreadable_at: Option<(Offset, usize)>,
 }
 
 impl SuspectSegments {
@@ -60,12 +60,13 @@ impl SuspectSegments {
 
     /// Records that a read for a follower failed at `offset`. Returns whether to log that: the
     /// follower's retries are not logged.
-    pub(crate) fn on_failed_replica_read(&mut self, offset: Offset) -> bool {
-        self.unreadable_at.replace(offset) != Some(offset)
+    pub(crate) fn on_failed_replica_read(&mut self, offset: Offset, bytes_max: usize) -> bool {
+        let previous = self.unreadable_at.replace((offset, bytes_max));
+        previous.is_none_or(|(at, _)| at != offset)
     }
 
-    /// The offset of the last failed read for a follower.
-    pub(crate) fn unreadable_at(&self) -> Option<Offset> {
+    /// The offset and the byte limit of the last failed read for a follower.
+    pub(crate) fn unreadable_at(&self) -> Option<(Offset, usize)> {
         self.unreadable_at
     }
 }
@@ -100,7 +101,7 @@ mod tests {
     #[test]
     fn the_retry_of_a_failed_replica_read_is_not_logged() {
         let mut suspects = SuspectSegments::default();
-        let logged = [4, 4, 7].map(|at| suspects.on_failed_replica_read(Offset(at)));
+        let logged = [4, 4, 7].map(|at| suspects.on_failed_replica_read(Offset(at), 1));
         assert_eq!(logged, [true, false, true]);
     }
 }

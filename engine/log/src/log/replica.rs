@@ -133,8 +133,9 @@ impl Log {
                 .map_err(|error| self.on_replica_append_error(error))?;
             let (name, len) = (self.last().name(), self.last().len);
             assert_eq!(position, len, "{name} was modified outside this log");
-            self.journaled.on_append(bytes);
             for head in &heads {
+                self.journaled
+                    .on_append(&bytes[(position - len) as usize..][..head.len()]);
                 self.on_appended(head, position, now_ms);
                 position += head.len() as u64;
             }

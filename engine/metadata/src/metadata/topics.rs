@@ -67,6 +67,7 @@ impl Metadata {
             for (new, id) in topics.iter().zip(&ids) {
                 let record = draft.state().create_topic(new, *id, &rules, &mut capacity);
                 responses.push(record.map(|record| {
+                    let record = self.with_initial_elr(draft.state(), record);
                     let MetadataRecord::TopicCreated { topic } = &record else {
                         unreachable!("creating a topic gives no other record")
                     };
@@ -127,11 +128,33 @@ impl Metadata {
                 .create_partitions(name, count, assignments, &rules)?;
             new.check_capacity(Capacity::new(draft.state(), self.broker(), limits))?;
             if !validate_only {
-                draft.add(new.record(&rules));
+                draft.add(self.with_initial_elr(draft.state(), new.record(&rules)));
             }
             Ok(())
         };
         Ok(self.run(command, validate_only).await?.1)
+    }
+
+    /// Initializes the ELR of the partitions that `record` creates.
+    fn with_initial_elr(
+        &self,
+        state: &crate::MetadataState,
+        mut record: MetadataRecord,
+    ) -> MetadataRecord {
+        let layers = state.layers(self.broker(), self.statics());
+        let min_of = |topic: &Topic| layers.topic_settings(topic).min_insync_replicas as usize;
+        let (min, partitions) = match &mut record {
+            MetadataRecord::TopicCreated { topic } => {
+                (min_of(topic), &mut Arc::make_mut(topic).partitions)
+            }
+            MetadataRecord::PartitionsAdded { id, partitions, .. } => (
+                min_of(state.topic_by_id(*id).expect("the topic exists")),
+                partitions,
+            ),
+            other => unreachable!("{other:?} creates no partition"),
+        };
+        partitions.iter_mut().for_each(|it| it.initialize_elr(min));
+        record
     }
 
     /// Changes settings of the topic `name`. They take effect on this broker once the caller has

@@ -302,4 +302,14 @@ impl PartitionState {
             ..Self::default()
         }
     }
+
+    /// Puts the other replicas of a new partition in the ELR if its ISR is below `min_in_sync`.
+    /// Nothing is committed until the ISR grows, so they can take over if a disk in the ISR fails.
+    pub(crate) fn initialize_elr(&mut self, min_in_sync: usize) {
+        if self.in_sync.len() < min_in_sync {
+            let others = self.replicas.iter().filter(|id| !self.in_sync.contains(id));
+            self.eligible = others.copied().collect();
+            self.eligible.sort_unstable();
+        }
+    }
 }

@@ -52,7 +52,7 @@ fn one_write_commits_the_batches_of_all_partitions() {
 fn a_large_batch_is_written_once() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (group_commit, partitions) = journaled(&rt, 1);
-    append(&partitions[0], 1, &"x".repeat(300_000)).expect("space");
+    append(&partitions[0], 1, &"x".repeat(40_000)).expect("space");
     rt.advance(2 * SYNC);
     assert_eq!(partitions[0].offsets().high_watermark, Offset(2));
     assert_eq!(group_commit.journal().sample().commits, 0);
@@ -78,7 +78,7 @@ fn the_checkpoint_waits_for_the_fsync_but_acknowledgements_do_not() {
 fn periodic_producer_snapshots_are_written_beside_commits() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (group_commit, partitions) = journaled(&rt, 1);
-    let (partition, value) = (&partitions[0], "x".repeat(50_000));
+    let (partition, value) = (&partitions[0], "x".repeat(30_000));
     for sequence in 1..200 {
         append(partition, sequence, &value).expect("space");
         rt.advance(30 * SYNC);

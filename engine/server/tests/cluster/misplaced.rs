@@ -115,3 +115,37 @@ fn a_directory_is_deleted_together_with_the_checkpoints_that_list_it() {
         let _ = disk.remove("checkpoint.before");
     });
 }
+
+#[test]
+fn a_partition_that_is_created_below_min_isr_survives_the_loss_of_its_only_log() {
+    let world = TestRuntime::new(43);
+    world.block_on(async {
+        let mut nodes = three_with_topic(&world).await;
+        let third = nodes.pop().expect("three nodes").runtime.kill();
+        world.sleep(LIMIT).await;
+        let assignment = CreatableReplicaAssignment::default()
+            .with_broker_ids([2, 3].map(kafka_protocol::messages::BrokerId).to_vec());
+        let topic = CreatableTopic::default()
+            .with_name(name("u"))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments(vec![assignment])
+            .with_configs(vec![min_config("2")]);
+        create(
+            &mut KafkaClient::connect(&world, "10.0.0.1:9092").await,
+            topic,
+        )
+        .await;
+        world.sleep(LIMIT).await;
+        assert_eq!(partition(&nodes[0], "u").in_sync.len(), 1);
+
+        let second = nodes.pop().expect("two nodes").runtime.kill();
+        assert!(second.sim_disk().make_unreadable("u-0/0.msg", 0, 512));
+        let _started = [begin(&second, 2, 3), begin(&third, 3, 3)];
+        world.sleep(LIMIT).await;
+        until(&world, "both are in sync", || {
+            partition(&nodes[0], "u").in_sync.len() == 2
+        })
+        .await;
+    });
+}

@@ -32,6 +32,10 @@ const WAIT_MIN: Duration = Duration::from_millis(390);
 /// The longest time until the response without faults, allowing for a slow network.
 const WAIT_MAX: Duration = Duration::from_millis(650);
 
+/// The additional time for each returned record. `max_wait_ms` does not limit reading, and with
+/// `fetch.small-windows` every batch can miss the page cache by itself.
+const READ_TIME: Duration = Duration::from_millis(1);
+
 /// An upper bound of the bytes that a record and its batch occupy beyond the record's content. A
 /// broker compares `min_bytes` with stored bytes, which a client does not see.
 const RECORD_OVERHEAD_BYTES: usize = 200;
@@ -190,8 +194,9 @@ impl MinBytesConsumer {
             // The previous response shows that the broker had recovered from earlier faults.
             let disturbed = workload.faults.last_active(&workload.cluster, |_| true);
             let undisturbed = previous.filter(|(since, _)| disturbed < Some(*since));
+            let limit = WAIT_MAX + READ_TIME * fetched.records.len() as u32;
             match undisturbed {
-                Some(_) if elapsed > WAIT_MAX => Some("max_wait_ms: a fetch returns in time"),
+                Some(_) if elapsed > limit => Some("max_wait_ms: a fetch returns in time"),
                 Some((_, committed)) if end < committed => {
                     Some("min_bytes: a fetch does not wait while it leaves out committed records")
                 }
