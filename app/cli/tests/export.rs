@@ -341,7 +341,12 @@ fn an_interrupted_export_is_replaced_but_a_complete_one_is_not() {
 #[test]
 fn a_cluster_needs_its_in_sync_replicas_and_the_longest_log_wins_after_a_crash() {
     let fixture = Fixture::new();
-    let broker = fixture.start(&["--nodes=3", "-cbroker.session.timeout.ms=30000"]);
+    // A journal could hold the records that this test removes.
+    let broker = fixture.start(&[
+        "--nodes=3",
+        "-cjournal.bytes=0",
+        "-cbroker.session.timeout.ms=30000",
+    ]);
     command(&broker, "topic create t --replicas 3");
     produce(&broker, "t", "a");
     produce(&broker, "t", "b");
