@@ -79,18 +79,19 @@ fn periodic_producer_snapshots_are_written_beside_commits() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (group_commit, partitions) = journaled(&rt, 1);
     let (partition, value) = (&partitions[0], "x".repeat(30_000));
-    for sequence in 1..200 {
+    // Just over the 4 MiB after which a snapshot is due.
+    for sequence in 1..141 {
         append(partition, sequence, &value).expect("space");
         rt.advance(30 * SYNC);
     }
     rt.advance(Duration::from_secs(181));
     group_commit.reclaim();
     rt.advance(SYNC / 10);
-    append(partition, 200, "c").expect("space");
+    append(partition, 141, "c").expect("space");
     rt.advance(SYNC + SYNC / 10);
-    assert_eq!(partition.offsets().high_watermark, Offset(201));
+    assert_eq!(partition.offsets().high_watermark, Offset(142));
     rt.advance(5 * SYNC);
-    assert!(rt.sim_disk().is_clean("orders-0/200.producers"));
+    assert!(rt.sim_disk().is_clean("orders-0/141.producers"));
 }
 
 #[test]
