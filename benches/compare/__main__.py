@@ -20,6 +20,7 @@ import sys
 import tempfile
 
 import facts
+import fleet
 import installed
 import mqtt
 import publish
@@ -31,9 +32,9 @@ from run import Run
 
 # Sizes for --smoke.
 SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "starts": 1,
-         "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5}
+         "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5, "fleet_scale": 0.01}
 # Names that stand for several rows.
-GROUPS = {"installed": installed.ROWS, "mqtt": mqtt.ROWS}
+GROUPS = {"installed": installed.ROWS, "mqtt": mqtt.ROWS, "fleet": fleet.ROWS}
 
 
 def arguments():
@@ -52,7 +53,7 @@ def arguments():
     parser.add_argument("--mosquitto", default=shutil.which("mosquitto") or shutil.which("/usr/sbin/mosquitto"),
                         help="the broker that the MQTT rows compare with (default: the installed one, if any)")
     parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
-    parser.add_argument("--rows", help="comma-separated names; see --list; installed and mqtt stand for groups of rows")
+    parser.add_argument("--rows", help="comma-separated names; see --list; installed, mqtt and fleet stand for groups of rows")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
     parser.add_argument("--quick", action="store_true", help="shorter and fewer bursts")
     parser.add_argument("--smoke", action="store_true", help="tiny sizes and a cold Kafka, to check that rows work")
@@ -68,6 +69,8 @@ def arguments():
     parser.add_argument("--journal-mib", type=int, default=256,
                         help="size of a full journal; a burst with default settings writes a multiple of it")
     parser.add_argument("--device-seconds", type=int, default=300, help="time for which device writes are counted")
+    parser.add_argument("--fleet-scale", type=float,
+                        help="factor for the sizes of the fleet rows (default: 1, or 0.1 with --quick)")
     parser.add_argument("--starts", type=int, default=3, help="cold starts per broker")
     parser.add_argument("--nice", type=int, default=0,
                         help="priority of both brokers and the generator on a shared machine; "
@@ -81,12 +84,13 @@ def arguments():
         parser.set_defaults(quick=True, **SMOKE)
     options = parser.parse_args()
     options.seconds = options.seconds or (1.5 if options.quick else 3.0)
+    options.fleet_scale = options.fleet_scale or (0.1 if options.quick else 1)
     options.kafka = options.kafka and not options.baseline
     if options.publish and not options.kafka:
         parser.error("--publish compares with Kafka")
     if options.publish and not options.from_json and not options.mosquitto:
         parser.error("--publish compares with mosquitto, which is not installed; run tests/clients/setup")
-    if options.publish and options.quick and options.docs == ROOT / "docs":
+    if options.publish and (options.quick or options.fleet_scale != 1) and options.docs == ROOT / "docs":
         parser.error("a quick run must not replace the published page; name another directory with --docs")
     if options.publish or options.from_json is True:
         options.json = options.json or options.docs / "users/benchmarks/results.json"

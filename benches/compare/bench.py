@@ -26,7 +26,8 @@ SHOWN = {"mb_s", "mb_cpu_s", "broker_cpu_s_mreq", "p90_ms", "gb_day", "journal_m
          "disk_bytes", "partitions_s", "seconds", "in_sync_s", "anon_mib", "kib_each", "failover_s",
          "messages_s", "lost", "generator_cpu_s_mrec", "connected_kib", "subscribed_kib",
          "transactions_s", "retries", "broker_cpu_us", "broker_cpu_s", "extra_anon_mib", "restart_s",
-         "sealed_mb", "directory_mb", "fetched_mb", "packed_count", "replicated_mb", "reader_mb_s"}
+         "sealed_mb", "directory_mb", "fetched_mb", "packed_count", "replicated_mb", "reader_mb_s",
+         "cpu_ms", "max_cpu_ms", "volumes", "refusals", "peak_mib", "failed", "copies", "again_written_mb"}
 
 
 class Bench:
@@ -48,6 +49,7 @@ class Bench:
     def record(self, row, side, figures):
         """`side` is a broker, or the name of a column."""
         name = getattr(side, "side", side)
+        figures = {key: round(value, 6) if isinstance(value, float) else value for key, value in figures.items()}
         self.measurements.append({"row": row, "side": name, **figures})
         shown = {key: value for key, value in figures.items() if key in SHOWN}
         print(f"   {row} {name}: {shown}", file=sys.stderr, flush=True)

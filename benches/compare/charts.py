@@ -4,6 +4,7 @@ import html
 import math
 import statistics
 
+import fleet_goals
 import goals
 from table import advantage, both, comparison, number, runs_of, values
 
@@ -49,11 +50,11 @@ def ratio_bar(line, ours, theirs, y):
     ]
 
 
-def captioned(result, rows, title, height, elements):
+def captioned(result, rows, title, height, elements, peer="kafka"):
     """Returns the document with a line for each run that measured `rows`."""
     for name in runs_of(result, rows):
         facts = result["runs"][name]
-        caption = f"Run {name}: commit {facts['commit']} against {facts['kafka']}, {facts['cores']} cores, {facts['date'][:10]}"
+        caption = f"Run {name}: commit {facts['commit']} against {facts[peer]}, {facts['cores']} cores, {facts['date'][:10]}"
         elements = [*elements, text(16, height + 6, caption, color=FAINT, more='font-size="10.5"')]
         height += LINE_HEIGHT
     return document(title, height, elements)
@@ -81,12 +82,12 @@ def ratios(result, sections, title):
     return captioned(result, rows, "Highwater relative to Apache Kafka", y + 36, axis + bars)
 
 
-def panel(result, plot, left):
+def panel(result, plot, left, width=215, peer="kafka"):
     """Median and range of both brokers' cost; both axes are logarithmic."""
     title, x_label, figure, points = plot
-    right, top, bottom = left + 215, 62, 240
+    right, top, bottom = left + width, 62, 240
     series = {color: [(x, found) for x, _, row in points if (found := [v for v in values(result, row, side, figure) if v])]
-              for side, color in (("highwater", BLUE), ("kafka", ORANGE))}
+              for side, color in (("highwater", BLUE), (peer, ORANGE))}
     every = [value for line in series.values() for _, found in line for value in found] or [1]
     low, high = min(every) / 1.6, max(every) * 1.6
 
@@ -121,3 +122,13 @@ def costs(result):
         elements += panel(result, plot, 52 + place * 284)
     rows = {row for *_, points in goals.PLOTS for *_, row in points}
     return captioned(result, rows, "Broker CPU against partitions, connections and record size", 288, elements)
+
+
+def returning_device(result):
+    """The broker's CPU cost for a returning device against the length of the log."""
+    elements = [text(16, 22, "Highwater", color=BLUE, more='font-weight="bold"'),
+                text(100, 22, "mosquitto", color=ORANGE, more='font-weight="bold"'),
+                text(WIDTH - 16, 22, "lower is better; logarithmic axes", "end", FAINT),
+                *panel(result, fleet_goals.PLOT, 52, WIDTH - 92, "mosquitto")]
+    title, *_, points = fleet_goals.PLOT
+    return captioned(result, {row for *_, row in points}, title, 288, elements, "mosquitto")

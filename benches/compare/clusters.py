@@ -62,11 +62,13 @@ class HighwaterCluster(Cluster):
         super().__init__(directory, load)
         self.binary = binary
         self.settings = settings
+        # node -> its additional arguments; replace it before the start for another number of nodes
+        self.node_arguments = {1: (), 2: (), 3: ()}
 
     def start(self):
-        self.ports = [free_port() for _ in range(3)]
+        self.ports = [free_port() for _ in self.node_arguments]
         self.bootstrap = f"127.0.0.1:{self.ports[0]}"
-        self.pids = [self.start_node(node) for node in (1, 2, 3)]
+        self.pids = [self.start_node(node) for node in self.node_arguments]
 
     def start_node(self, node):
         """Starts one node and returns its process id."""
@@ -75,7 +77,7 @@ class HighwaterCluster(Cluster):
         directory.mkdir(parents=True, exist_ok=True)
         with open(directory / "log", "ab") as log:
             command = [self.binary, "start", "--data-dir", directory / "data", "--node-id", str(node),
-                       "--kafka", f"127.0.0.1:{port}", "--cluster", nodes,
+                       "--kafka", f"127.0.0.1:{port}", "--cluster", nodes, *self.node_arguments[node],
                        "--internal", f"127.0.0.1:{port + 1}", *(f"-c{setting}" for setting in self.settings)]
             return subprocess.Popen(command, stdout=log, stderr=log).pid
 

@@ -36,15 +36,23 @@ def kafka_name(options):
     return f"Apache Kafka {kafka.version()} on JDK {output('java', '--version').split()[1]}"
 
 
+def mosquitto_name(options):
+    if not options.mosquitto:
+        return None
+    usage = subprocess.run([options.mosquitto, "-h"], capture_output=True, text=True, check=False).stdout
+    return usage.partition("\n")[0].replace(" version", "")
+
+
 def gather(options):
     memory_gib = int(first("/proc/meminfo", "MemTotal").split()[0]) / 1024 / 1024
     directory = os.path.abspath(options.dir or tempfile.gettempdir())
-    sizes = ("nice", "seconds", "burst_mb", "rounds", "read_mb", "logs_mb", "restart_mb", "journal_mib")
+    sizes = ("nice", "seconds", "burst_mb", "rounds", "read_mb", "logs_mb", "restart_mb", "journal_mib", "fleet_scale")
     return {
         "date": datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         "commit": commit(),
         "binary_sha256": hashlib.sha256(pathlib.Path(options.highwater).read_bytes()).hexdigest(),
         "kafka": kafka_name(options),
+        "mosquitto": mosquitto_name(options),
         "cpu": first("/proc/cpuinfo", "model name"),
         "cores": os.cpu_count(),
         "memory_gib": round(memory_gib, 1),

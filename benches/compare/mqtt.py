@@ -78,15 +78,16 @@ class Mosquitto(Broker):
         raise Failed(f"mosquitto did not start: {(self.directory / 'log').read_text()[-400:]}")
 
 
-def brokers(bench, persistent=False):
+def brokers(bench, persistent=False, kinds=(MqttHighwater, Mosquitto)):
     """Stops the brokers of the Kafka rows and returns Highwater and, if it is installed, mosquitto."""
     bench.stop()
     # Inherited by the brokers and the generator; the usual soft limit is 1,024.
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-    sides = [MqttHighwater(bench.options.highwater, bench.directory / "highwater-mqtt", bench.load)]
+    ours, theirs = kinds
+    sides = [ours(bench.options.highwater, bench.directory / "highwater-mqtt", bench.load)]
     if bench.options.mosquitto:
-        sides.append(Mosquitto(bench.options.mosquitto, bench.directory / "mosquitto", bench.load))
+        sides.append(theirs(bench.options.mosquitto, bench.directory / "mosquitto", bench.load))
         if persistent:
             sides[-1].persist()
     return sides

@@ -7,15 +7,17 @@ import sys
 import tomllib
 
 import charts
+import fleet
+import fleet_goals
 import goals
 import installed
 import journal_limits
 import machine
 import users_page
-from table import both, cells, is_met, judge, number, render, run_of, run_table, values
+from table import both, cells, fleet_table, is_met, judge, number, render, run_of, run_table, values
 
 # The first rows need brokers of their own; the others share one warm Kafka.
-ROWS = ("machine", "replication", "start", "restart", "device_writes", *(row.__name__ for row in installed.ROWS),
+ROWS = ("machine", "replication", "start", "restart", "device_writes", *(row.__name__ for row in (*fleet.ROWS, *installed.ROWS)),
         "produce", "requests", "e2e", "e2e_loaded",
         "fetch", "fetch_cold", "logs", "packing", "sweeps", "produce_partitions")
 # These vary most, so they get further A B B A rounds while time remains.
@@ -23,7 +25,7 @@ REPEATED = ("produce", "e2e_loaded", "fetch_cold", "packing", "e2e", "requests",
             "produce_partitions", "fetch")
 REPEATS_MAX = 2
 # No repeat starts that would end later than this.
-SECONDS_MAX = 35 * 60
+SECONDS_MAX = 43 * 60
 
 EXPLANATIONS = pathlib.Path(__file__).with_name("explanations.toml")
 LINES = goals.BROKER_LINES + goals.ON_OFF_LINES
@@ -48,7 +50,7 @@ def limits(result):
 
 def explanations(result, missed):
     """Returns a list item for each explanation of a `missed` line, and one for the lines that have none."""
-    known = {line.name for line in LINES}
+    known = {line.name for line in LINES + fleet_goals.LINES}
     items, unexplained = [], list(missed)
 
     def names(lines):
@@ -95,12 +97,30 @@ def goals_page(result):
     ]
 
 
+def fleet_page(result):
+    missed = [named for line, named in zip(fleet_goals.LINES, goals.with_headings(fleet_goals.SECTIONS))
+              if line.goal and is_met(line.goal, *both(result, line)) is False]
+    return [
+        "# Benchmarks of an MQTT fleet",
+        "",
+        "A client should cost what it sends and receives, not what the rest of the fleet does. Each load ran once; see the",
+        "[method](../../contributors/benchmarking.md#mqtt-fleet) and the [runs](../benchmarks.md#runs).",
+        "",
+        "The brokers do not do the same work. **Highwater fsyncs every message and session before it acknowledges them.** mosquitto keeps them in memory,",
+        "drops a message that has no subscriber, and is told to save its sessions before each kill -9.",
+        "",
+        "![Broker CPU for a returning device against the length of the log](returning-device.svg)",
+        *fleet_table(result),
+        *(["", "## Missed goals", *explanations(result, missed)] if missed else []),
+    ]
+
+
 def document(sources, lines):
     return "\n".join([f"<!-- Written by `benches/compare --publish`. Edit benches/compare/{sources} instead. -->", *lines, ""])
 
 
 def write(result, docs):
-    """Writes both pages and the charts below the directory `docs`."""
+    """Writes the pages and the charts below the directory `docs`."""
     files = {
         "users/benchmarks.md": document("users_page.py", users_page.page(result)),
         "users/benchmarks/installed.svg": charts.ratios(
@@ -109,6 +129,9 @@ def write(result, docs):
         "users/benchmarks/costs.svg": charts.costs(result),
         "contributors/performance-goals.md": document("publish.py or explanations.toml", goals_page(result)),
     }
+    if fleet_table(result):
+        files["users/benchmarks/mqtt-fleet.md"] = document("publish.py or explanations.toml", fleet_page(result))
+        files["users/benchmarks/returning-device.svg"] = charts.returning_device(result)
     for name, content in files.items():
         (docs / name).parent.mkdir(parents=True, exist_ok=True)
         (docs / name).write_text(content)

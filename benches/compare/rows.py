@@ -4,6 +4,7 @@ import concurrent.futures
 import os
 import time
 
+import fleet
 import installed
 import mqtt
 from brokers import Failed, allocated_bytes
@@ -262,4 +263,4 @@ def restart(bench):
 ROWS = {row.__name__: row for row in (
     machine, replication, start, restart, *installed.ROWS, produce, produce_lz4, produce_sync, requests, e2e,
     e2e_loaded, e2e_sync, tail, fetch, fetch_cold, logs, packing, sweeps, produce_partitions, transactions,
-    compaction, tls, acls, metrics, cluster, catch_up, scale, *mqtt.ROWS, installed.device_writes)}
+    compaction, tls, acls, metrics, cluster, catch_up, scale, *mqtt.ROWS, *fleet.ROWS, installed.device_writes)}

@@ -2,6 +2,8 @@
 
 import statistics
 
+import fleet
+import fleet_goals
 import goals
 import mqtt
 from security import ACL_COUNT
@@ -220,6 +222,8 @@ QUOTIENTS = {
         for case in ("unscraped", "baseline")
     },
     ("mqtt_stalled", "p99_ratio"): ("p99_ms", "mqtt_stalled_1", "mqtt_stalled_0"),
+    **{(f"fleet_shared_{count}", "cpu_ratio"): ("broker_cpu_us", f"fleet_shared_{count}", "fleet_shared_1")
+       for count in fleet.GROUP_COUNTS[1:]},
     **{
         (row, "cpu_ratio"):
             ("broker_cpu_s_mrec", f"{row}_{mqtt.RESUMED_SESSIONS[-1]}", f"{row}_{mqtt.RESUMED_SESSIONS[0]}")
@@ -241,9 +245,10 @@ def values(result, row, side, figure):
 
 
 def both(result, line):
-    """Returns the values of the two columns of a line of goals.py."""
+    """Returns the values of the two columns of a line of goals.py or fleet_goals.py."""
+    peer = "mosquitto" if line in fleet_goals.LINES else "kafka"
     is_on_off = any(line.name == other.name for other in goals.ON_OFF_LINES)
-    return [values(result, line.row, side, line.figure) for side in (("on", "off") if is_on_off else ("highwater", "kafka"))]
+    return [values(result, line.row, side, line.figure) for side in (("on", "off") if is_on_off else ("highwater", peer))]
 
 
 def runs_of(result, rows, figure=None):
@@ -354,6 +359,17 @@ def goal_table(result, lines, peer, subject="Highwater"):
     return render(["row", "unit", subject, peer, "ratio", "goal", ""], rows)
 
 
+def fleet_table(result):
+    rows = []
+    for heading, lines in fleet_goals.SECTIONS.items():
+        if measured := [line for line in lines if any(both(result, line))]:
+            scale = min(result["runs"][name]["fleet_scale"] for name in runs_of(result, {line.row for line in measured}))
+            rows.append([f"**{heading}**" + (f", at {scale:g} times the load" if scale != 1 else ""), *[""] * 6])
+            rows += [[line.description, line.unit, *map(cell, both(result, line)), *judge(line.goal, *both(result, line)),
+                      run_of(result, line.row)] for line in measured]
+    return render(["", "unit", "Highwater", "mosquitto", "goal", "", "run"], rows)
+
+
 def failure_table(result):
     failures = [[failure["row"], " ".join(failure["error"].split())[:200]] for failure in result["failures"]]
     return render(["not measured", "error"], failures)
@@ -362,8 +378,9 @@ def failure_table(result):
 def run_table(result):
     rows = []
     for name, facts in result["runs"].items():
-        has_kafka = any(one["side"] == "kafka" and result["steps"][one["step"]]["run"] == name for one in result["measurements"])
-        rows.append([name, facts["date"], facts["commit"], facts["kafka"] if has_kafka else "-",
+        sides = {one["side"] for one in result["measurements"] if result["steps"][one["step"]]["run"] == name}
+        peers = ", ".join(facts.get(peer, peer) for peer in ("kafka", "mosquitto") if peer in sides)
+        rows.append([name, facts["date"], facts["commit"], peers or "-",
                      f"{facts['cores']} cores ({facts['cpu']}), {facts['memory_gib']} GiB, {facts['file_system']}, "
                      f"Linux {facts['kernel']}"])
     return render(["run", "date", "Highwater's commit", "compared with", "machine"], rows)
@@ -382,6 +399,7 @@ def markdown(result):
         *goal_table(result, SECURITY_LINES, kafka_peer(result)),
         *goal_table(result, METRICS_LINES, kafka_peer(result)),
         *goal_table(result, MQTT_LINES, "mosquitto"),
+        *fleet_table(result),
         *failure_table(result),
     ]
     return "\n".join(lines) + "\n"

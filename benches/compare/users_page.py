@@ -3,7 +3,7 @@
 import statistics
 
 import goals
-from table import both, cell, cells, comparison, failure_table, number, render, run_of, run_table, values
+from table import both, cell, cells, comparison, failure_table, fleet_table, number, render, run_of, run_table, values
 
 
 def kafka_table(result, sections):
@@ -64,6 +64,7 @@ def page(result):
         "names the [commit, date and machine](#runs). The clients share that machine with the broker, and a disk with a slower fsync lowers Highwater's",
         "results more than Kafka's. See also the [method](../contributors/benchmarking.md), [every measurement](benchmarks/results.json) and the",
         "[results for clusters, transactions, compaction, MQTT and TLS](benchmarks/features.md).",
+        *(["The loads of an [MQTT fleet](benchmarks/mqtt-fleet.md) are compared with mosquitto."] if fleet_table(result) else []),
         "",
         "### The cost of fsync on three nodes",
         "The first two loads with three replicas, against Highwater's own [`durability=replicated`](guarantees.md), which acknowledges before the fsync.",
