@@ -56,7 +56,7 @@ fields!(SaveSession {
     connection: ConnectionId,
     number: u64,
     expiry_s: u32,
-    subscriptions: Option<Bytes>,
+    subscriptions: Vec<(String, Option<Bytes>)>,
     progress: Option<Bytes>,
     end: Option<ConnectionEnd>,
 });

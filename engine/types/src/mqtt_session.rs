@@ -85,8 +85,9 @@ pub struct SaveSession {
     pub number: u64,
     /// As in [`AcquireSession`].
     pub expiry_s: u32,
-    /// The encoded subscriptions; `None` if they are unchanged.
-    pub subscriptions: Option<Bytes>,
+    /// The topic filters that have changed since the last durable snapshot, each with its encoded
+    /// value, or with `None` if it was removed.
+    pub subscriptions: Vec<(String, Option<Bytes>)>,
     /// The encoded positions and in-flight messages; `None` if they are unchanged.
     pub progress: Option<Bytes>,
     /// Set in the connection's last snapshot.

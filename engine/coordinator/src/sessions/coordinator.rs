@@ -11,6 +11,7 @@ use highwater_types::{
 };
 
 use super::record::Key;
+use super::subscriptions::Subscriptions;
 use super::table::{Session, SessionTable, deadline_ms};
 use super::wills::{Waiter, Wills};
 use super::writer::{Effects, SessionWriter};
@@ -20,6 +21,8 @@ use crate::machine::{Effect, Machine, Now, Signal, Token};
 
 /// One event changes at most this many sessions, which bounds its append and its time.
 const SESSIONS_PER_EVENT: usize = 1_000;
+/// A tick ends no more sessions once it has this many records to write.
+const KEYS_PER_TICK: usize = 10_000;
 
 /// The coordinator of the sessions in one partition of `__mqtt_sessions`.
 #[derive(Debug, Default)]
@@ -168,6 +171,9 @@ impl SessionCoordinator {
         let due = timers.take_while(|(at_ms, _)| *at_ms <= time_ms);
         for (_, client_id) in due.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
             self.advance(now, &client_id);
+            if self.writer.dirty_count() >= KEYS_PER_TICK {
+                break;
+            }
         }
         if !self.sessions.timers.is_empty() && time_ms >= self.clock.next_checkpoint_ms() {
             self.clock.checkpoint_ms = time_ms;
@@ -184,7 +190,7 @@ impl SessionCoordinator {
             disconnected_ms: session.disconnected_ms,
             expiry_s: session.expiry_s,
             has_will: self.wills.stored.contains_key(client_id),
-            subscriptions: session.subscriptions.clone(),
+            subscriptions: session.subscriptions.encode(),
             progress: session.progress.clone(),
         }
     }
@@ -358,10 +364,12 @@ impl SessionCoordinator {
         if let Some(progress) = &save.progress {
             session.progress = Bytes::copy_from_slice(progress);
         }
-        if let Some(subscriptions) = &save.subscriptions {
-            session.subscriptions = Bytes::copy_from_slice(subscriptions);
-            self.writer
-                .mark_dirty(Key::Subscriptions(Arc::clone(client_id)));
+        for (filter, value) in &save.subscriptions {
+            let filter = filter.as_str().into();
+            if session.subscriptions.set(&filter, value.as_deref()) {
+                self.writer
+                    .mark_dirty(Key::Subscription(Arc::clone(client_id), filter));
+            }
         }
         let discards_will = match save.end {
             Some(ConnectionEnd::WithoutWill) => true,
@@ -416,9 +424,13 @@ impl SessionCoordinator {
         };
         self.wills.set_due(client_id);
         self.writer.mark_dirty(Key::Session(Arc::clone(client_id)));
-        if !session.subscriptions.is_empty() {
+        self.delete_subscriptions(client_id, session.subscriptions);
+    }
+
+    pub(super) fn delete_subscriptions(&mut self, client_id: &Arc<str>, all: Subscriptions) {
+        for filter in all.into_filters() {
             self.writer
-                .mark_dirty(Key::Subscriptions(Arc::clone(client_id)));
+                .mark_dirty(Key::Subscription(Arc::clone(client_id), filter));
         }
     }
 

@@ -11,6 +11,7 @@
 
 mod coordinator;
 mod record;
+mod subscriptions;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,8 @@
 //!                       | expiry_s u32 | resumed u8 | cancelled a will u8
 //!                       | disconnected_ms i64 or -1 | coordinator time u64, if disconnected
 //!                       | user | progress bytes
-//! 1 u16 | client id     subscriptions bytes
+//! 1 u16 | client id     subscription bytes
+//!       | filter bytes
 //! 2 u16 | client id     delay_s u32 | will bytes
 //! 3 u16 | partition     batch bytes | count u32 | client id*
 //! 4 u16                 coordinator time u64
@@ -23,6 +24,7 @@ use highwater_types::{
 };
 
 use super::SessionCoordinator;
+use super::subscriptions::Subscriptions;
 use super::table::Session;
 use super::wills::{Round, Wills};
 use crate::clock::CoordinatorClock;
@@ -35,7 +37,8 @@ const VERSION: u16 = 2;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Session(Arc<str>),
-    Subscriptions(Arc<str>),
+    /// A client id and a topic filter.
+    Subscription(Arc<str>, Arc<str>),
     Will(Arc<str>),
     Round(TopicIdPartition),
     Clock,
@@ -45,7 +48,7 @@ impl Key {
     pub(super) fn encode(&self) -> Bytes {
         let (kind, client_id) = match self {
             Self::Session(id) => (0, Some(id)),
-            Self::Subscriptions(id) => (1, Some(id)),
+            Self::Subscription(id, _) => (1, Some(id)),
             Self::Will(id) => (2, Some(id)),
             Self::Round(_) => (3, None),
             Self::Clock => (4, None),
@@ -53,6 +56,9 @@ impl Key {
         let mut out = BytesMut::with_capacity(4 + client_id.map_or(0, |id| id.len()));
         out.put_u16(kind);
         client_id.into_iter().for_each(|id| put_str(&mut out, id));
+        if let Self::Subscription(_, filter) = self {
+            put_bytes(&mut out, filter.as_bytes());
+        }
         if let Self::Round(TopicIdPartition { topic, partition }) = self {
             out.put_slice(&topic.0);
             out.put_u32(*partition);
@@ -64,7 +70,15 @@ impl Key {
         let mut input = Input(bytes.clone());
         let key = match input.u16()? {
             0 => Self::Session(input.str()?),
-            1 => Self::Subscriptions(input.str()?),
+            1 => {
+                let (id, filter) = (input.str()?, input.bytes()?);
+                Self::Subscription(
+                    id,
+                    str::from_utf8(&filter)
+                        .map_err(|_| RecordError::Corrupt)?
+                        .into(),
+                )
+            }
             2 => Self::Will(input.str()?),
             3 => Self::Round(TopicIdPartition::new(TopicId(input.id()?), input.u32()?)),
             4 => Self::Clock,
@@ -85,7 +99,9 @@ impl Key {
         match self {
             Self::Clock => out.put_u64(clock.checkpoint_ms),
             Self::Session(id) => put_session(&mut out, sessions.get(id)?),
-            Self::Subscriptions(id) => put_bytes(&mut out, &sessions.get(id)?.subscriptions),
+            Self::Subscription(id, filter) => {
+                put_bytes(&mut out, sessions.get(id)?.subscriptions.get(filter)?)
+            }
             Self::Will(id) => {
                 let will = wills.stored.get(id)?;
                 out.put_u32(will.delay_s);
@@ -152,7 +168,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         disconnected_ms: Some(input.i64()?).filter(|ms| *ms >= 0),
         user: SessionUser::Anonymous,
         progress: Bytes::new(),
-        subscriptions: Bytes::new(),
+        subscriptions: Subscriptions::default(),
         timer: None,
     };
     if session.disconnected_ms.is_some() {
@@ -167,7 +183,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
 pub struct SessionLoader {
     sessions: BTreeMap<Arc<str>, Session>,
     /// Separate, because compaction can leave them before their session's record.
-    subscriptions: BTreeMap<Arc<str>, Bytes>,
+    subscriptions: BTreeMap<Arc<str>, Subscriptions>,
     wills: Wills,
     checkpoint_ms: u64,
 }
@@ -178,7 +194,14 @@ impl Loader<SessionCoordinator> for SessionLoader {
         let Some(value) = &record.value else {
             match key {
                 Key::Session(id) => drop(self.sessions.remove(&id)),
-                Key::Subscriptions(id) => drop(self.subscriptions.remove(&id)),
+                Key::Subscription(id, filter) => {
+                    if let Some(all) = self.subscriptions.get_mut(&id)
+                        && all.set(&filter, None)
+                        && all.is_empty()
+                    {
+                        self.subscriptions.remove(&id);
+                    }
+                }
                 Key::Will(id) => drop(self.wills.stored.remove(&id)),
                 Key::Round(target) => drop(self.wills.rounds.remove(&target)),
                 Key::Clock => return Err(RecordError::Corrupt),
@@ -189,7 +212,10 @@ impl Loader<SessionCoordinator> for SessionLoader {
         match key {
             Key::Clock => self.checkpoint_ms = input.u64()?,
             Key::Session(id) => drop(self.sessions.insert(id, session(&mut input)?)),
-            Key::Subscriptions(id) => drop(self.subscriptions.insert(id, input.bytes()?)),
+            Key::Subscription(id, filter) => {
+                let all = self.subscriptions.entry(id).or_default();
+                all.set(&filter, Some(&input.bytes()?));
+            }
             Key::Will(id) => {
                 let (delay_s, message) = (input.u32()?, input.bytes()?);
                 self.wills
@@ -210,10 +236,8 @@ impl Loader<SessionCoordinator> for SessionLoader {
     }
 
     fn finish(mut self, (): (), now: Now) -> SessionCoordinator {
-        for (client_id, subscriptions) in self.subscriptions {
-            if let Some(session) = self.sessions.get_mut(&client_id) {
-                session.subscriptions = subscriptions;
-            }
+        for (client_id, session) in &mut self.sessions {
+            session.subscriptions = self.subscriptions.remove(client_id).unwrap_or_default();
         }
         let disconnects = self.sessions.values().filter_map(|it| {
             plant!(ExpiryByWallClock => {
@@ -224,6 +248,12 @@ impl Loader<SessionCoordinator> for SessionLoader {
         });
         let time_ms = disconnects.fold(self.checkpoint_ms, u64::max);
         let clock = CoordinatorClock::resume(time_ms, now.mono_ms);
-        SessionCoordinator::new(self.sessions, self.wills, clock)
+        let mut coordinator = SessionCoordinator::new(self.sessions, self.wills, clock);
+        // A large deletion takes several batches, and a crash can keep only the first. A later
+        // session with the same client id must not inherit the rest.
+        for (client_id, subscriptions) in self.subscriptions {
+            coordinator.delete_subscriptions(&client_id, subscriptions);
+        }
+        coordinator
     }
 }

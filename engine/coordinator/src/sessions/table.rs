@@ -7,6 +7,7 @@ use bytes::Bytes;
 use highwater_types::{BrokerId, ConnectionId, SessionResponse, SessionUser};
 
 use super::INTERNAL_KEY_PREFIX;
+use super::subscriptions::Subscriptions;
 
 /// The sessions by client id. Change a session by removing and inserting it.
 #[derive(Debug, Default)]
@@ -36,7 +37,7 @@ pub(super) struct Session {
     /// When the last connection ended, by the wall clock; `None` while it is open. No timer
     /// depends on it.
     pub(super) disconnected_ms: Option<i64>,
-    pub(super) subscriptions: Bytes,
+    pub(super) subscriptions: Subscriptions,
     pub(super) progress: Bytes,
     /// While disconnected: when the connection ended and the next deadline, in ms of coordinator
     /// time.
@@ -107,7 +108,7 @@ impl SessionTable {
 impl Session {
     /// The response to the owner's request to acquire the session.
     pub(super) fn acquired(&self) -> SessionResponse {
-        let state = || (self.subscriptions.clone(), self.progress.clone());
+        let state = || (self.subscriptions.encode(), self.progress.clone());
         match self.disconnected_ms {
             Some(_) => SessionResponse::Fenced,
             None => SessionResponse::Acquired {

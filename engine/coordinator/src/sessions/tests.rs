@@ -157,7 +157,7 @@ impl Harness {
             connection: connection(owner),
             number,
             expiry_s,
-            subscriptions: Some(OLD_STATE.into()),
+            subscriptions: vec![("a/#".into(), Some(OLD_STATE.into()))],
             progress: Some(number.to_string().into()),
             end,
         }))
@@ -472,4 +472,28 @@ fn every_strict_prefix_of_a_record_is_rejected() {
             );
         }
     }
+}
+
+#[test]
+fn a_snapshot_writes_only_the_subscriptions_that_have_changed() {
+    let mut harness = Harness::default();
+    harness.connect(1, false, 9, None);
+    let written = [1, 2].map(|number| {
+        let before = harness.log.len();
+        harness.save(1, number, 9, None);
+        harness.restart();
+        harness.log.len() - before
+    });
+    assert_eq!(written, [2, 1]);
+}
+
+#[test]
+fn a_deletion_that_a_crash_has_cut_short_is_completed() {
+    let mut harness = Harness::default();
+    harness.connect(1, false, 9, None);
+    harness.save(1, 1, 9, None);
+    harness.connect(2, true, 0, None);
+    let tombstone = harness.log.pop();
+    harness.restart();
+    assert_eq!(harness.log.pop(), tombstone);
 }

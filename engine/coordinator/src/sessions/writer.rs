@@ -41,6 +41,10 @@ impl SessionWriter {
         self.dirty.contains(key)
     }
 
+    pub(super) fn dirty_count(&self) -> usize {
+        self.dirty.len()
+    }
+
     /// Sends `response` once all changes so far are durable.
     pub(super) fn respond(&mut self, token: Token, response: SessionResponse) {
         self.held.push(Effect::Respond(token, response));

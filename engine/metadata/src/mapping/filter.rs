@@ -36,7 +36,10 @@ pub(crate) fn is_valid(filter: &str) -> bool {
 
 /// Whether the first level of `filter` is one to which clients cannot publish.
 pub(crate) fn is_reserved(filter: &str) -> bool {
-    matches!(filter.split('/').next(), Some("$SYS" | "$share"))
+    matches!(
+        filter.split('/').next(),
+        Some("$SYS" | "$share" | "$replay")
+    )
 }
 
 /// Walks both filters level by level, until `filter` has `#` or `decide` returns a result.

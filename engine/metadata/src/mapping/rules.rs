@@ -54,7 +54,7 @@ pub enum RuleError {
     #[error("{0:?} is not a prefix: it must be a topic name without + and #")]
     Prefix(String),
     /// The filter or prefix starts with `$SYS` or `$share`.
-    #[error("{0:?} cannot be mapped: $SYS and $share are reserved")]
+    #[error("{0:?} cannot be mapped: $SYS, $share and $replay are reserved")]
     Reserved(String),
     /// The Kafka topic name is invalid.
     #[error(

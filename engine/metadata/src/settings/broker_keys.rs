@@ -273,6 +273,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     ),
     key("mqtt.max.filter.levels", int(1_024), Some("524288"), "The levels in the topic filters of the MQTT clients of one core, at about 300 bytes each. One client may have an eighth of them, or 64 once they are used up.").at_start(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 1_024 }, Some("128"), "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. An MQTT 5 client can ask for fewer.").at_start(),
+    key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "An MQTT 5 client that asks for a longer keep alive, or for none, is given this one as the Server Keep Alive. Earlier versions cannot be told, and keep their own. 0 is no limit."),
     key(
         "mqtt.max.packet.bytes",
         Kind::Int { min: 1024, max: 48 << 20 },

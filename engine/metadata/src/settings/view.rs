@@ -192,6 +192,8 @@ pub struct BrokerSettings {
     pub mqtt_mapping_rules: Rules,
     /// `mqtt.sys.interval.ms`.
     pub mqtt_sys_interval_ms: u64,
+    /// `mqtt.max.keep.alive.seconds`; 0 is no limit.
+    pub mqtt_keep_alive_s_max: u16,
     /// `node.id`.
     pub node_id: u32,
     /// `num.partitions`.
@@ -398,6 +400,7 @@ impl Layers<'_> {
                 .parse()
                 .expect("values are checked when they are set"),
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
+            mqtt_keep_alive_s_max: count("mqtt.max.keep.alive.seconds") as u16,
             journal_bytes: count("journal.bytes"),
             flush_interval_ms: optional("log.flush.interval.ms").unwrap_or(FLUSH_INTERVAL_MS),
             initial_task_delay_ms: optional("log.initial.task.delay.ms"),

@@ -30,7 +30,7 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
         connection: CONNECTION,
         number: 8,
         expiry_s: 9,
-        subscriptions: None,
+        subscriptions: Vec::new(),
         progress: Some(progress.clone()),
         end: Some(ConnectionEnd::WithWill),
     };

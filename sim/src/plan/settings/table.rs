@@ -112,7 +112,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     (
         "console.mode http.allowed.hosts http.listeners http.metrics.anonymous metrics.detail
-         metrics.max.series mqtt.sys.interval.ms mqtt.websocket.allowed.origins
+         metrics.max.series mqtt.max.keep.alive.seconds
+         mqtt.sys.interval.ms mqtt.websocket.allowed.origins
          mqtt.websocket.listeners",
         Not("no simulated client uses HTTP, WebSocket or $SYS"),
     ),

@@ -11,17 +11,20 @@ use highwater_runtime::task::timeout;
 use highwater_types::{ConnectionEnd, SessionUser, SessionWill, plant};
 
 use super::resume::Resumed;
-use crate::registry::{ClaimError, Registration};
+use super::{Connection, Driver};
+use crate::context::authorization::session_user;
+use crate::frontend::Hub;
+use crate::session::ClientOptions;
 use crate::store::format::encode_will;
-use crate::store::{AcquireError, SessionHandle, Snapshot};
-use crate::{Hub, takeover};
+use crate::store::registry::{ClaimError, Registration};
+use crate::store::{AcquireError, SessionHandle, Snapshot, takeover};
 
 /// How long a CONNECT waits for the client's previous connection, whose publishes are retried for
 /// 30 seconds.
 const PREVIOUS_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How long a CONNECT waits for its session.
-pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the broker tries to give back a session that a rejected CONNECT may have acquired.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -29,8 +32,59 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 const OTHER_USER: &str = "its client id belongs to another user; use another client id, or remove \
     the session with `highwater session delete`";
 
+/// Takes over the client id and the session. Also returns whether the session was present.
+///
+/// # Errors
+/// The reason code for the CONNACK.
+pub(crate) async fn establish(
+    hub: &Rc<Hub>,
+    (identity, client_id, peer): (Identity, Arc<str>, SocketAddr),
+    (connect, options): (&Connect<'_>, ClientOptions),
+) -> Result<(Box<Driver>, bool), ReasonCode> {
+    let (frontend, runtime, is_assigned) =
+        (&hub.frontend, hub.runtime(), connect.client_id.is_empty());
+    if frontend.ctx.is_unavailable() || !hub.delivery.ensure_topics().await {
+        return Err(ReasonCode::SERVER_UNAVAILABLE);
+    }
+    let user = session_user(&identity);
+    plant!(MqttSessionOwnerIgnored => let user = highwater_types::SessionUser::Broker);
+    let registration = take_over(hub, (client_id, &user), is_assigned, peer).await?;
+    let stores = options.expiry_s > 0 || connect.will.is_some();
+    let (mut handle, mut resumed) = (None, None);
+    if stores || !is_assigned {
+        let client_id = Arc::clone(&registration.client_id);
+        let new = timeout(
+            runtime,
+            SESSION_TIMEOUT,
+            Box::pin(hub.session_handle((client_id, user), options.expiry_s)),
+        );
+        let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
+        resumed = match acquire(hub, (connect, &identity), &mut new, &registration).await {
+            Ok(resumed) => resumed,
+            Err((reason, why)) => {
+                frontend
+                    .ctx
+                    .client_log
+                    .closed(peer, &registration.client_id, reason, why);
+                if stores || !connect.clean_start {
+                    runtime.spawn("mqtt release", release(Rc::clone(hub), new, registration));
+                }
+                return Err(reason);
+            }
+        };
+        handle = (stores || resumed.is_some()).then(|| Box::new(new));
+    }
+    registration.set_admitted();
+    let (client, is_present) = (
+        (identity, Arc::clone(&registration.client_id), peer.port()),
+        resumed.is_some(),
+    );
+    let connection = Connection::new(hub, client, options, (handle, resumed)).await;
+    Ok((Driver::new(connection, registration), is_present))
+}
+
 /// Closes the other connections with `client_id`, and waits until they have saved their sessions.
-pub(super) async fn take_over(
+async fn take_over(
     hub: &Hub,
     (client_id, user): (Arc<str>, &SessionUser),
     is_assigned: bool,
@@ -44,14 +98,14 @@ pub(super) async fn take_over(
         }
         ClaimError::OtherUser => {
             let reason = ReasonCode::NOT_AUTHORIZED;
-            (frontend.client_log).closed(peer, &client_id, reason, OTHER_USER);
+            (frontend.ctx.client_log).closed(peer, &client_id, reason, OTHER_USER);
             reason
         }
     };
     // A broker whose clients are all anonymous saves this round trip.
-    if !is_assigned && frontend.has_users() {
-        let checked = takeover::check_user((frontend, &hub.router), &client_id, user);
-        checked.await.map_err(reason)?;
+    if !is_assigned && frontend.ctx.has_users() {
+        let checked = takeover::check_user((&frontend.store, &hub.router), &client_id, user);
+        Box::pin(checked).await.map_err(reason)?;
     }
     let client = (Arc::clone(&client_id), user.clone());
     let registered = frontend.registry.register(client, runtime.wall_ms());
@@ -71,7 +125,7 @@ pub(super) async fn take_over(
     } else {
         takeover::claim(&hub.router, &frontend.missed_claims, &registration).await
     };
-    if frontend.is_unavailable() {
+    if frontend.ctx.is_unavailable() {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
     claimed.map_err(reason)?;
@@ -84,7 +138,7 @@ pub(super) async fn take_over(
 
 /// Makes the connection the owner of its session, and stores its will. Returns the session if it is
 /// resumed.
-pub(super) async fn acquire(
+async fn acquire(
     hub: &Hub,
     (connect, identity): (&Connect<'_>, &Identity),
     handle: &mut SessionHandle,
@@ -107,9 +161,9 @@ pub(super) async fn acquire(
     let acquired = handle.acquire(&hub.router, (connect.clean_start, will), || {
         registration.is_held()
     });
-    match timeout(hub.runtime(), SESSION_TIMEOUT, acquired).await {
+    match timeout(hub.runtime(), SESSION_TIMEOUT, Box::pin(acquired)).await {
         Some(Ok(None)) => Ok(None),
-        Some(Ok(Some(state))) => Resumed::load(hub, state).await.map(Some),
+        Some(Ok(Some(state))) => Box::pin(Resumed::load(hub, state)).await.map(Some),
         Some(Err(AcquireError::TooManySessions)) => Err((
             ReasonCode::QUOTA_EXCEEDED,
             "its session would exceed mqtt.max.sessions",
@@ -128,7 +182,7 @@ pub(super) async fn acquire(
 
 /// Gives back the session of a rejected CONNECT. The client's next connection waits for that, or it
 /// would cause the will of this one to be published.
-pub(super) async fn release(hub: Rc<Hub>, handle: SessionHandle, mut registration: Registration) {
+async fn release(hub: Rc<Hub>, handle: SessionHandle, mut registration: Registration) {
     registration.stop.close();
     timeout(
         hub.runtime(),

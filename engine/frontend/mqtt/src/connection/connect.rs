@@ -1,30 +1,26 @@
 //! Reads a client's CONNECT and decides its CONNACK. Source: MQTT 5, 3.1 and 3.2.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
-use highwater_runtime::Writer;
 use highwater_runtime::task::timeout;
+use highwater_runtime::{Writer, debug};
 use highwater_types::plant;
 
-use super::claim::{SESSION_TIMEOUT, acquire, release, take_over};
 use super::input::{Input, InputError};
 use super::login::{self, LoggedIn};
-use super::resume::Resumed;
-use super::{ClientOptions, FLUSH_TIMEOUT, TOPIC_ALIAS_MAXIMUM, inbound};
-use crate::Hub;
-use crate::authorization::session_user;
+use super::{Driver, FLUSH_TIMEOUT, claim};
+use crate::frontend::Hub;
 use crate::mapping::{check_properties, encode_properties};
-use crate::registry::Registration;
-use crate::store::SessionHandle;
+use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
 
 /// A client id is stored in every record that its client publishes.
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
@@ -38,17 +34,6 @@ const CONNECT_TYPE: u8 = 1;
 /// The start of a TLS handshake record. Its first byte alone could be an MQTT 3.1 CONNECT.
 const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
 
-/// A connection that holds its client id.
-pub(super) struct Accepted {
-    pub(super) identity: Identity,
-    pub(super) registration: Registration,
-    pub(super) options: ClientOptions,
-    /// Present if the coordinator has a session or a will for the connection.
-    pub(super) handle: Option<Box<SessionHandle>>,
-    pub(super) resumed: Option<Resumed>,
-    pub(super) connack: Bytes,
-}
-
 /// Handles the first packet of a connection, which was accepted at `accepted_at`, and its login.
 /// Returns `None` if the connection must be closed.
 pub(super) async fn accept(
@@ -56,44 +41,27 @@ pub(super) async fn accept(
     input: &mut Input,
     writer: &mut Writer,
     (client, accepted_at): (&highwater_broker::Accepted, Duration),
-) -> Option<Box<Accepted>> {
+) -> Option<Box<Driver>> {
     let runtime = hub.runtime();
     let deadline = accepted_at + connect_timeout(hub);
     let left = || deadline.saturating_sub(runtime.mono());
     let len = timeout(runtime, left(), read_connect(hub, input, client)).await??;
     let (packet, peer) = (&input.buffered()[..len], client.peer);
     let (version, reason) = match Packet::decode(packet, Version::V5, Sender::Client) {
-        Ok(Packet::Connect(Connect { version, .. })) => {
-            let login = login::log_in(hub, (input, len), writer, client);
-            let admitted = match timeout(runtime, left(), login).await {
-                Some(Ok(login)) => {
-                    let (packet, end) = (&input.buffered()[..len], len + login.auth_len);
-                    let admitted = admit(hub, &decode_connect(packet), (login, peer)).await;
-                    admitted.map(|accepted| (accepted, end))
-                }
-                Some(Err(reason)) => Err(reason?),
-                None => {
-                    let why = "MQTT: it took longer than connection.authentication.timeout.ms";
-                    (hub.frontend.security).log_failure(
-                        Protocol::Mqtt,
-                        peer,
-                        format_args!("{why}"),
-                    );
-                    return None;
-                }
-            };
-            match admitted {
-                Ok((accepted, end)) => {
-                    hub.counters.received.add(&input.buffered()[..len]);
-                    input.consume(end);
-                    return Some(Box::new(accepted));
-                }
-                Err(reason) => (version, reason),
+        Ok(Packet::Connect(Connect {
+            version,
+            properties,
+            ..
+        })) => {
+            let exchange_limit = login::authentication(properties).0.map(|_| left());
+            match handshake(hub, (input, len), writer, (client, exchange_limit)).await {
+                Ok(driver) => return Some(driver),
+                Err(reason) => (version, reason?),
             }
         }
         Ok(_) => unreachable!("the first byte was checked"),
         Err(error) => {
-            hub.frontend.client_log.closed(
+            hub.ctx.client_log.closed(
                 peer,
                 "",
                 error.reason_code(),
@@ -115,9 +83,52 @@ pub(super) async fn accept(
     None
 }
 
+/// Logs in and admits the client whose valid CONNECT is the first `len` bytes of `input`.
+///
+/// Enhanced authentication waits for the client, so it comes before admission and must end within
+/// `exchange_limit`. The timeout of any other login starts at admission.
+///
+/// # Errors
+/// The reason code for the CONNACK; `None` if the client gets none.
+async fn handshake(
+    hub: &Rc<Hub>,
+    (input, len): (&mut Input, usize),
+    writer: &mut Writer,
+    (client, exchange_limit): (&highwater_broker::Accepted, Option<Duration>),
+) -> Result<Box<Driver>, Option<ReasonCode>> {
+    let mut log_in = async |input: &mut Input, limit| {
+        let login = Box::pin(login::log_in(hub, (input, len), writer, client));
+        timeout(hub.runtime(), limit, login)
+            .await
+            .unwrap_or_else(|| {
+                let why = "MQTT: it took longer than connection.authentication.timeout.ms";
+                hub.ctx
+                    .security
+                    .log_failure(Protocol::Mqtt, client.peer, format_args!("{why}"));
+                Err(None)
+            })
+    };
+    let exchanged = match exchange_limit {
+        Some(limit) => Some(Box::new(log_in(input, limit).await?)),
+        None => None,
+    };
+    let admitted = || async move {
+        let login = match exchanged {
+            Some(login) => *login,
+            None => log_in(input, connect_timeout(hub)).await?,
+        };
+        let (packet, end) = (&input.buffered()[..len], len + login.auth_len);
+        let driver = admit(hub, &decode_connect(packet), (login, client.peer)).await?;
+        hub.delivery.counters.received.add(packet);
+        input.consume(end);
+        Ok(driver)
+    };
+    hub.connects.run(hub.runtime(), admitted).await
+}
+
 /// How long a client may take for its WebSocket upgrade, its CONNECT and its login.
 pub(crate) fn connect_timeout(hub: &Hub) -> Duration {
-    Duration::from_millis(hub.frontend.broker.settings().authentication_timeout_ms)
+    Duration::from_millis(hub.ctx.broker.settings().authentication_timeout_ms)
 }
 
 /// Decodes a CONNECT that is known to be valid.
@@ -137,9 +148,9 @@ async fn read_connect(
     let (frontend, peer) = (&hub.frontend, client.peer);
     let (has_sasl, packet_bytes_max) = (
         client.listener.security.has_sasl(),
-        frontend.settings.packet_bytes_max,
+        frontend.ctx.settings.packet_bytes_max,
     );
-    let (len_max, too_large) = match frontend.security.settings().login_bytes_max {
+    let (len_max, too_large) = match frontend.ctx.security.settings().login_bytes_max {
         len if has_sasl && len < packet_bytes_max => {
             (len, "its CONNECT exceeds sasl.server.max.receive.size")
         }
@@ -152,12 +163,14 @@ async fn read_connect(
         if has_sasl {
             input.fill_before_login(len_max).await.ok()?
         } else {
-            input.fill(&frontend.broker).await.ok()?
+            poll_fn(|context| input.poll_fill(context, hub))
+                .await
+                .ok()?
         }
         if input.buffered().starts_with(TLS_HANDSHAKE) {
             let why =
                 "it started a TLS handshake on a plaintext listener; disable TLS in the client";
-            frontend.client_log.unsupported(peer, "", why);
+            frontend.ctx.client_log.unsupported(peer, "", why);
             return None;
         }
         let is_connect = input.buffered()[0] >> 4 == CONNECT_TYPE;
@@ -168,6 +181,7 @@ async fn read_connect(
             _ => "its first packet is not a valid CONNECT; this port serves MQTT over TCP only",
         };
         frontend
+            .ctx
             .client_log
             .closed(peer, "", ReasonCode::MALFORMED_PACKET, why);
         return None;
@@ -184,8 +198,9 @@ async fn admit(
         },
         peer,
     ): (LoggedIn, SocketAddr),
-) -> Result<Accepted, ReasonCode> {
-    let (frontend, runtime, mut options) = (&hub.frontend, hub.runtime(), options_of(connect));
+) -> Result<Box<Driver>, ReasonCode> {
+    let (frontend, runtime, mut options) =
+        (&hub.frontend, hub.runtime(), ClientOptions::of(connect));
     plant!(SessionNeverExpires => if options.expiry_s > 0 { options.expiry_s = u32::MAX });
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
@@ -199,17 +214,26 @@ async fn admit(
     } else {
         connect.client_id.into()
     };
-    if (connect.will).is_some_and(|will| !hub.may_publish((&identity, &client_id), will.topic)) {
+    if (connect.will).is_some_and(|will| {
+        !hub.delivery
+            .acls
+            .may_publish((&identity, &client_id), will.topic)
+    }) {
         return Err(ReasonCode::NOT_AUTHORIZED);
     }
     let properties = [
         (options.mechanism).map(|it| Property::AuthenticationMethod(it.name())),
         (exchange.as_ref()).map(|(_, last)| Property::AuthenticationData(last)),
         is_assigned.then_some(Property::AssignedClientIdentifier(&client_id)),
-        Some(Property::ReceiveMaximum(frontend.settings.receive_maximum)),
+        Some(Property::ReceiveMaximum(
+            frontend.ctx.settings.receive_maximum,
+        )),
         Some(Property::TopicAliasMaximum(TOPIC_ALIAS_MAXIMUM)),
+        options
+            .limit_keep_alive(hub.ctx.broker.settings().mqtt_keep_alive_s_max)
+            .map(Property::ServerKeepAlive),
         Some(Property::MaximumPacketSize(
-            frontend.settings.packet_bytes_max as u32,
+            frontend.ctx.settings.packet_bytes_max as u32,
         )),
     ];
     let properties = encode_properties(properties.into_iter().flatten());
@@ -223,45 +247,15 @@ async fn admit(
     if connack(false).len() > options.packet_bytes_max {
         return Err(ReasonCode::PACKET_TOO_LARGE);
     }
-    if frontend.is_unavailable() || !hub.ensure_topics().await {
-        return Err(ReasonCode::SERVER_UNAVAILABLE);
-    }
-    let user = session_user(&identity);
-    plant!(MqttSessionOwnerIgnored => let user = highwater_types::SessionUser::Broker);
-    let registration = take_over(hub, (client_id, &user), is_assigned, peer).await?;
-    let stores = options.expiry_s > 0 || connect.will.is_some();
-    let (mut handle, mut resumed) = (None, None);
-    if stores || !is_assigned {
-        let client_id = Arc::clone(&registration.client_id);
-        let new = timeout(
-            runtime,
-            SESSION_TIMEOUT,
-            hub.session_handle((client_id, user), options.expiry_s),
-        );
-        let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
-        resumed = match acquire(hub, (connect, &identity), &mut new, &registration).await {
-            Ok(resumed) => resumed,
-            Err((reason, why)) => {
-                frontend
-                    .client_log
-                    .closed(peer, &registration.client_id, reason, why);
-                if stores || !connect.clean_start {
-                    runtime.spawn("mqtt release", release(Rc::clone(hub), new, registration));
-                }
-                return Err(reason);
-            }
-        };
-        handle = (stores || resumed.is_some()).then(|| Box::new(new));
-    }
-    registration.set_admitted();
-    Ok(Accepted {
-        identity,
-        connack: connack(resumed.is_some()),
-        registration,
-        options,
-        handle,
-        resumed,
-    })
+    let (driver, is_present) = claim::establish(
+        hub,
+        (identity, Arc::clone(&client_id), peer),
+        (connect, options),
+    )
+    .await?;
+    debug!(runtime, client_address = %peer, client_id = &*client_id, session_present = is_present, "MQTT client {peer} connected");
+    driver.connection.session().respond(connack(is_present));
+    Ok(driver)
 }
 
 /// Rejects what the broker cannot serve.
@@ -272,54 +266,25 @@ fn check(hub: &Hub, connect: &Connect<'_>, peer: SocketAddr) -> Result<(), Reaso
     if client_id.len() > CLIENT_ID_BYTES_MAX || client_id.is_empty() && needs_id {
         let why = format_args!("its client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes");
         let reason = ReasonCode::CLIENT_IDENTIFIER_NOT_VALID;
-        frontend.client_log.closed(peer, client_id, reason, why);
+        frontend.ctx.client_log.closed(peer, client_id, reason, why);
         return Err(reason);
     }
     let check_will = |will: Will<'_>| match will.properties.as_bytes().len() {
-        0..=WILL_PROPERTIES_BYTES_MAX => {
-            inbound::check_topic(will.topic, hub).and(check_properties(will.properties))
-        }
+        0..=WILL_PROPERTIES_BYTES_MAX => hub
+            .check_topic(will.topic)
+            .and(check_properties(will.properties)),
         _ => Err((ReasonCode::QUOTA_EXCEEDED, "its properties exceed 256 KiB")),
     };
     if let Some(Err((reason, why))) = connect.will.map(check_will) {
-        frontend
-            .client_log
-            .closed(peer, client_id, reason, format_args!("invalid will: {why}"));
+        frontend.ctx.client_log.closed(
+            peer,
+            client_id,
+            reason,
+            format_args!("invalid will: {why}"),
+        );
         return Err(reason);
     }
     Ok(())
-}
-
-pub(super) fn options_of(connect: &Connect<'_>) -> ClientOptions {
-    let mut options = ClientOptions {
-        version: connect.version,
-        is_bridge: connect.is_bridge,
-        mechanism: None,
-        keep_alive_s: connect.keep_alive_s,
-        receive_maximum: u16::MAX,
-        topic_alias_maximum: 0,
-        packet_bytes_max: highwater_protocol_mqtt::PACKET_BYTES_MAX,
-        // Before MQTT 5 a session without the clean session flag never expires.
-        expiry_s: if connect.version == Version::V5 || connect.clean_start {
-            0
-        } else {
-            u32::MAX
-        },
-    };
-    for property in connect.properties {
-        match property {
-            Property::ReceiveMaximum(count) => options.receive_maximum = count,
-            Property::TopicAliasMaximum(count) => {
-                options.topic_alias_maximum = count.min(TOPIC_ALIAS_MAXIMUM)
-            }
-            Property::MaximumPacketSize(len) => {
-                options.packet_bytes_max = options.packet_bytes_max.min(len as usize)
-            }
-            Property::SessionExpiryInterval(seconds) => options.expiry_s = seconds,
-            _ => {}
-        }
-    }
-    options
 }
 
 fn connack(

@@ -4,8 +4,8 @@ use highwater_protocol_mqtt::QoS;
 use highwater_types::TopicIdPartition;
 
 use super::Connection;
-use crate::queue::{Delivery, DeliveryQueue, QueuedSet};
-use crate::references::Reference;
+use crate::delivery::queue::{Delivery, DeliveryQueue, QueuedSet};
+use crate::session::{Reference, Session};
 
 /// Whether the client may get `delivery`, which is one of `queued`.
 pub(super) fn is_allowed(
@@ -14,21 +14,27 @@ pub(super) fn is_allowed(
     delivery: &Delivery,
     reference: Option<&Reference>,
 ) -> bool {
-    let Connection { hub, session, .. } = connection;
+    let Connection {
+        hub, subscriber, ..
+    } = connection;
     let name = queued.set.publish(queued.set.entry(delivery.index)).topic;
     let TopicIdPartition { topic: source, .. } =
         reference.map_or(queued.partition, |it| it.partition);
-    let membership = reference.and_then(|it| session.membership(it.ticket?.member));
-    hub.may_receive(session, name, source)
-        && membership.is_none_or(|it| hub.may_subscribe(session, &it.filter))
+    let membership = reference.and_then(|it| connection.membership(it.ticket?.member));
+    subscriber.may_receive(&hub.delivery.acls, name, source)
+        && membership.is_none_or(|it| {
+            hub.delivery
+                .acls
+                .may_subscribe(subscriber.client(), &it.filter)
+        })
 }
 
 /// Removes the first message of `queue`, which is denied. It counts as sent, unless another member
 /// of its shared subscription can get it.
-pub(super) fn skip(connection: &Connection, queue: &mut DeliveryQueue) {
+pub(super) fn skip((connection, session): (&Connection, &mut Session), queue: &mut DeliveryQueue) {
     let (queued, mut references) = queue.front().expect("the caller has checked");
     let reference = references.as_ref().and_then(|it| it.front()).copied();
-    let membership = reference.and_then(|it| connection.session.membership(it.ticket?.member));
+    let membership = reference.and_then(|it| connection.membership(it.ticket?.member));
     if let (Some(reference), Some(membership)) = (reference, &membership)
         && !reference.is_resend()
     {
@@ -55,7 +61,7 @@ pub(super) fn skip(connection: &Connection, queue: &mut DeliveryQueue) {
         queue.pop_front();
     }
     let Some(reference) = reference else {
-        return connection.save_later();
+        return session.save_later();
     };
     // The client may have a QoS 2 message already, so no other member gets that.
     if let (Some(membership), Some(ticket)) = (membership, reference.ticket)
@@ -63,5 +69,6 @@ pub(super) fn skip(connection: &Connection, queue: &mut DeliveryQueue) {
     {
         membership.return_unacknowledged(ticket.serial);
     }
-    connection.skip(&reference);
+    session.skip(&reference);
+    connection.apply_effects(session);
 }

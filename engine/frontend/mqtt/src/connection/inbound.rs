@@ -1,387 +1,299 @@
-//! Handles the packets from a client, one at a time and in order.
+//! Passes the packets from the socket to the session, and appends its publishes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 
-use highwater_broker::Login;
-use highwater_metadata::settings::MqttSettings;
-use highwater_protocol_mqtt::{
-    Ack, Packet, PacketType, Property, Publish, QoS, Reason, ReasonCode, Sender, Version,
-};
-use highwater_runtime::task::yield_now;
+use highwater_broker::access::{DeliveryFailed, Receipt};
+use highwater_metadata::quotas::QuotaKey;
+use highwater_protocol_mqtt::{PacketType, Publish, ReasonCode};
 use highwater_types::plant;
 
-use super::input::{Input, InputError};
-use super::packet_ids::Acknowledged;
-use super::responses::Response;
-use super::throttle::PublishThrottle;
-use super::{Connection, End, TOPIC_ALIAS_MAXIMUM, exactly_once, login, subscribe, until};
-use crate::publisher::Blocked;
-use crate::{Hub, mapping};
+use super::input::{Input, InputError, TakenPacket};
+use super::jobs::{Job, Jobs};
+use super::throttle::ConnectionThrottle;
+use super::{Connection, login, subscribe};
+use crate::frontend::Hub;
+use crate::mapping::check_properties;
+use crate::publish::Blocked;
+use crate::publish::exactly_once::Round;
+use crate::session::{End, Received, Rejection, Request, Route, Session, Verdict};
 
-/// The loop yields to the other tasks of the core after this many bytes.
+/// The connection yields to the other tasks of the core after this many bytes.
 const TURN_BYTES: usize = 32 << 10;
 
-/// The state of the inbound direction.
+/// The inbound direction of a connection.
 #[derive(Default)]
-struct Inbound {
-    /// The ids of this connection's QoS 2 publishes that wait for PUBREL. Source: MQTT 5, 4.3.3.
-    unreleased: BTreeSet<u16>,
-    /// Source: MQTT 5, 3.3.2.3.4.
-    aliases: BTreeMap<u16, Box<str>>,
-    /// Whether the last publish went through [`exactly_once`], and not through the hub's writers.
-    was_exactly_once: bool,
-    /// The re-authentication in progress.
-    login: Option<Box<Login>>,
+pub(super) struct Inbound {
+    /// The appends that the session waits for, oldest first.
+    receipts: VecDeque<Receipt>,
+    /// `Router::failed_deliveries` when `receipts` were last checked.
+    failed_deliveries: u64,
+    /// The QoS 2 publishes that wait for the round in progress.
+    next_round: Option<Box<Round>>,
+    throttle: ConnectionThrottle,
 }
 
-/// What handling a packet needs next.
+/// Whether a packet was handled.
 enum Step {
     Done,
-    /// Wait, then handle the packet again.
+    /// Pass it again after the next commit.
+    Wait,
     Blocked(Blocked),
-    /// Handle it as a SUBSCRIBE.
-    Subscribe,
-    /// Handle it as an UNSUBSCRIBE.
-    Unsubscribe,
-    /// Handle it as an AUTH.
-    Authenticate,
-}
-
-/// Handles packets until the connection must end.
-pub(super) async fn run(connection: &Connection, input: &mut Input) -> End {
-    let Connection {
-        hub,
-        is_reading,
-        last_input,
-        ..
-    } = connection;
-    let (mut state, mut turn_bytes) = (Inbound::default(), 0);
-    let mut throttle = PublishThrottle::default();
-    loop {
-        let len = match input.next_packet_len(hub.frontend.settings.packet_bytes_max) {
-            Ok(Some(len)) => len,
-            Ok(None) => {
-                last_input.set(hub.runtime().mono());
-                is_reading.set(true);
-                match input.fill(&hub.frontend.broker).await {
-                    Ok(()) => is_reading.set(false),
-                    Err(error) => return input_failed(connection, error),
-                }
-                last_input.set(hub.runtime().mono());
-                continue;
-            }
-            Err(error) => return input_failed(connection, error),
-        };
-        until(|| !connection.responses.borrow().is_full()).await;
-        let packet = &input.buffered()[..len];
-        if throttle.must_wait(connection, packet) {
-            Box::pin(throttle.wait(connection)).await;
-        }
-        match state.handle(connection, packet) {
-            Ok(Step::Done) => {}
-            Ok(Step::Blocked(blocked)) => {
-                if Box::pin(hub.unblock(blocked)).await {
-                    continue;
-                } else {
-                    return End::Closed(ReasonCode::SERVER_BUSY);
-                }
-            }
-            Ok(Step::Subscribe) => {
-                if let Err(end) = Box::pin(subscribe::subscribe(connection, packet)).await {
-                    return end;
-                }
-            }
-            Ok(Step::Unsubscribe) => {
-                if let Err(end) = Box::pin(subscribe::unsubscribe(connection, packet)).await {
-                    return end;
-                }
-            }
-            Ok(Step::Authenticate) => {
-                let step = login::reauthenticate(connection, &mut state.login, packet);
-                if let Err(end) = Box::pin(step).await {
-                    return end;
-                }
-            }
-            Err(end) => return end,
-        }
-        hub.counters.received.add(packet);
-        throttle.record(connection, packet);
-        input.consume(len);
-        turn_bytes += len;
-        if turn_bytes >= TURN_BYTES {
-            turn_bytes = 0;
-            yield_now().await;
-        }
-    }
-}
-
-fn input_failed(connection: &Connection, error: InputError) -> End {
-    match error {
-        InputError::Closed => End::Lost,
-        InputError::TooSlow => connection.reject(
-            ReasonCode::UNSPECIFIED_ERROR,
-            "the rest of a packet did not arrive in time",
-        ),
-        InputError::TooLarge(len) => connection.reject(
-            ReasonCode::PACKET_TOO_LARGE,
-            format_args!("a packet of {len} bytes exceeds mqtt.max.packet.bytes"),
-        ),
-        InputError::Malformed(error) => connection.reject(error.reason_code(), error),
-    }
-}
-
-/// Checks that clients may publish to the valid topic name `name`.
-pub(super) fn check_topic(name: &str, hub: &Hub) -> Result<(), (ReasonCode, &'static str)> {
-    check_name(name, &hub.frontend.settings, || hub.is_exposed(name))
-}
-
-/// [`check_topic`] without a hub.
-#[inline]
-pub(crate) fn check_name(
-    name: &str,
-    settings: &MqttSettings,
-    is_exposed: impl FnOnce() -> bool,
-) -> Result<(), (ReasonCode, &'static str)> {
-    if name.len() > settings.topic_bytes_max {
-        return Err((
-            ReasonCode::TOPIC_NAME_INVALID,
-            "the topic name exceeds mqtt.max.topic.bytes",
-        ));
-    }
-    if mapping::has_too_many_levels(name) {
-        return Err((
-            ReasonCode::TOPIC_NAME_INVALID,
-            "the topic name has more than 201 levels",
-        ));
-    }
-    if mapping::is_reserved(name) {
-        return Err((
-            ReasonCode::NOT_AUTHORIZED,
-            "clients may not publish to $SYS and $share",
-        ));
-    }
-    if is_exposed() {
-        return Err((
-            ReasonCode::NOT_AUTHORIZED,
-            "clients may not publish to the names of an exposed Kafka topic",
-        ));
-    }
-    Ok(())
 }
 
 impl Inbound {
-    fn handle(&mut self, connection: &Connection, packet: &[u8]) -> Result<Step, End> {
-        let packet = Packet::decode(packet, connection.options.version, Sender::Client);
-        let packet = packet.map_err(|error| connection.reject(error.reason_code(), error))?;
-        let response = match packet {
-            Packet::Publish(publish) => return self.publish(connection, &publish),
-            Packet::PubAck(ack) | Packet::PubRec(ack) | Packet::PubComp(ack) => {
-                acknowledge(connection, packet.packet_type(), &ack)?
-            }
-            Packet::PubRel(ack) => return Ok(self.release(connection, ack.packet_id)),
-            Packet::Subscribe(_) => return Ok(Step::Subscribe),
-            Packet::Unsubscribe(_) => return Ok(Step::Unsubscribe),
-            Packet::PingReq => Some(Response::PingResp),
-            Packet::Disconnect(reason) => return Err(disconnect(connection, &reason)),
-            Packet::Auth(_) => return Ok(Step::Authenticate),
-            // A second CONNECT.
-            _ => {
-                let why = format_args!("unexpected {}", packet.packet_type());
-                return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why));
-            }
-        };
-        if let Some(response) = response {
-            connection.responses.borrow_mut().push(None, response);
-        }
-        Ok(Step::Done)
-    }
-
-    /// Stores a publish. Handling it again after [`Step::Blocked`] has no further effect.
-    fn publish(&mut self, connection: &Connection, publish: &Publish<'_>) -> Result<Step, End> {
-        let Connection { hub, options, .. } = connection;
-        let (id, is_v5) = (publish.packet_id, options.version == Version::V5);
-        let topic = resolve_alias(&mut self.aliases, publish, &hub.frontend.settings)
-            .map_err(|(reason, why)| connection.reject(reason, why))?;
-        let mut responses = connection.responses.borrow_mut();
-        let response = |reason| match publish.qos {
-            QoS::AtMostOnce => Response::None,
-            QoS::AtLeastOnce => Response::PubAck(id, reason),
-            QoS::ExactlyOnce => Response::PubRec(id, reason),
-        };
-        plant!(Qos2ReplayStored => self.unreleased.remove(&id));
-        if publish.qos == QoS::ExactlyOnce && self.unreleased.contains(&id) {
-            hub.runtime().mark("mqtt.qos2-duplicate");
-            responses.push(None, response(ReasonCode::SUCCESS));
-            return Ok(Step::Done);
-        }
-        let has_ack = publish.qos != QoS::AtMostOnce;
-        let unacknowledged = responses.puback_count() + self.unreleased.len();
-        let maximum = hub.frontend.settings.receive_maximum;
-        if is_v5 && has_ack && unacknowledged >= maximum.into() {
-            let why = format_args!(
-                "more than {maximum} publishes (mqtt.receive.maximum) are unacknowledged"
-            );
-            return Err(connection.reject(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED, why));
-        }
-        match check_topic(topic, hub).and(mapping::check_properties(publish.properties)) {
-            Ok(()) => {}
-            Err((reason, _)) if is_v5 && has_ack => {
-                responses.push(None, response(reason));
-                return Ok(Step::Done);
-            }
-            // There is no other way to tell the client that the message is not stored.
-            Err((reason, why)) => return Err(connection.reject(reason, why)),
-        }
-        let stored = connection
-            .stored
-            .as_deref()
-            .filter(|_| publish.qos == QoS::ExactlyOnce);
-        let resolved = Publish { topic, ..*publish };
-        if !hub.may_publish(connection.session.client(), topic)
-            && stored.is_none_or(|stored| exactly_once::deny(connection, stored, &resolved))
+    /// Reports the committed appends to the session.
+    ///
+    /// # Errors
+    /// An append has failed.
+    #[inline]
+    pub(super) fn poll_commits(
+        &mut self,
+        context: &mut Context<'_>,
+        connection: &Connection,
+    ) -> Result<(), Rejection> {
+        let failed = connection.hub.router.failed_deliveries();
+        let mut has_failure =
+            std::mem::replace(&mut self.failed_deliveries, failed) != failed && self.has_failure();
+        while let Some(Poll::Ready(result)) = self
+            .receipts
+            .front_mut()
+            .map(|it| Pin::new(it).poll(context))
         {
-            if has_ack && !is_v5 {
-                let why = "the ACLs deny its PUBLISH, which only MQTT 5 can report";
-                return Err(connection.reject(ReasonCode::NOT_AUTHORIZED, why));
+            if result.is_err() {
+                has_failure = true;
+                break;
             }
-            if has_ack {
-                responses.push(None, response(ReasonCode::NOT_AUTHORIZED));
-            }
-            return Ok(Step::Done);
+            self.receipts.pop_front();
+            connection.session().committed();
         }
-        // The two paths do not keep the order between them.
-        plant!(Qos2Overtaken => self.was_exactly_once = stored.is_some());
-        if stored.is_some() != self.was_exactly_once
-            && let Some(earlier) = responses.uncommitted()
-        {
-            return Ok(Step::Blocked(Blocked::Backpressure(earlier)));
+        if self.receipts.is_empty() {
+            self.receipts.shrink_to(4);
         }
-        self.was_exactly_once = stored.is_some();
-        let accepted = match stored {
-            Some(stored) => exactly_once::accept(connection, stored, &resolved),
-            None => hub
-                .publish(&connection.session.client_id, &resolved)
-                .map(Some),
-        };
-        plant!(PubackBeforeCommit => let accepted = accepted.map(|_| None));
-        match accepted {
-            Ok(receipt) => responses.push(receipt, response(ReasonCode::SUCCESS)),
-            Err(blocked) => return Ok(Step::Blocked(blocked)),
-        }
-        if publish.qos == QoS::ExactlyOnce {
-            self.unreleased.insert(id);
-        }
-        Ok(Step::Done)
-    }
-
-    /// Handles a PUBREL.
-    fn release(&mut self, connection: &Connection, packet_id: u16) -> Step {
-        let mut was_in_use = false;
-        if let Some(stored) = &connection.stored {
-            if let Some(receipt) = stored.pending.borrow().receipt(packet_id) {
-                return Step::Blocked(Blocked::Backpressure(receipt));
-            }
-            was_in_use = stored.ledger.borrow_mut().release(packet_id);
-        }
-        // Otherwise the next message with this id could be taken for the old one after a crash.
-        if was_in_use {
-            connection.save_before_write();
-        }
-        let reason = if self.unreleased.remove(&packet_id) || was_in_use {
-            ReasonCode::SUCCESS
+        if has_failure {
+            Err(ReasonCode::SERVER_BUSY.into())
         } else {
-            ReasonCode::PACKET_IDENTIFIER_NOT_FOUND
+            Ok(())
+        }
+    }
+
+    fn has_failure(&self) -> bool {
+        self.receipts
+            .iter()
+            .any(|it| it.result() == Some(Err(DeliveryFailed)))
+    }
+
+    /// Ready when every publish so far is committed or has failed.
+    pub(super) fn poll_all_published(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        for receipt in &mut self.receipts {
+            let _ = ready!(Pin::new(receipt).poll(context));
+        }
+        Poll::Ready(())
+    }
+
+    /// Starts the next round, unless one is in progress or has failed.
+    #[inline]
+    pub(super) fn start_round(
+        &mut self,
+        context: &mut Context<'_>,
+        connection: &Rc<Connection>,
+        jobs: &mut Jobs,
+    ) -> Result<(), Rejection> {
+        let Some(round) = self
+            .next_round
+            .take_if(|_| !jobs.is_running(Job::Round))
+            .filter(|_| !self.has_failure())
+        else {
+            return Ok(());
         };
-        connection
-            .responses
-            .borrow_mut()
-            .push(None, Response::PubComp(packet_id, reason));
-        Step::Done
+        let connection = Rc::clone(connection);
+        jobs.start(context, Job::Round, async move {
+            round.run(&*connection).await?;
+            connection.session().save_later();
+            Ok(())
+        })
     }
-}
 
-/// Returns the topic name of `publish`, and records or looks up its topic alias.
-fn resolve_alias<'a>(
-    aliases: &'a mut BTreeMap<u16, Box<str>>,
-    publish: &Publish<'a>,
-    settings: &MqttSettings,
-) -> Result<&'a str, (ReasonCode, &'static str)> {
-    let alias = publish
-        .properties
-        .into_iter()
-        .find_map(|property| match property {
-            Property::TopicAlias(alias) => Some(alias),
-            _ => None,
-        });
-    match (alias, publish.topic) {
-        (None, topic) => Ok(topic),
-        (Some(alias), _) if alias > TOPIC_ALIAS_MAXIMUM => Err((
-            ReasonCode::TOPIC_ALIAS_INVALID,
-            "a topic alias exceeds the maximum",
-        )),
-        (Some(alias), "") => match aliases.get(&alias) {
-            Some(topic) => Ok(topic),
-            None => Err((ReasonCode::PROTOCOL_ERROR, "a topic alias was not set")),
-        },
-        (Some(alias), topic) => {
-            if aliases.get(&alias).is_none_or(|known| **known != *topic) {
-                // One byte above the limit is enough to reject the name again.
-                let len = topic.ceil_char_boundary(settings.topic_bytes_max + 1);
-                aliases.insert(alias, topic[..len].into());
+    /// Handles packets until one must wait.
+    pub(super) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        connection: &Rc<Connection>,
+        input: &mut Input,
+        jobs: &mut Jobs,
+    ) -> Poll<Result<End, Rejection>> {
+        let (hub, mut name, mut turn_bytes) = (&*connection.hub, String::new(), 0);
+        while !jobs.is_running(Job::Input) {
+            let mut session = connection.session();
+            let len = match input.next_packet_len(hub.ctx.settings.packet_bytes_max) {
+                Ok(Some(len)) => len,
+                Ok(None) => {
+                    session.liveness.awaits_input(|| hub.runtime().mono());
+                    if let Err(error) = ready!(input.poll_fill(context, hub)) {
+                        return Poll::Ready(input_failed(error));
+                    }
+                    session.liveness.input_arrived(hub.runtime().mono());
+                    continue;
+                }
+                Err(error) => return Poll::Ready(input_failed(error)),
+            };
+            if turn_bytes >= TURN_BYTES {
+                context.waker().wake_by_ref();
+                break;
             }
-            Ok(topic)
-        }
-    }
-}
-
-fn acknowledge(
-    connection: &Connection,
-    packet: PacketType,
-    ack: &Ack<'_>,
-) -> Result<Option<Response>, End> {
-    let id = ack.packet_id;
-    match connection
-        .in_flight
-        .borrow_mut()
-        .acknowledge(packet, id, ack.reason)
-    {
-        Ok(Acknowledged {
-            release,
-            is_received,
-            ticket,
-        }) => {
-            connection.settle(ticket);
-            connection.save_later();
-            // After the PUBREL the client would take a repeated PUBLISH for a new message.
-            if is_received {
-                connection.save_before_write();
+            turn_bytes += len;
+            let packet = &input.buffered()[..len];
+            let is_publish = packet[0] >> 4 == PacketType::Publish as u8;
+            let paused = |pause| session.throttled(hub.runtime().mono(), pause);
+            if is_publish
+                && self.throttle.poll_allowance(
+                    context,
+                    connection,
+                    QuotaKey::ProducerByteRate,
+                    paused,
+                ) == 0
+                || session.is_full()
+            {
+                break;
             }
-            Ok(release.map(|reason| Response::PubRel(id, reason)))
+            let step = match session.receive(packet, &mut name)? {
+                Received::Done => Step::Done,
+                Received::Wait => Step::Wait,
+                Received::Publish(publish) => {
+                    self.publish(context, (connection, &mut session), &publish)?
+                }
+                Received::Request(request) => {
+                    drop(session);
+                    hub.delivery.counters.received.add(packet);
+                    jobs.start(
+                        context,
+                        Job::Input,
+                        handle(Rc::clone(connection), request, input.take(len)),
+                    )?;
+                    continue;
+                }
+                Received::End(end) => return Poll::Ready(Ok(end)),
+            };
+            connection.apply_effects(&mut session);
+            match step {
+                Step::Done => {}
+                Step::Wait => break,
+                Step::Blocked(blocked) => {
+                    jobs.start(
+                        context,
+                        Job::Input,
+                        unblock(Rc::clone(&connection.hub), blocked),
+                    )?;
+                    break;
+                }
+            }
+            if is_publish {
+                self.throttle.record(connection, len);
+            }
+            hub.delivery.counters.received.add(packet);
+            input.consume(len);
         }
-        Err(_) => {
-            let why = format_args!("{packet} does not fit the state of packet id {id}");
-            Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why))
-        }
+        Poll::Pending
     }
-}
 
-/// Source: MQTT 5, 3.14.2.2.2 and 3.14.4.
-fn disconnect(connection: &Connection, disconnect: &Reason<'_>) -> End {
-    for property in disconnect.properties {
-        let Property::SessionExpiryInterval(expiry_s) = property else {
-            continue;
+    #[inline]
+    fn publish(
+        &mut self,
+        context: &mut Context<'_>,
+        (connection, session): (&Connection, &mut Session),
+        publish: &Publish<'_>,
+    ) -> Result<Step, Rejection> {
+        let Connection {
+            hub, subscriber, ..
+        } = connection;
+        let verdict = match hub
+            .check_topic(publish.topic)
+            .and(check_properties(publish.properties))
+        {
+            Err((reason, why)) => Verdict::Invalid(reason, why),
+            Ok(())
+                if hub
+                    .delivery
+                    .acls
+                    .may_publish(subscriber.client(), publish.topic) =>
+            {
+                Verdict::Allowed
+            }
+            Ok(()) => Verdict::Denied,
         };
-        if connection.options.expiry_s == 0 && expiry_s > 0 {
-            let why = "DISCONNECT sets a session expiry, but CONNECT had none";
-            return connection.reject(ReasonCode::PROTOCOL_ERROR, why);
+        let appended = match session.admit(publish, verdict)? {
+            Route::Nowhere => return Ok(Step::Done),
+            Route::Wait => return Ok(Step::Wait),
+            Route::Writer => hub.publish(&subscriber.client_id, publish),
+            Route::ExactlyOnce => {
+                let ledger = &mut session
+                    .stored
+                    .as_mut()
+                    .expect("the route is for stored sessions")
+                    .ledger;
+                self.next_round
+                    .get_or_insert_default()
+                    .add((&hub.ctx, ledger), publish, || hub.partition(publish.topic))
+            }
+        };
+        let mut receipt = match appended {
+            Ok(receipt) => receipt,
+            Err(blocked) => return Ok(Step::Blocked(blocked)),
+        };
+        let is_new = self
+            .receipts
+            .back()
+            .is_none_or(|last| !last.is_same_batch(&receipt));
+        plant!(PubackBeforeCommit => let is_new = is_new && publish.qos.level() == 2);
+        if is_new {
+            // The oldest append wakes the task.
+            if self.receipts.is_empty() && Pin::new(&mut receipt).poll(context).is_ready() {
+                context.waker().wake_by_ref();
+            }
+            self.receipts.push_back(receipt);
         }
-        plant!(DisconnectExpiryIgnored => continue);
-        if let Some(handle) = &connection.handle {
-            handle.expiry_s.set(expiry_s);
+        session.appended(publish, is_new);
+        Ok(Step::Done)
+    }
+}
+
+async fn handle(
+    connection: Rc<Connection>,
+    request: Request,
+    packet: TakenPacket,
+) -> Result<(), Rejection> {
+    let (hub, packet) = (&connection.hub, &packet.bytes[..]);
+    match request {
+        Request::Subscribe => {
+            hub.subscribes
+                .run(hub.runtime(), || subscribe::subscribe(&connection, packet))
+                .await
         }
+        Request::Unsubscribe => Box::pin(subscribe::unsubscribe(&connection, packet)).await,
+        Request::Authenticate => Box::pin(login::reauthenticate(&connection, packet)).await,
     }
-    match disconnect.reason {
-        ReasonCode::SUCCESS => End::Disconnected,
-        _ => End::Lost,
-    }
+}
+
+async fn unblock(hub: Rc<Hub>, blocked: Blocked) -> Result<(), Rejection> {
+    hub.unblock(blocked)
+        .await
+        .then_some(())
+        .ok_or(ReasonCode::SERVER_BUSY.into())
+}
+
+fn input_failed(error: InputError) -> Result<End, Rejection> {
+    Err(match error {
+        InputError::Closed => return Ok(End::Lost),
+        InputError::TooSlow => Rejection::new(
+            ReasonCode::UNSPECIFIED_ERROR,
+            "the rest of a packet did not arrive in time",
+        ),
+        InputError::TooLarge(len) => Rejection::new(
+            ReasonCode::PACKET_TOO_LARGE,
+            format_args!("a packet of {len} bytes exceeds mqtt.max.packet.bytes"),
+        ),
+        InputError::Malformed(error) => Rejection::new(error.reason_code(), error),
+    })
 }

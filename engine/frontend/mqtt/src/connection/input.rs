@@ -1,11 +1,15 @@
 //! Reads whole packets from a socket. Memory grows with the bytes received, never with a packet's
 //! declared length, and an idle connection has no buffer.
 
+use std::task::{Context, Poll, ready};
+
 use bytes::{Buf, BytesMut};
-use highwater_broker::{Broker, Next, PartialRequest};
+use highwater_broker::{Next, PartialRequest};
 use highwater_protocol_mqtt::{DecodeError, FixedHeader};
 use highwater_runtime::Reader;
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::LocalBoxFuture;
+
+use crate::frontend::Hub;
 
 /// The buffer space for one read, unless a larger packet is arriving.
 const READ_BYTES: usize = 16 << 10;
@@ -14,16 +18,28 @@ const READ_BYTES: usize = 16 << 10;
 const LOGIN_READ_BYTES: usize = 1 << 10;
 
 /// The receiving half of a connection, with the bytes that were not handled yet.
-pub(super) struct Input {
+pub(crate) struct Input {
     reader: Reader,
     bytes: BytesMut,
     /// Counts a packet that took more than one read, until it is consumed.
-    partial: Option<Box<PartialRequest>>,
+    partial: Option<Box<Partial>>,
+}
+
+struct Partial {
+    request: PartialRequest,
+    /// When to ask `request` again, and whether reading pauses until then.
+    timer: Option<(LocalBoxFuture<'static, ()>, bool)>,
+}
+
+/// A packet whose memory is counted while it is handled.
+pub(super) struct TakenPacket {
+    pub(super) bytes: Box<[u8]>,
+    _partial: Option<Box<Partial>>,
 }
 
 /// Why no packet can be read. The connection must be closed.
 #[derive(Debug)]
-pub(super) enum InputError {
+pub(crate) enum InputError {
     /// The client closed the connection, or it broke.
     Closed,
     /// The rest of a packet did not arrive in time.
@@ -34,7 +50,7 @@ pub(super) enum InputError {
 }
 
 impl Input {
-    pub(super) fn new(reader: Reader) -> Self {
+    pub(crate) fn new(reader: Reader) -> Self {
         Self {
             reader,
             bytes: BytesMut::new(),
@@ -43,7 +59,7 @@ impl Input {
     }
 
     /// The received bytes that were not consumed yet.
-    pub(super) fn buffered(&self) -> &[u8] {
+    pub(crate) fn buffered(&self) -> &[u8] {
         &self.bytes
     }
 
@@ -62,7 +78,7 @@ impl Input {
 
     /// Drops the first packet, of `len` bytes.
     #[inline]
-    pub(super) fn consume(&mut self, len: usize) {
+    pub(crate) fn consume(&mut self, len: usize) {
         self.bytes.advance(len);
         self.partial = None;
         if self.bytes.is_empty() || len > 4 * READ_BYTES {
@@ -71,18 +87,69 @@ impl Input {
         }
     }
 
-    /// Reads once. Call it only while no whole packet is buffered.
-    pub(super) async fn fill(&mut self, broker: &Broker) -> Result<(), InputError> {
+    /// Removes the first packet, of `len` bytes.
+    pub(super) fn take(&mut self, len: usize) -> TakenPacket {
+        let packet = TakenPacket {
+            bytes: self.bytes[..len].into(),
+            _partial: self.partial.take(),
+        };
+        self.consume(len);
+        packet
+    }
+
+    /// Reads once, within the broker's limits on memory and time. Call it only while no whole packet
+    /// is buffered.
+    pub(crate) fn poll_fill(
+        &mut self,
+        context: &mut Context<'_>,
+        hub: &Hub,
+    ) -> Poll<Result<(), InputError>> {
         if self.bytes.is_empty() {
-            self.read(READ_BYTES).await
-        } else {
-            Box::pin(self.read_rest(broker)).await
+            return self.poll_read(context, hub, 0);
         }
+        let (runtime, arrived) = (hub.runtime(), self.bytes.len());
+        let header = FixedHeader::parse(&self.bytes).ok().flatten();
+        let len = header.map_or(arrived + 1, |header| header.packet_len());
+        let mut partial = self.partial.take().unwrap_or_else(|| {
+            Box::new(Partial {
+                request: PartialRequest::begin(runtime.mono()),
+                timer: None,
+            })
+        });
+        let polled = loop {
+            let (timer, is_paused) = match &mut partial.timer {
+                Some(timer) => timer,
+                None => partial.timer.insert(
+                    match partial.request.next(
+                        hub.ctx.broker.request_memory(),
+                        runtime.mono(),
+                        arrived,
+                        len,
+                    ) {
+                        Next::Read(limit) => (runtime.sleep(limit), false),
+                        Next::Pause(pause) => (runtime.sleep(pause), true),
+                        Next::Close => return Poll::Ready(Err(InputError::TooSlow)),
+                    },
+                ),
+            };
+            // The client is not silent during a pause, so the keep alive must not expire.
+            if *is_paused {
+                break timer.as_mut().poll(context).map(Ok);
+            }
+            let read = self.poll_read(context, hub, (len - arrived).min(arrived));
+            if read.is_ready() || timer.as_mut().poll(context).is_pending() {
+                break read;
+            }
+            partial.timer = None;
+        };
+        partial.timer.take_if(|_| polled.is_ready());
+        self.partial = Some(partial);
+        polled
     }
 
     /// Reads until a whole packet follows the first `at` bytes, and returns its length. The buffer
     /// never exceeds `bytes_max`. The caller limits the time.
-    pub(super) async fn read_before_login(
+    pub(crate) async fn read_before_login(
         &mut self,
         at: usize,
         bytes_max: usize,
@@ -106,45 +173,31 @@ impl Input {
         is_read.then_some(()).ok_or(InputError::Closed)
     }
 
-    /// Reads more of an incomplete packet, within the broker's limits on memory and time.
-    async fn read_rest(&mut self, broker: &Broker) -> Result<(), InputError> {
-        let (runtime, arrived) = (broker.runtime(), self.bytes.len());
-        let header = FixedHeader::parse(&self.bytes).ok().flatten();
-        let len = header.map_or(arrived + 1, |header| header.packet_len());
-        loop {
-            let now = runtime.mono();
-            let partial = self
-                .partial
-                .get_or_insert_with(|| Box::new(PartialRequest::begin(now)));
-            match partial.next(broker.request_memory(), now, arrived, len) {
-                Next::Read(limit) => {
-                    let room = (len - arrived).min(arrived).max(READ_BYTES);
-                    if let Some(result) = timeout(runtime, limit, self.read(room)).await {
-                        return result;
-                    }
-                }
-                // The client is not silent meanwhile, so the keep alive must not expire.
-                Next::Pause(pause) => {
-                    runtime.sleep(pause).await;
-                    return Ok(());
-                }
-                Next::Close => return Err(InputError::TooSlow),
+    /// Reads through the core's buffer, unless a large packet needs `room` for more bytes.
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        hub: &Hub,
+        room: usize,
+    ) -> Poll<Result<(), InputError>> {
+        ready!(self.reader.poll_readable(context)).map_err(|_| InputError::Closed)?;
+        let read = if room > READ_BYTES {
+            if self.bytes.capacity() - self.bytes.len() < READ_BYTES / 2 {
+                self.bytes.reserve(room);
             }
-        }
-    }
-
-    async fn read(&mut self, room: usize) -> Result<(), InputError> {
-        self.reader
-            .readable()
-            .await
-            .map_err(|_| InputError::Closed)?;
-        if self.bytes.capacity() - self.bytes.len() < READ_BYTES / 2 {
-            self.bytes.reserve(room);
-        }
-        match self.reader.read(&mut self.bytes).await {
+            ready!(self.reader.poll_read(context, &mut self.bytes))
+        } else {
+            let buffer = &mut *hub.read_buffer.borrow_mut();
+            buffer.clear();
+            buffer.reserve(READ_BYTES);
+            let read = ready!(self.reader.poll_read(context, buffer));
+            self.bytes.extend_from_slice(buffer);
+            read
+        };
+        Poll::Ready(match read {
             Ok(1..) => Ok(()),
             Ok(0) | Err(_) => Err(InputError::Closed),
-        }
+        })
     }
 
     /// Frees the buffer, with the packets in it.
@@ -157,7 +210,7 @@ impl Input {
         loop {
             self.clear();
             // The client may not have logged in.
-            if self.read(LOGIN_READ_BYTES).await.is_err() {
+            if self.fill_before_login(LOGIN_READ_BYTES).await.is_err() {
                 return;
             }
         }

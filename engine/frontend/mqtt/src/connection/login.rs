@@ -16,12 +16,12 @@ use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, 
 use highwater_runtime::Writer;
 use highwater_sasl::Mechanism;
 
+use super::Connection;
 use super::connect::decode_connect;
 use super::input::{Input, InputError};
-use super::responses::Response;
-use super::{Connection, End};
-use crate::Hub;
+use crate::frontend::Hub;
 use crate::mapping::encode_properties;
+use crate::session::{ClientOptions, Rejection};
 
 /// A client whose identity is known.
 pub(super) struct LoggedIn {
@@ -44,10 +44,7 @@ pub(super) async fn log_in(
     client: &Accepted,
 ) -> Result<LoggedIn, Option<ReasonCode>> {
     let Accepted { peer, listener, .. } = client;
-    let (security, connect) = (
-        &hub.frontend.security,
-        decode_connect(&input.buffered()[..len]),
-    );
+    let (security, connect) = (&hub.ctx.security, decode_connect(&input.buffered()[..len]));
     let (method, _) = authentication(connect.properties);
     let is_enabled = |name: &str| listener.mechanisms.iter().any(|it| it == name);
     let without_exchange = |identity| LoggedIn {
@@ -58,7 +55,7 @@ pub(super) async fn log_in(
     if !listener.security.has_sasl() {
         if method.is_some() {
             let why = "it names an authentication method, but this listener has no SASL";
-            (hub.frontend.client_log).unsupported(*peer, connect.client_id, why);
+            (hub.ctx.client_log).unsupported(*peer, connect.client_id, why);
             return Err(Some(ReasonCode::BAD_AUTHENTICATION_METHOD));
         }
         let user = client.certificate_user.as_deref();
@@ -101,9 +98,9 @@ async fn exchange(
     writer: &mut Writer,
     (mechanism, peer): (Mechanism, SocketAddr),
 ) -> Result<LoggedIn, Option<ReasonCode>> {
-    let (security, mut end) = (&hub.frontend.security, len);
+    let (security, mut end) = (&hub.ctx.security, len);
     let connect = decode_connect(&input.buffered()[..len]);
-    let packet_bytes_max = super::connect::options_of(&connect).packet_bytes_max;
+    let packet_bytes_max = ClientOptions::of(&connect).packet_bytes_max;
     let (_, first) = authentication(connect.properties);
     let mut step = security
         .step(Login::new(Protocol::Mqtt, mechanism, peer), first)
@@ -148,61 +145,60 @@ async fn exchange(
 const CHALLENGE_TOO_LARGE: &str = "the AUTH exceeds the client's maximum packet size";
 const NOT_CONTINUED: &str = "its packet is not the next AUTH of the method in its CONNECT";
 
-/// Handles the valid AUTH `packet` of an established connection, whose re-authentication in
-/// progress is `login`. Other packets may come between its steps. Source: MQTT 5, 4.12.1.
+/// Handles the valid AUTH `packet` of an established connection. Other packets may come between
+/// the steps of a re-authentication. Source: MQTT 5, 4.12.1.
 pub(super) async fn reauthenticate(
     connection: &Connection,
-    login: &mut Option<Box<Login>>,
+
     packet: &[u8],
-) -> Result<(), End> {
-    let Connection { hub, peer, .. } = connection;
-    let security = &hub.frontend.security;
-    let Some(mechanism) = connection.options.mechanism else {
+) -> Result<(), Rejection> {
+    let (Connection { hub, login, .. }, peer) = (connection, &connection.peer());
+    let security = &hub.ctx.security;
+    let Some(mechanism) = connection.options().mechanism else {
         let why = "it sent AUTH, but its CONNECT had no authentication method";
-        return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, why));
+        return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, why));
     };
     if packet.len() > security.settings().login_bytes_max {
         let why = "its AUTH exceeds sasl.server.max.receive.size";
-        return Err(connection.reject(ReasonCode::PACKET_TOO_LARGE, why));
+        return Err(Rejection::new(ReasonCode::PACKET_TOO_LARGE, why));
     }
     let (current, data) = match (decode_auth(packet, mechanism), login.take()) {
         (Some((ReasonCode::RE_AUTHENTICATE, data)), None) => {
             (Login::new(Protocol::Mqtt, mechanism, *peer), data)
         }
         (Some((ReasonCode::CONTINUE_AUTHENTICATION, data)), Some(login)) => (*login, data),
-        _ => return Err(connection.reject(ReasonCode::PROTOCOL_ERROR, NOT_CONTINUED)),
+        _ => return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, NOT_CONTINUED)),
     };
     let (reason, data) = match security.step(current, data).await {
         Ok(Step::Challenge(next, challenge)) => {
-            *login = Some(Box::new(next));
+            login.set(Some(Box::new(next)));
             (ReasonCode::CONTINUE_AUTHENTICATION, challenge)
         }
-        Ok(Step::Done(client, last)) if client.identity == connection.session.identity => {
+        Ok(Step::Done(client, last)) if client.identity == connection.subscriber.identity => {
             (ReasonCode::SUCCESS, last)
         }
         Ok(Step::Done(..)) => {
             fail(hub, *peer, "a re-authentication must not change the user").await;
-            return Err(End::Closed(ReasonCode::NOT_AUTHORIZED));
+            return Err(ReasonCode::NOT_AUTHORIZED.into());
         }
-        Err(_) => return Err(End::Closed(ReasonCode::NOT_AUTHORIZED)),
+        Err(_) => return Err(ReasonCode::NOT_AUTHORIZED.into()),
     };
     let auth = encode_auth(reason, mechanism, data)
-        .filter(|it| it.len() <= connection.options.packet_bytes_max)
-        .ok_or_else(|| connection.reject(ReasonCode::PACKET_TOO_LARGE, CHALLENGE_TOO_LARGE))?;
-    let response = Response::Encoded(Box::new(auth));
-    connection.responses.borrow_mut().push(None, response);
+        .filter(|it| it.len() <= connection.options().packet_bytes_max)
+        .ok_or_else(|| Rejection::new(ReasonCode::PACKET_TOO_LARGE, CHALLENGE_TOO_LARGE))?;
+    connection.session().respond(auth);
     Ok(())
 }
 
 /// Logs and delays a failure that is not about the credentials.
 async fn fail(hub: &Hub, peer: SocketAddr, why: &str) {
-    let security = &hub.frontend.security;
+    let security = &hub.ctx.security;
     security.log_failure(Protocol::Mqtt, peer, format_args!("MQTT: {why}"));
     security.delay_failure().await;
 }
 
 /// The authentication method and data among `properties`.
-fn authentication(properties: Properties<'_>) -> (Option<&str>, &[u8]) {
+pub(super) fn authentication(properties: Properties<'_>) -> (Option<&str>, &[u8]) {
     let (mut method, mut data) = (None, &[][..]);
     for property in properties {
         match property {

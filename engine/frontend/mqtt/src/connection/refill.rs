@@ -1,62 +1,54 @@
 //! The reads that a session does for itself: referenced messages, retained messages and catching up.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{ReasonCode, topic};
-use highwater_runtime::task::yield_now;
+use highwater_runtime::task::select_biased;
 
-use super::{Connection, End, subscribe, until};
+use super::{Connection, until};
+use crate::delivery::message_set::MessageSetBuilder;
+use crate::delivery::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
+use crate::delivery::{DeliveryHub, Subscriber, catch_up};
+use crate::filter::topic_filter;
 use crate::mapping::Message;
-use crate::message_set::MessageSetBuilder;
-use crate::queue::{Deliveries, Delivery, QueuedSet};
-use crate::references::Reference;
-use crate::session::Session;
-use crate::source::RecordMapper;
-use crate::topics::RETRY_BACKOFF;
-use crate::{catch_up, retained};
+use crate::mapping::source::RecordMapper;
+use crate::mapping::topics::RETRY_BACKOFF;
+use crate::retained;
+use crate::session::{Reference, Rejection};
 
 /// How long one page of retained messages is retried.
 const RETAINED_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads whenever the client can take more messages and the session's queue has none to send.
-/// Also ends the shared subscriptions that the ACLs no longer allow.
-pub(super) async fn run(connection: &Connection) -> End {
-    loop {
-        connection.awaits_refill.set(true);
-        until(|| needs_refill(connection) || connection.session.has_revoked_member.get()).await;
-        connection.awaits_refill.set(false);
-        if let Err(end) = Box::pin(refill_once(connection)).await {
-            return end;
-        }
-        yield_now().await;
-    }
+/// Whether the client can take more messages and the queue has none to send, or the ACLs no longer
+/// allow a shared subscription.
+#[inline]
+pub(super) fn is_due(connection: &Connection, is_writing: bool) -> bool {
+    let queue = connection.subscriber.queue.borrow();
+    connection.subscriber.has_revoked_member.get()
+        || !is_writing
+            && (queue.needs_load()
+                || queue.needs_read() && connection.session().in_flight().has_room())
 }
 
-pub(super) fn needs_refill(connection: &Connection) -> bool {
-    let queue = connection.session.queue.borrow();
-    !connection.is_writing.get()
-        && (queue.needs_load() || queue.needs_read() && connection.in_flight.borrow().has_room())
-}
-
-async fn refill_once(connection: &Connection) -> Result<(), End> {
-    let Connection { hub, session, .. } = connection;
-    if session.has_revoked_member.take() {
-        subscribe::leave_revoked(connection).await?;
+/// Reads once. The reads are boxed, so that a session which waits for its turn takes little memory.
+pub(super) async fn run(connection: Rc<Connection>) -> Result<(), Rejection> {
+    let (hub, subscriber) = (&connection.hub.delivery, &connection.subscriber);
+    let queue = &subscriber.queue;
+    if subscriber.has_revoked_member.take() {
+        return Box::pin(connection.leave_revoked()).await;
     }
-    let subscriptions = &session.subscriptions;
-    session
-        .queue
+    queue
         .borrow_mut()
         .start_deferred_scans(|| hub.tailer.positions().into_iter().collect());
-    session
-        .queue
+    queue
         .borrow_mut()
-        .skip_unsubscribed(&subscriptions.borrow());
-    if !needs_refill(connection) {
+        .skip_unsubscribed(&subscriber.subscriptions());
+    if !is_due(&connection, false) {
         return Ok(());
     }
-    let (runtime, needs_load) = (hub.runtime(), session.queue.borrow().needs_load());
-    let scan = session.queue.borrow().next_scan().filter(|_| !needs_load);
+    let needs_load = queue.borrow().needs_load();
+    let scan = queue.borrow().next_scan().filter(|_| !needs_load);
     let reads = if scan.is_some() {
         &hub.retained_reads
     } else {
@@ -64,42 +56,57 @@ async fn refill_once(connection: &Connection) -> Result<(), End> {
     };
     let _permit = reads.acquire().await;
     while hub.memory.is_exhausted() {
+        hub.runtime().sleep(RETRY_BACKOFF).await;
+    }
+    if let Some(scan) = scan {
+        let page = Box::pin(read_retained(hub, subscriber, &scan)).await?;
+        queue.borrow_mut().push_page(&scan, page);
+    } else if needs_load {
+        Box::pin(load_references(&connection)).await;
+    } else {
+        let rewind_count = queue.borrow().rewind_count;
+        select_biased(
+            until(|| queue.borrow().rewind_count != rewind_count),
+            Box::pin(catch_up::read_once(hub, subscriber)),
+        )
+        .await;
+    }
+    Ok(())
+}
+
+async fn read_retained(
+    hub: &DeliveryHub,
+    subscriber: &Subscriber,
+    scan: &RetainedScan,
+) -> Result<Page, Rejection> {
+    let runtime = hub.runtime();
+    let deadline = runtime.mono() + RETAINED_TIMEOUT;
+    while runtime.mono() < deadline {
+        if let Some(page) = retained::read_page(hub, subscriber, scan).await {
+            return Ok(page);
+        }
         runtime.sleep(RETRY_BACKOFF).await;
     }
-    let Some(scan) = scan else {
-        if needs_load {
-            load_references(connection).await
-        } else {
-            catch_up::read_once(hub, session).await
-        }
-        return Ok(());
-    };
-    let deadline = runtime.mono() + RETAINED_TIMEOUT;
-    let page = loop {
-        match retained::read_page(hub, &scan).await {
-            Some(page) => break page,
-            None if runtime.mono() < deadline => runtime.sleep(RETRY_BACKOFF).await,
-            None => {
-                let why = "its retained messages cannot be read, because __mqtt_retained or a \
-                           partition of a mapped topic is unavailable";
-                return Err(connection.reject(ReasonCode::SERVER_BUSY, why));
-            }
-        }
-    };
-    session.queue.borrow_mut().push_page(&scan, page);
-    Ok(())
+    let why = "its retained messages cannot be read, because __mqtt_retained or a partition of a \
+               mapped topic is unavailable";
+    Err(Rejection::new(ReasonCode::SERVER_BUSY, why))
 }
 
 /// Reads the messages of the session's first references.
 async fn load_references(connection: &Connection) {
-    let Connection { hub, session, .. } = connection;
-    let references = session.queue.borrow_mut().references().to_load();
-    let frames =
-        catch_up::read_offsets(hub, references.iter().map(|it| (it.partition, it.offset))).await;
+    let Connection {
+        hub, subscriber, ..
+    } = connection;
+    let references = subscriber.queue.borrow_mut().references().to_load();
+    let frames = catch_up::read_offsets(
+        &hub.delivery,
+        references.iter().map(|it| (it.partition, it.offset)),
+    )
+    .await;
     if frames.len() == 0 {
         return hub.runtime().sleep(RETRY_BACKOFF).await;
     }
-    let mut queue = session.queue.borrow_mut();
+    let mut queue = subscriber.queue.borrow_mut();
     let queued = queue.references();
     if !queued.starts_with(&references) {
         return;
@@ -107,7 +114,7 @@ async fn load_references(connection: &Connection) {
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());
     let mut mapper = None;
     for (reference, frame) in references.iter().zip(frames.iter()) {
-        let (partition, broker) = (reference.partition, &hub.frontend.broker);
+        let (partition, broker) = (reference.partition, &hub.ctx.broker);
         mapper.take_if(|(mapped, _)| *mapped != partition);
         let (_, mapper) =
             mapper.get_or_insert_with(|| (partition, RecordMapper::new(broker, partition)));
@@ -119,7 +126,7 @@ async fn load_references(connection: &Connection) {
         match found {
             Some((_, message)) => {
                 stage(
-                    session,
+                    connection,
                     (reference, &message),
                     set.next_index(),
                     &mut deliveries,
@@ -130,21 +137,23 @@ async fn load_references(connection: &Connection) {
             None if deliveries.list.is_empty() => {
                 hub.runtime().mark("mqtt.reference-deleted");
                 queued.pending.pop_front();
-                connection.skip(reference);
+                let session = &mut *connection.session();
+                session.skip(reference);
+                connection.apply_effects(session);
             }
             None => break,
         }
     }
     queued.loaded = QueuedSet::new(
-        (references[0].partition, &set.finish(&hub.memory)),
+        (references[0].partition, &set.finish(&hub.delivery.memory)),
         deliveries,
-        &hub.memory,
+        &hub.delivery.memory,
     );
 }
 
 /// Adds the delivery of a referenced message, with the session's current subscription identifiers.
 fn stage(
-    session: &Session,
+    connection: &Connection,
     (reference, message): (&Reference, &Message<'_>),
     index: u32,
     deliveries: &mut Deliveries,
@@ -152,16 +161,19 @@ fn stage(
     let (ids, mut retain) = (&mut deliveries.subscription_ids, reference.retain);
     let before = ids.len();
     if let Some(ticket) = reference.ticket {
-        if let Some((options, id)) = session.membership(ticket.member).map(|it| it.options.get()) {
+        if let Some((options, id)) = connection
+            .membership(ticket.member)
+            .map(|it| it.options.get())
+        {
             retain |=
                 !reference.is_resend() && options.retain_as_published && message.fields.retain;
             ids.extend(id);
         }
     } else {
-        let subscriptions = session.subscriptions.borrow();
-        let matching = subscriptions
-            .iter()
-            .filter(|(filter, it)| it.id.is_some() && topic::matches(filter, message.topic));
+        let subscriptions = connection.subscriber.subscriptions();
+        let matching = subscriptions.of_log().filter(|(filter, it)| {
+            it.id.is_some() && topic::matches(topic_filter(filter), message.topic)
+        });
         ids.extend(matching.filter_map(|(_, it)| it.id));
     }
     let id_count = (ids.len() - before) as u32;

@@ -9,17 +9,16 @@ use highwater_protocol_mqtt::ReasonCode;
 use highwater_types::plant;
 
 use super::Connection;
-use super::stored::StoredSession;
 use super::subscribe::cost_max;
-use crate::Hub;
-use crate::offsets::StartOffsets;
-use crate::queue::RetainedScan;
+use crate::delivery::queue::RetainedScan;
+use crate::filter::{filter_cost, is_replay};
+use crate::frontend::Hub;
+use crate::mapping::offsets::StartOffsets;
 use crate::session::Subscription;
 use crate::store::format::{Progress, Source, StoredSubscription, decode_subscriptions};
-use crate::trie::filter_cost;
 
 /// A session that its coordinator has handed over.
-pub(super) struct Resumed {
+pub(crate) struct Resumed {
     subscriptions: Vec<StoredSubscription>,
     progress: Progress,
     /// The end offsets of the partitions before the CONNACK; empty without subscriptions.
@@ -46,7 +45,9 @@ impl Resumed {
         let ends = if subscriptions.is_empty() {
             Some(StartOffsets::default())
         } else {
-            hub.fetch_start_offsets(&filters_of(&subscriptions)).await
+            hub.delivery
+                .fetch_start_offsets(&filters_of(&subscriptions))
+                .await
         };
         let ends = ends.ok_or((
             ReasonCode::SERVER_UNAVAILABLE,
@@ -64,7 +65,7 @@ impl Resumed {
             {
                 progress.deleted_offsets += position.since(end);
                 progress.positions.set(partition, end);
-                hub.catch_up.clear();
+                hub.delivery.catch_up.clear();
             }
         }
         // After the last await, so that concurrent CONNECTs see each other's filters.
@@ -93,35 +94,33 @@ fn filters_of(subscriptions: &[StoredSubscription]) -> Vec<&str> {
 
 impl Connection {
     /// Continues `resumed`, before the connection handles any packet.
-    pub(super) fn resume(&self, stored: &StoredSession, resumed: Resumed) {
-        let Resumed {
+    pub(super) fn resume(
+        &self,
+        Resumed {
             subscriptions,
             progress,
             ends,
-        } = resumed;
-        let (session, runtime) = (&self.session, self.hub.runtime());
-        runtime.mark("mqtt.session-resumed");
-        self.restore_subscriptions(subscriptions, &progress, ends);
-        let (mut queue, mut in_flight) = (session.queue.borrow_mut(), self.in_flight.borrow_mut());
-        plant!(ResendOutOfOrder => let progress = Progress {
-            in_flight: progress.in_flight.into_iter().rev().collect(),
-            ..progress
-        });
-        in_flight.last_id = progress.last_packet_id;
+        }: Resumed,
+    ) {
+        self.hub.runtime().mark("mqtt.session-resumed");
+        if !subscriptions.is_empty() {
+            self.restore_subscriptions(subscriptions, &progress, ends);
+        }
+        let (mut queue, mut session) = (self.subscriber.queue.borrow_mut(), self.session());
+        plant!(ResendOutOfOrder => let progress = Progress { in_flight: progress.in_flight.into_iter().rev().collect(), ..progress });
+        session.restore_in_flight(&progress.in_flight, progress.last_packet_id);
         for (message, is_received) in progress.in_flight {
-            in_flight.restore(message, is_received);
             if !is_received {
                 queue.references().pending.push_back(message);
             }
             if let Some(ticket) = message.ticket
-                && let Some(membership) = session.membership(ticket.member)
+                && let Some(membership) = self.membership(ticket.member)
             {
                 membership.await_acknowledgement(ticket.serial);
             }
         }
         for (filter, after, starts) in progress.scans {
-            if let Some(subscription) = session.subscriptions.borrow().get(filter.as_str()).cloned()
-            {
+            if let Some(subscription) = session.subscriptions().get(&filter).cloned() {
                 queue.push_scan(RetainedScan {
                     filter,
                     after,
@@ -130,9 +129,14 @@ impl Connection {
                 });
             }
         }
-        session.deleted_offsets.set(progress.deleted_offsets);
-        stored.positions.replace(progress.positions);
-        stored.ledger.replace(progress.ledger);
+        self.subscriber
+            .deleted_offsets
+            .set(progress.deleted_offsets);
+        let stored = session
+            .stored
+            .as_mut()
+            .expect("a resumed session is stored");
+        (stored.positions, stored.ledger) = (progress.positions, progress.ledger);
     }
 
     fn restore_subscriptions(
@@ -141,13 +145,10 @@ impl Connection {
         progress: &Progress,
         ends: StartOffsets,
     ) {
-        if subscriptions.is_empty() {
-            return;
-        }
-        let Connection { hub, session, .. } = self;
+        let (hub, subscriber) = (&self.hub.delivery, &self.subscriber);
         let tails = hub.start_tailing(ends, &filters_of(&subscriptions));
-        // The stored offsets of the previous subscription, and what they become for each QoS.
-        let mut previous: Option<[Rc<StartOffsets>; 3]> = None;
+        // The offsets of the previous subscription for each QoS. Most subscriptions share them.
+        let mut previous: Option<[Rc<StartOffsets>; 2]> = None;
         for StoredSubscription {
             filter,
             options,
@@ -155,50 +156,42 @@ impl Connection {
             source,
         } in subscriptions
         {
-            self.quota.borrow_mut().add(&filter);
             let own = match source {
                 Source::Log(own) => own,
                 Source::Member(member) => {
+                    self.session().restore_subscription(
+                        &filter,
+                        Subscription::of_member((options, id), member),
+                    );
                     let membership = self.add_membership(
                         (member, progress.sent_below(member)),
                         &filter,
                         (options, id),
                     );
-                    membership.start(hub, session, Some(Rc::clone(&tails)));
+                    membership.start(hub, subscriber, Some(Rc::clone(&tails)));
                     continue;
                 }
             };
-            previous.take_if(|[stored, ..]| *stored != own);
-            let [_, starts, qos0_starts] = previous
-                .get_or_insert_with(|| {
-                    let starts = own.raised(&progress.positions);
-                    let cursors = &mut session.queue.borrow_mut().cursors;
-                    for (partition, _) in tails.iter() {
-                        let (start, tail) = (starts.of(partition), hub.tailer.position(partition));
-                        if tail.is_some_and(|tail| start < tail) {
-                            let cursor = cursors.entry(partition).or_insert(start);
-                            *cursor = start.min(*cursor);
-                        }
-                    }
-                    let qos0_starts = starts.raised(&tails);
-                    plant!(OfflineQos0Delivered => let qos0_starts = starts.clone());
-                    [own, Rc::new(starts), Rc::new(qos0_starts)]
-                })
-                .clone();
-            let subscription = Rc::new(Subscription {
-                session: Rc::clone(session),
-                options,
-                id,
-                starts,
-                qos0_starts,
+            let starts = own.raised(&progress.positions);
+            previous.take_if(|[it, _]| **it != starts);
+            let [starts, qos0_starts] = &*previous.get_or_insert_with(|| {
+                subscriber.read_from(&starts, &hub.tailer);
+                let qos0_starts = starts.raised(&tails);
+                plant!(OfflineQos0Delivered => let qos0_starts = starts.clone());
+                [Rc::new(starts), Rc::new(qos0_starts)]
             });
-            hub.trie
-                .borrow_mut()
-                .insert(&filter, session.id, Rc::clone(&subscription));
-            session
-                .subscriptions
-                .borrow_mut()
-                .insert(filter, subscription);
+            let subscription = Subscription {
+                qos0_starts: Rc::clone(if is_replay(&filter) {
+                    starts
+                } else {
+                    qos0_starts
+                }),
+                stored_offset_count: own.iter().count(),
+                ..Subscription::of_log((options, id), starts)
+            };
+            let subscription = self.session().restore_subscription(&filter, subscription);
+            subscriber.add_to(&mut hub.trie.borrow_mut(), &filter, &subscription);
+            self.sys.resumed(&filter);
         }
     }
 }

@@ -1,26 +1,22 @@
 //! Saves the session of a connection, and ends the connection at the session's coordinator.
-//!
-//! The connection changes its session in memory. Before it writes a packet that promises such a
-//! change, it waits for a snapshot to be durable: SUBACK, UNSUBACK and each step of QoS 2. The
-//! progress of QoS 1 is saved about once a second, so a crash repeats that much.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefMut;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use highwater_broker::access::Router;
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::task::{Either, select_biased, timeout};
+use highwater_runtime::task::timeout;
 use highwater_types::{ConnectionEnd, plant};
 
-use super::exactly_once::{self, Pending};
-use super::{Connection, End, until};
-use crate::offsets::StartOffsets;
-use crate::store::format::{Progress, Source, StoredSubscription, encode_subscriptions};
-use crate::store::ledger::Ledger;
-use crate::store::{Fenced, Snapshot};
-
-/// The time from a change to its snapshot, unless a packet waits for that.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+use super::Connection;
+use crate::context::MqttContext;
+use crate::publish::exactly_once::RoundOwner;
+use crate::session::ledger::Ledger;
+use crate::session::{End, RECORD_BYTES, Rejection, SnapshotId, Stored};
+use crate::store::format::{Progress, encode_subscription};
+use crate::store::{Fenced, SessionHandle, Snapshot};
 
 /// How long a packet waits for its snapshot before the connection is closed.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,147 +36,117 @@ const PACKET_ID_MARGIN: u16 = 1 << 14;
 /// After this long, a partition that the local metadata lacks is deleted, and not just created.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// The state of a connection whose session is stored.
-#[derive(Default)]
-pub(super) struct StoredSession {
-    /// The positions of the last snapshot. They never move back, although the tailer of this core
-    /// may be behind that of the previous connection.
-    pub(super) positions: RefCell<StartOffsets>,
-    pub(super) ledger: RefCell<Ledger>,
-    pub(super) pending: RefCell<Pending>,
-    connected_at: Duration,
-    /// Whether the next write to the client must wait for a snapshot.
-    pub(super) must_save: Cell<bool>,
-    /// Whether there is a change that no snapshot has.
-    pub(super) is_dirty: Cell<bool>,
-    /// Counts the changes of the subscriptions, and those that are durable.
-    subscriptions_version: Cell<u64>,
-    saved_version: Cell<u64>,
-    /// The result of the connection's last snapshot, once it has one.
-    released: Cell<Option<Result<(), Fenced>>>,
-}
+impl RoundOwner for Connection {
+    fn ctx(&self) -> &MqttContext {
+        &self.hub.ctx
+    }
 
-impl StoredSession {
-    pub(super) fn new(connected_at: Duration) -> Self {
-        Self {
-            connected_at,
-            ..Self::default()
-        }
+    fn router(&self) -> &Router {
+        &self.hub.router
+    }
+
+    fn client_id(&self) -> &str {
+        &self.subscriber.client_id
+    }
+
+    fn ledger(&self) -> RefMut<'_, Ledger> {
+        RefMut::map(self.session(), |it| {
+            &mut it
+                .stored
+                .as_mut()
+                .expect("only stored sessions have rounds")
+                .ledger
+        })
+    }
+
+    async fn save(&self) -> Result<(), Rejection> {
+        Connection::save(self).await
     }
 }
 
 impl Connection {
-    /// Records a change that a later snapshot may save.
-    #[inline]
-    pub(super) fn save_later(&self) {
-        self.stored
-            .iter()
-            .for_each(|stored| stored.is_dirty.set(true));
-    }
-
-    /// Records a change that must be durable before anything more is written to the client.
-    #[inline]
-    pub(super) fn save_before_write(&self) {
-        self.stored
-            .iter()
-            .for_each(|stored| stored.must_save.set(true));
-    }
-
-    /// Like [`Connection::save_before_write`], for a change of the subscriptions.
-    pub(super) fn subscriptions_changed(&self) {
-        if let Some(stored) = &self.stored {
-            stored.subscriptions_version.update(|version| version + 1);
-            self.save_before_write();
-        }
-    }
-
     /// Completes when the session, as it is now, is durable.
-    pub(super) async fn save(&self) -> Result<(), End> {
-        let (Some(stored), Some(handle)) = (&self.stored, &self.handle) else {
+    pub(crate) async fn save(&self) -> Result<(), Rejection> {
+        let (Some(handle), Some((id, snapshot))) = (&self.handle, self.snapshot(PACKET_ID_MARGIN))
+        else {
             return Ok(());
         };
-        let Some(snapshot) = self.snapshot(stored, PACKET_ID_MARGIN) else {
-            return Err(self.reject(
+        let result = match snapshot.map(|it| handle.request(it, None)) {
+            None => Err(Rejection::new(
                 ReasonCode::QUOTA_EXCEEDED,
                 "its session is too large to be stored",
-            ));
+            )),
+            Some(request) => match timeout(
+                self.hub.runtime(),
+                SAVE_TIMEOUT,
+                Box::pin(handle.save(&self.hub.router, &request)),
+            )
+            .await
+            {
+                Some(Ok(_)) => Ok(()),
+                Some(Err(Fenced)) => Err(ReasonCode::SESSION_TAKEN_OVER.into()),
+                None => {
+                    let why = "its session cannot be saved, because a partition of \
+                               __mqtt_sessions is unavailable";
+                    Err(Rejection::new(ReasonCode::SERVER_BUSY, why))
+                }
+            },
         };
-        let (version, request) = (
-            stored.subscriptions_version.get(),
-            handle.request(snapshot, None),
-        );
-        match timeout(
-            self.hub.runtime(),
-            SAVE_TIMEOUT,
-            handle.save(&self.hub.router, &request),
-        )
-        .await
-        {
-            Some(Ok(_)) => {
-                stored.saved_version.update(|saved| saved.max(version));
-                Ok(())
-            }
-            Some(Err(Fenced)) => Err(End::Closed(ReasonCode::SESSION_TAKEN_OVER)),
-            None => {
-                let why = "its session cannot be saved, because a partition of __mqtt_sessions is unavailable";
-                Err(self.reject(ReasonCode::SERVER_BUSY, why))
-            }
+        self.complete_snapshot(id, result.is_ok());
+        result
+    }
+
+    fn complete_snapshot(&self, id: SnapshotId, is_saved: bool) {
+        let mut session = self.session();
+        let snapshots = &mut session
+            .stored
+            .as_mut()
+            .expect("it has taken a snapshot")
+            .snapshots;
+        if is_saved {
+            snapshots.saved(id)
+        } else {
+            snapshots.fail()
         }
     }
 
-    /// Like [`Connection::save`], for the outbound loop, which also runs after the connection's end.
-    pub(super) async fn save_for_write(&self, stored: &StoredSession) -> Result<(), End> {
-        if self.end.get().is_none() {
-            return self.save().await;
+    /// Moves the positions up to the first messages that were not sent. The tailer's positions do not
+    /// apply to a closed session.
+    pub(super) fn update_positions(&self) {
+        let (hub, mut session) = (&self.hub, self.session());
+        let reads_log = session.subscriptions().reads_log() && !session.is_closed();
+        let Some(Stored {
+            positions, ledger, ..
+        }) = session.stored.as_deref_mut()
+        else {
+            return;
+        };
+        if reads_log {
+            positions.raise(self.subscriber.positions(&hub.delivery.tailer).iter());
         }
-        until(|| stored.released.get().is_some()).await;
-        let is_saved = stored.released.get() == Some(Ok(()));
-        is_saved
-            .then_some(())
-            .ok_or(End::Closed(ReasonCode::SESSION_TAKEN_OVER))
-    }
-
-    /// Moves the positions up to the first messages that were not sent. Call it before the session
-    /// is removed from the hub: the tailer's positions do not apply to it afterwards.
-    pub(super) fn update_positions(&self, stored: &StoredSession) {
-        let (hub, queue) = (&self.hub, self.session.queue.borrow());
-        let positions = &mut *stored.positions.borrow_mut();
-        if !self.session.subscriptions.borrow().is_empty() {
-            let first_unsent = |partition| queue.first_unsent(partition);
-            let tails = hub.tailer.positions().into_iter();
-            positions.raise(
-                tails.map(|(partition, tail)| (partition, first_unsent(partition).unwrap_or(tail))),
-            );
-        }
-        if hub.runtime().mono() >= stored.connected_at + METADATA_DELAY_MAX {
-            let metadata = hub.frontend.broker.metadata().state();
+        if hub.runtime().mono() >= self.connected_at + METADATA_DELAY_MAX {
+            let metadata = hub.ctx.broker.metadata().state();
             let exists = |partition| metadata.partition_by_id(partition).is_some();
             *positions = positions
                 .iter()
                 .filter(|(partition, _)| exists(*partition))
                 .collect();
-            stored.ledger.borrow_mut().retain_producers(exists);
+            ledger.retain_producers(exists);
         }
     }
 
-    /// Returns `None` if the session is too large.
-    fn snapshot(&self, stored: &StoredSession, packet_id_margin: u16) -> Option<Snapshot> {
-        if self.end.get().is_none() {
-            self.update_positions(stored);
-        }
-        stored.is_dirty.set(false);
-        let (session, in_flight) = (&self.session, self.in_flight.borrow());
-        let (subscriptions, memberships) =
-            (session.subscriptions.borrow(), session.memberships.borrow());
-        let queue = session.queue.borrow();
-        let scans = queue
-            .scans()
-            .filter(|(scan, _)| scan.is_subscribed(&subscriptions));
+    /// Returns `None` if the session is not stored, and no snapshot if it is too large.
+    fn snapshot(&self, packet_id_margin: u16) -> Option<(SnapshotId, Option<Snapshot>)> {
+        self.update_positions();
+        let (mut session, queue) = (self.session(), self.subscriber.queue.borrow());
+        let id = session.stored.as_mut()?.snapshots.take();
+        let (stored, all) = (session.stored.as_ref()?, session.subscriptions());
+        let scans = queue.scans().filter(|(scan, _)| scan.is_subscribed(all));
         let progress = Progress {
-            positions: stored.positions.borrow().clone(),
-            deleted_offsets: session.deleted_offsets.get(),
-            last_packet_id: in_flight.last_id.wrapping_add(packet_id_margin),
-            in_flight: in_flight.messages().collect(),
+            positions: stored.positions.clone(),
+            deleted_offsets: self.subscriber.deleted_offsets.get(),
+            last_packet_id: session.in_flight().last_id.wrapping_add(packet_id_margin),
+            in_flight: session.in_flight().messages().collect(),
             scans: scans
                 .map(|(scan, after)| {
                     (
@@ -190,99 +156,90 @@ impl Connection {
                     )
                 })
                 .collect(),
-            members: memberships
+            members: self
+                .memberships
+                .borrow()
                 .iter()
                 .map(|it| (it.id, it.sent_below.get()))
                 .collect(),
-            ledger: stored.ledger.borrow().clone(),
+            ledger: stored.ledger.clone(),
         };
-        let plain = subscriptions.iter().map(|(filter, it)| StoredSubscription {
-            filter: filter.clone(),
-            options: it.options,
-            id: it.id,
-            source: Source::Log(Rc::clone(&it.starts)),
-        });
-        let shared = memberships.iter().map(|it| {
-            let (options, id) = it.options.get();
-            StoredSubscription {
-                filter: it.filter.clone(),
-                options,
-                id,
-                source: Source::Member(it.id),
-            }
-        });
-        let is_changed = stored.subscriptions_version.get() > stored.saved_version.get();
-        let subscriptions =
-            is_changed.then(|| encode_subscriptions(plain.chain(shared), &progress.positions));
         let progress = progress.encode();
-        let len = progress.len() + subscriptions.as_ref().map_or(0, |it| it.len());
-        (len <= SNAPSHOT_BYTES_MAX).then_some(Snapshot {
-            subscriptions,
-            progress: Some(progress),
-        })
+        let (mut subscriptions, mut len) = (Vec::new(), progress.len());
+        for filter in stored.snapshots.changed_filters() {
+            let value = all
+                .get(filter)
+                .map(|it| encode_subscription(it, &stored.positions));
+            len += RECORD_BYTES
+                + self.subscriber.client_id.len()
+                + filter.len()
+                + value.as_ref().map_or(0, Bytes::len);
+            subscriptions.push((filter.to_owned(), value));
+        }
+        Some((
+            id,
+            (len <= SNAPSHOT_BYTES_MAX).then_some(Snapshot {
+                subscriptions,
+                progress: Some(progress),
+            }),
+        ))
     }
 
     /// Ends the connection at its coordinator, which publishes the will, and at the dispatchers of
     /// its shared subscriptions. The connection's publishes are committed or have failed.
-    pub(super) async fn release(&self, end: ConnectionEnd) {
-        let (hub, runtime) = (&self.hub, self.hub.runtime());
-        let Some(handle) = &self.handle else {
-            return self.leave_groups(0).await;
+    pub(super) async fn release(&self, end: End) {
+        match &self.handle {
+            Some(handle) => {
+                self.hub
+                    .disconnects
+                    .run(self.hub.runtime(), || self.release_session(handle, end))
+                    .await
+            }
+            None => self.leave_groups(0).await,
+        }
+    }
+
+    async fn release_session(&self, handle: &SessionHandle, end: End) {
+        let hub = &self.hub;
+        let has_will = end != End::Disconnected;
+        plant!(WillAfterDisconnect => let has_will = true);
+        let will = if has_will {
+            ConnectionEnd::WithWill
+        } else {
+            ConnectionEnd::WithoutWill
         };
-        let snapshot = self
-            .stored
-            .as_ref()
-            .map_or(Some(Snapshot::default()), |it| self.snapshot(it, 0));
+        handle.expiry_s.set(self.options().expiry_s);
+        let (id, snapshot) = self.snapshot(0).unzip();
+        let snapshot = snapshot.flatten();
         let is_complete = snapshot.is_some();
         plant!(LastSnapshotSkipped => let snapshot = None);
-        let request = handle.request(snapshot.unwrap_or_default(), Some(end));
+        let request = handle.request(snapshot.unwrap_or_default(), Some(will));
         // There is no timeout: without this request the session would stay connected.
         let saved = handle.save(&hub.router, &request).await;
-        let released = saved.and(is_complete.then_some(()).ok_or(Fenced));
-        if let Some(stored) = &self.stored {
-            stored.released.set(Some(released));
-            self.session.wake();
+        let is_saved = saved.is_ok() && is_complete;
+        if let Some(id) = id {
+            self.complete_snapshot(id, is_saved);
         }
         // Otherwise the dispatchers look up what the stored session has sent.
-        if released.is_ok() || self.stored.is_none() {
+        if is_saved || id.is_none() {
             self.leave_groups(request.expiry_s).await;
         }
         if saved == Ok(true) {
             let published = async { while handle.save(&hub.router, &request).await == Ok(true) {} };
-            timeout(runtime, WILL_TIMEOUT, published).await;
+            timeout(hub.runtime(), WILL_TIMEOUT, published).await;
         }
     }
 
     async fn leave_groups(&self, expiry_s: u32) {
-        let memberships = self.session.memberships.borrow().clone();
+        let memberships = self.memberships.borrow().clone();
         if memberships.is_empty() {
             return;
         }
         let leave = async {
             for membership in memberships {
-                membership.disconnect(&self.hub, expiry_s).await;
+                membership.disconnect(&self.hub.delivery, expiry_s).await;
             }
         };
-        timeout(self.hub.runtime(), LEAVE_TIMEOUT, leave).await;
+        timeout(self.hub.runtime(), LEAVE_TIMEOUT, Box::pin(leave)).await;
     }
-}
-
-/// Saves the session periodically and appends its QoS 2 publishes, until one of them fails.
-pub(super) async fn run(connection: &Connection, stored: &StoredSession) -> End {
-    let save_periodically = async {
-        loop {
-            until(|| stored.is_dirty.get()).await;
-            Box::pin(connection.hub.runtime().sleep(SAVE_INTERVAL)).await;
-            if stored.is_dirty.get()
-                && let Err(end) = Box::pin(connection.save()).await
-            {
-                return end;
-            }
-        }
-    };
-    let (Either::First(end) | Either::Second(end)) =
-        select_biased(exactly_once::run(connection, stored), save_periodically).await;
-    // This fails the receipts of the publishes that still wait.
-    stored.pending.take();
-    end
 }

@@ -2,7 +2,7 @@
 //! queue, because they are not records and have QoS 0.
 
 use std::cell::Cell;
-use std::ops::Bound;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -10,26 +10,40 @@ use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, QoS, topic}
 use highwater_runtime::task::timeout;
 use highwater_types::TopicId;
 
-use super::responses::Response;
 use super::{Connection, until};
+use crate::frontend::sys::{self, SysValues, TOPICS};
 use crate::mapping::encode_properties;
-use crate::sys::{self, SysValues, TOPICS};
+use crate::session::Rejection;
 
-/// The filters that can match a `$SYS` topic: wildcards do not match its first level.
-const FILTERS: (Bound<&str>, Bound<&str>) = (Bound::Included("$SYS/"), Bound::Excluded("$SYS0"));
+/// The start of the filters that can match a `$SYS` topic: wildcards do not match its first level.
+const PREFIX: &str = "$SYS/";
 
-/// What SUBSCRIBE tells the loop.
+/// What SUBSCRIBE tells the job.
 #[derive(Debug, Default)]
 pub(super) struct SysRequests {
     has_subscribed: Cell<bool>,
+    /// Whether a subscription is from an earlier connection, so that all values are due.
+    is_resumed: Cell<bool>,
     /// Bit `n` is set if the current value of `TOPICS[n]` is due as a retained message.
     retained: Cell<u32>,
 }
 
 impl SysRequests {
+    /// Whether the job must run.
+    #[inline]
+    pub(super) fn take_subscribed(&self) -> bool {
+        self.has_subscribed.take()
+    }
+
+    /// Notes a subscription of a resumed session.
+    pub(super) fn resumed(&self, filter: &str) {
+        self.subscribed(filter, false);
+        self.is_resumed.set(self.has_subscribed.get());
+    }
+
     /// Notes a new or replaced subscription.
     pub(super) fn subscribed(&self, filter: &str, sends_retained: bool) {
-        if !filter.starts_with("$SYS/") {
+        if !filter.starts_with(PREFIX) {
             return;
         }
         self.has_subscribed.set(true);
@@ -40,33 +54,22 @@ impl SysRequests {
     }
 }
 
-/// Never completes. Poll it after the inbound loop and before the outbound loop.
-pub(super) async fn run(connection: &Connection) {
-    let mut is_resumed = true;
-    loop {
-        if has_subscription(connection) {
-            Box::pin(serve(connection, is_resumed)).await;
-        }
-        is_resumed = false;
-        until(|| connection.sys.has_subscribed.take()).await;
-    }
-}
-
 fn has_subscription(connection: &Connection) -> bool {
-    let subscriptions = connection.session.subscriptions.borrow();
-    subscriptions.range::<str, _>(FILTERS).next().is_some()
+    let subscriptions = connection.subscriber.subscriptions();
+    subscriptions.starting_with(PREFIX).next().is_some()
 }
 
 /// Sends values for as long as the connection has a subscription. A client that does not read gets
 /// only the newest ones.
-async fn serve(connection: &Connection, mut is_due: bool) {
-    let Connection { hub, responses, .. } = connection;
+pub(super) async fn serve(connection: Rc<Connection>) -> Result<(), Rejection> {
+    let (connection, hub) = (&*connection, &connection.hub);
+    let mut is_due = connection.sys.is_resumed.take();
     let (runtime, mut sent) = (hub.runtime(), SysValues::default());
-    let interval = || Duration::from_millis(hub.frontend.broker.settings().mqtt_sys_interval_ms);
+    let interval = || Duration::from_millis(hub.ctx.broker.settings().mqtt_sys_interval_ms);
     let mut due_at = runtime.mono() + interval();
     while has_subscription(connection) {
-        until(|| !responses.borrow().is_full()).await;
-        hub.count_subscriptions();
+        until(|| !connection.session().is_full()).await;
+        hub.delivery.count_subscriptions();
         let (retained, mut out) = (connection.sys.retained.take(), BytesMut::new());
         for (at, value) in sys::values(&hub.frontend).into_iter().enumerate() {
             let is_retained = retained >> at & 1 != 0;
@@ -78,8 +81,8 @@ async fn serve(connection: &Connection, mut is_due: bool) {
             }
         }
         if !out.is_empty() {
-            let packets = Response::Encoded(Box::new(out.freeze()));
-            responses.borrow_mut().push(None, packets);
+            connection.session().respond(out.freeze());
+            connection.subscriber.wake();
         }
         if is_due {
             due_at = runtime.mono() + interval();
@@ -88,6 +91,7 @@ async fn serve(connection: &Connection, mut is_due: bool) {
         timeout(runtime, due_at.saturating_sub(runtime.mono()), subscribed).await;
         is_due = runtime.mono() >= due_at;
     }
+    Ok(())
 }
 
 /// Appends one PUBLISH for all subscriptions that match `name`. Returns `None` if there is none, if
@@ -97,15 +101,15 @@ fn encode(
     (name, payload, is_retained): (&str, &str, bool),
     out: &mut BytesMut,
 ) -> Option<()> {
-    let (options, subscriptions) = (
-        connection.options,
-        connection.session.subscriptions.borrow(),
-    );
-    let matching = subscriptions.range::<str, _>(FILTERS);
+    let (options, subscriptions) = (connection.options(), connection.subscriber.subscriptions());
+    let matching = subscriptions.starting_with(PREFIX);
     let matching = matching.filter_map(|(filter, it)| topic::matches(filter, name).then_some(it));
     matching.clone().next()?;
-    let Connection { hub, session, .. } = connection;
-    hub.may_receive(session, name, TopicId::NONE)
+    let Connection {
+        hub, subscriber, ..
+    } = connection;
+    subscriber
+        .may_receive(&hub.delivery.acls, name, TopicId::NONE)
         .then_some(())?;
     let ids = matching.clone().filter_map(|it| it.id);
     let properties = encode_properties(ids.map(Property::SubscriptionIdentifier));

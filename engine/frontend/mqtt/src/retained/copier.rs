@@ -20,10 +20,10 @@ use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
 use super::skip::{SkipRequests, report_blocked};
+use crate::context::{MqttContext, stats};
+use crate::mapping::source::{self, RecordMapper};
+use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::peer::{RetainedPage, RetainedQuery};
-use crate::source::{self, RecordMapper};
-use crate::topics::{self, RETRY_BACKOFF};
-use crate::{MqttFrontend, stats};
 
 /// The size of one read from either log.
 const READ_BYTES: u32 = 512 << 10;
@@ -49,7 +49,7 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const BLOCKED_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The leader of `__mqtt_retained` in one epoch.
-pub(super) struct RetainedCopier {
+pub(crate) struct RetainedCopier {
     broker: Arc<Broker>,
     replica: Arc<Partition>,
     epoch: LeaderEpoch,
@@ -92,7 +92,7 @@ impl RetainedCopier {
     }
 
     /// Whether this broker still leads in the copier's epoch.
-    pub(super) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         let catalog = self.broker.catalog();
         let replica = catalog.with_key(self.replica.key());
         replica.is_some_and(|replica| Arc::ptr_eq(replica, &self.replica))
@@ -102,14 +102,10 @@ impl RetainedCopier {
     }
 
     /// Starts a task for each source partition that has none.
-    pub(super) fn follow_sources(
-        self: &Arc<Self>,
-        frontend: &Arc<MqttFrontend>,
-        router: &Rc<Router>,
-    ) {
+    pub(super) fn follow_sources(self: &Arc<Self>, ctx: &Arc<MqttContext>, router: &Rc<Router>) {
         for (source, _) in super::sources(&self.broker) {
             self.state.lock().copied.entry(source).or_insert_with(|| {
-                let task = Arc::clone(self).copy(Arc::clone(frontend), Rc::clone(router), source);
+                let task = Arc::clone(self).copy(Arc::clone(ctx), Rc::clone(router), source);
                 self.broker.runtime().spawn("mqtt retained copier", task);
                 Offset::ZERO
             });
@@ -122,18 +118,18 @@ impl RetainedCopier {
         state.is_loaded.then(|| state.index.len() as u64)
     }
 
-    pub(super) fn runtime(&self) -> &Runtime {
+    pub(crate) fn runtime(&self) -> &Runtime {
         self.broker.runtime()
     }
 
     /// Calls `read` under the lock. Returns `None` if the index is not loaded.
-    pub(super) fn read_index(&self, read: &mut dyn FnMut(&RetainedIndex)) -> Option<()> {
+    pub(crate) fn read_index(&self, read: &mut dyn FnMut(&RetainedIndex)) -> Option<()> {
         let state = self.state.lock();
         state.is_loaded.then(|| read(&state.index))
     }
 
     /// Reads the batch at `offset` of `__mqtt_retained`.
-    pub(super) async fn read_batch(&self, offset: Offset) -> Option<Records> {
+    pub(crate) async fn read_batch(&self, offset: Offset) -> Option<Records> {
         read_local(&self.broker, &self.replica, offset, 1, Duration::ZERO).await
     }
 
@@ -149,7 +145,7 @@ impl RetainedCopier {
     /// Copies the retained records of `source` until the leader epoch ends or `source` is deleted.
     async fn copy(
         self: Arc<Self>,
-        frontend: Arc<MqttFrontend>,
+        ctx: Arc<MqttContext>,
         router: Rc<Router>,
         source: TopicIdPartition,
     ) {
@@ -171,7 +167,7 @@ impl RetainedCopier {
         {
             self.set_copied(source, from);
             let end = self
-                .copy_once((&frontend, &router), (source, from), &mut unchecked_bytes)
+                .copy_once((&ctx, &router), (source, from), &mut unchecked_bytes)
                 .await;
             from = end.unwrap_or(from);
             if let Some(skip) = self.skips.take(source, from, end.is_none()) {
@@ -208,7 +204,7 @@ impl RetainedCopier {
     /// that fails. `unchecked_bytes` counts what was read since the last checkpoint.
     async fn copy_once(
         &self,
-        (frontend, router): (&MqttFrontend, &Router),
+        (ctx, router): (&MqttContext, &Router),
         (source, from): (TopicIdPartition, Offset),
         unchecked_bytes: &mut usize,
     ) -> Option<Offset> {
@@ -216,7 +212,7 @@ impl RetainedCopier {
         let end = match source::read(router, source, from, READ_BYTES, READ_WAIT).await {
             Ok(records) => {
                 *unchecked_bytes += records.stored_len();
-                round = select(frontend, source, &records);
+                round = select(ctx, source, &records);
                 records.end()
             }
             // Retention deletes only records that are copied.
@@ -370,14 +366,11 @@ impl RetainedCopier {
 /// Selects the newest retained record of each topic name in `records`; `None` if there is none.
 /// Also counts the unmappable records, because no other task sees every record exactly once.
 fn select(
-    frontend: &MqttFrontend,
+    ctx: &MqttContext,
     partition: TopicIdPartition,
     records: &Records,
 ) -> Option<RetainedBatches> {
-    let (mapper, mut newest) = (
-        RecordMapper::new(&frontend.broker, partition),
-        BTreeMap::new(),
-    );
+    let (mapper, mut newest) = (RecordMapper::new(&ctx.broker, partition), BTreeMap::new());
     for frame in records.frames() {
         if frame.mqtt().is_some_and(|fields| !fields.retain) {
             continue;
@@ -389,7 +382,7 @@ fn select(
             Some(_) => {}
             None => {
                 if let Some(topic) = mapper.keyed_topic(frame.offset) {
-                    report_unmappable(frontend, (topic, partition.partition), &mapper, &frame);
+                    report_unmappable(ctx, (topic, partition.partition), &mapper, &frame);
                 }
             }
         }
@@ -402,17 +395,14 @@ fn select(
 }
 
 fn report_unmappable(
-    frontend: &MqttFrontend,
+    ctx: &MqttContext,
     (topic, partition): (&str, u32),
     mapper: &RecordMapper,
     frame: &FrameView<'_>,
 ) {
-    let (runtime, count) = (
-        frontend.broker.runtime(),
-        &frontend.stats.unmappable_records,
-    );
+    let (runtime, count) = (ctx.broker.runtime(), &ctx.stats.unmappable_records);
     stats::add(count, 1);
-    if frontend.unmappable_log.allows(runtime.mono()) {
+    if ctx.unmappable_log.allows(runtime.mono()) {
         let (offset, why) = (frame.offset, mapper.why_no_message(frame));
         warn!(
             runtime,

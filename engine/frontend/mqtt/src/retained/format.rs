@@ -25,9 +25,9 @@ const BATCH_BYTES: usize = 8 << 10;
 
 /// A position in a mapped topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Source {
-    pub(super) partition: TopicIdPartition,
-    pub(super) offset: Offset,
+pub(crate) struct Source {
+    pub(crate) partition: TopicIdPartition,
+    pub(crate) offset: Offset,
 }
 
 /// A decoded record.

@@ -18,19 +18,19 @@ const FOUND_MAX: usize = 512;
 
 /// The retained messages by topic name.
 #[derive(Debug, Default)]
-pub(super) struct RetainedIndex {
+pub(crate) struct RetainedIndex {
     messages: BTreeMap<Box<str>, Entry>,
     checkpoints: BTreeMap<TopicIdPartition, Offset>,
 }
 
 /// One retained message.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// The message's offset in `__mqtt_retained`.
-    pub(super) offset: Offset,
-    pub(super) source: Source,
+    pub(crate) offset: Offset,
+    pub(crate) source: Source,
     /// When the message expires, in ms since the Unix epoch; `i64::MAX` for never.
-    pub(super) expiry_ms: i64,
+    pub(crate) expiry_ms: i64,
 }
 
 /// The result of [`RetainedIndex::find`].
@@ -83,7 +83,7 @@ impl RetainedIndex {
     }
 
     /// The messages whose names are in `range`, in order.
-    pub(super) fn range(
+    pub(crate) fn range(
         &self,
         range: (Bound<&str>, Bound<&str>),
     ) -> impl Iterator<Item = (&str, &Entry)> + use<'_> {

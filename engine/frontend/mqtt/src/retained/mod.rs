@@ -5,10 +5,9 @@
 //! indexes them by topic name. PUBACK does not wait for the copy. Retention, DeleteRecords and the
 //! retained messages of a new subscription do.
 
-mod browse;
 mod copier;
 mod format;
-mod index;
+pub(crate) mod index;
 mod skip;
 
 use std::collections::BTreeSet;
@@ -24,13 +23,15 @@ use highwater_record::FrameView;
 use highwater_runtime::Lock;
 use highwater_types::{Offset, Position, TopicId, TopicIdPartition};
 
-use crate::mapping::Message;
-use crate::message_set::MessageSetBuilder;
-use crate::offsets::StartOffsets;
+use crate::context::{MqttContext, stats};
+use crate::delivery::message_set::MessageSetBuilder;
+use crate::delivery::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
+use crate::delivery::{DeliveryHub, Subscriber};
+use crate::mapping::offsets::StartOffsets;
+use crate::mapping::{Message, topics};
 use crate::peer::{CopiedOffsets, RetainedPage, RetainedQuery, SkipCopy};
-use crate::queue::{Deliveries, Delivery, Page, QueuedSet, RetainedScan};
-use crate::{Hub, MqttFrontend, stats, topics};
 use copier::RetainedCopier;
+
 pub(crate) use skip::request_skip;
 
 /// How long the leader of `__mqtt_retained` may take to respond.
@@ -59,13 +60,13 @@ impl Default for RetainedStore {
 impl RetainedStore {
     /// Starts a copier if this broker has become the leader of `__mqtt_retained`, and lets it
     /// follow new partitions. The tasks of a copier end by themselves with its leader epoch.
-    pub(crate) fn apply_leadership(&self, frontend: &Arc<MqttFrontend>, router: &Rc<Router>) {
+    pub(crate) fn apply_leadership(&self, ctx: &Arc<MqttContext>, router: &Rc<Router>) {
         let mut copier = self.copier.lock();
         if !copier.as_ref().is_some_and(|it| it.is_current()) {
-            *copier = RetainedCopier::new(&frontend.broker);
+            *copier = RetainedCopier::new(&ctx.broker);
         }
         if let Some(copier) = &*copier {
-            copier.follow_sources(frontend, router);
+            copier.follow_sources(ctx, router);
         }
     }
 
@@ -115,7 +116,7 @@ impl RetainedStore {
         self.copier.lock().as_ref()?.message_count()
     }
 
-    fn local_copier(&self) -> Result<Arc<RetainedCopier>, PeerRejection> {
+    pub(crate) fn local_copier(&self) -> Result<Arc<RetainedCopier>, PeerRejection> {
         self.copier.lock().clone().ok_or_else(unavailable)
     }
 
@@ -160,8 +161,12 @@ fn unavailable() -> PeerRejection {
 }
 
 /// Reads the next page of `scan`. After `None`, retry with a backoff.
-pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
-    let broker = &hub.frontend.broker;
+pub(crate) async fn read_page(
+    hub: &DeliveryHub,
+    subscriber: &Subscriber,
+    scan: &RetainedScan,
+) -> Option<Page> {
+    let broker = &hub.ctx.broker;
     // A deleted topic is in neither list: its copy does not advance any more.
     let (mut starts, mut awaited) = (Vec::new(), Vec::new());
     for (partition, history) in sources(broker) {
@@ -184,19 +189,21 @@ pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
     let RetainedPage { frames, next } = reply.ok()?;
     let (mut set, mut deliveries) = (MessageSetBuilder::default(), Deliveries::default());
     let (subscription, mut rest) = (&scan.subscription, &frames[..]);
+    let rules = broker.metadata().state().mapping().rules().clone();
+    let is_exposed = |name| rules.find(name).is_some_and(|it| it.exposed_as().is_some());
     while !rest.is_empty() {
         let frame = FrameView::decode(rest, Position(0)).ok()??;
         rest = &rest[frame.frame_len..];
         let message = Message::from_record(&frame)?;
-        let is_own = message.fields.client_id == Some(subscription.session.client_id.as_bytes());
+        let is_own = message.fields.client_id == Some(subscriber.client_id.as_bytes());
         // The name may have been exposed since its retained message was set.
-        if subscription.options.no_local && is_own || hub.is_exposed(message.topic) {
+        if subscription.options.no_local && is_own || is_exposed(message.topic) {
             continue;
         }
         // The check before the write knows only the topic that the name maps to now.
         if let Some(format::RetainedRecord::Set(name, source)) =
             format::RetainedRecord::decode(&frame)
-            && !hub.may_receive(&subscription.session, name, source.partition.topic)
+            && !subscriber.may_receive(&hub.acls, name, source.partition.topic)
         {
             continue;
         }
@@ -209,7 +216,7 @@ pub(crate) async fn read_page(hub: &Hub, scan: &RetainedScan) -> Option<Page> {
         deliveries.subscription_ids.extend(subscription.id);
         set.push(frame.offset, &message);
     }
-    stats::add(&hub.frontend.stats.dropped_headers, set.dropped_headers);
+    stats::add(&hub.ctx.stats.dropped_headers, set.dropped_headers);
     let messages = QueuedSet::new(
         (partition, &set.finish(&hub.memory)),
         deliveries,

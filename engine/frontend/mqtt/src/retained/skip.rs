@@ -13,8 +13,8 @@ use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::{RESPONSE_TIMEOUT, sources};
+use crate::mapping::topics;
 use crate::peer::SkipCopy;
-use crate::topics;
 
 /// How long a request waits for the copier. It has no effect afterwards.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use highwater_metadata::acl::Identity;
 use highwater_types::TopicId;
 
-use crate::MqttFrontend;
-use crate::authorization::AclSnapshot;
+use crate::context::MqttContext;
+use crate::context::authorization::AclSnapshot;
 use crate::peer::SharedSubscriptionMember;
 
 /// The rights of one group's members under the current ACLs. Do not hold it across an await.
 pub(super) struct MemberAccess<'a> {
-    frontend: &'a MqttFrontend,
+    ctx: &'a MqttContext,
     filter: &'a str,
     /// `None` if authorization is off.
     acls: Option<AclSnapshot>,
@@ -23,12 +23,12 @@ pub(super) struct MemberAccess<'a> {
 }
 
 impl<'a> MemberAccess<'a> {
-    pub(super) fn new(frontend: &'a MqttFrontend, filter: &'a str) -> Self {
-        let has_authorizer = frontend.security.settings().has_authorizer;
+    pub(super) fn new(ctx: &'a MqttContext, filter: &'a str) -> Self {
+        let has_authorizer = ctx.security.settings().has_authorizer;
         Self {
-            frontend,
+            ctx,
             filter,
-            acls: has_authorizer.then(|| AclSnapshot::new(frontend)),
+            acls: has_authorizer.then(|| AclSnapshot::new(ctx)),
             identities: BTreeMap::new(),
         }
     }
@@ -44,7 +44,7 @@ impl<'a> MemberAccess<'a> {
             return true;
         };
         let identity = self.identities.entry(id).or_insert_with(|| {
-            let who = self.frontend.security.identity(&member.user, member.host);
+            let who = self.ctx.security.identity(&member.user, member.host);
             let (_, decision) = acls.subscribe((&who, &member.client_id), self.filter);
             decision.is_allowed().then_some(who)
         });

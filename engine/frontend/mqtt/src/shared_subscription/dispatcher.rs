@@ -17,16 +17,16 @@ use highwater_types::{ConnectionEnd, Offset, SessionUser, TopicIdPartition, plan
 
 use super::access::MemberAccess;
 use super::group::{SharedSubscription, StoredMember};
-use super::{is_coordinator, key_of, topic_filter};
-use crate::MqttFrontend;
+use super::{SharedSubscriptionDispatchers, is_coordinator, key_of};
+use crate::delivery::tailer::{READ_BYTES, report_deleted};
+use crate::filter::topic_filter;
+use crate::mapping::source::{self, RecordMapper};
+use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::peer::{
     MemberReport, SharedSubscriptionAction, SharedSubscriptionRequest, SharedSubscriptionResponse,
 };
-use crate::source::{self, RecordMapper};
 use crate::store::format::{Progress, Source, decode_subscriptions};
 use crate::store::{self, SessionHandle, Snapshot};
-use crate::tailer::{READ_BYTES, report_deleted};
-use crate::topics::{self, RETRY_BACKOFF};
 
 /// How often the members' timeouts are checked, and changes that can wait are saved.
 const TICK: Duration = Duration::from_millis(500);
@@ -109,10 +109,10 @@ impl Dispatcher {
     /// Handles a member's call. After `None` the member retries.
     pub(super) async fn handle(
         &self,
-        frontend: &MqttFrontend,
+        shares: &SharedSubscriptionDispatchers,
         call: &SharedSubscriptionRequest,
     ) -> Option<SharedSubscriptionResponse> {
-        let (runtime, report) = (frontend.broker.runtime(), &call.report);
+        let (runtime, report) = (shares.ctx.broker.runtime(), &call.report);
         let is_loaded = self.until(|group, _| Some(group.has_member(report.member)));
         let is_member = timeout(runtime, CALL_TIMEOUT, is_loaded).await??;
         let result = match &call.action {
@@ -124,7 +124,7 @@ impl Dispatcher {
             SharedSubscriptionAction::Join { member, starts } => {
                 plant!(EndedGroupContinues => let is_member = true);
                 if !is_member {
-                    self.remove_ended_members(frontend).await?;
+                    self.remove_ended_members(shares).await?;
                 }
                 let ends = starts.iter().copied().collect();
                 self.update(|group| group.join(runtime.mono(), report, member, &ends))?
@@ -179,13 +179,10 @@ impl Dispatcher {
 
     /// Removes offline members until one still has its session. A new member must not get the
     /// backlog of a group that has ended while no dispatcher was running.
-    async fn remove_ended_members(&self, frontend: &MqttFrontend) -> Option<()> {
-        let router = Router::shared(Arc::clone(&frontend.broker));
+    async fn remove_ended_members(&self, shares: &SharedSubscriptionDispatchers) -> Option<()> {
+        let router = Router::shared(Arc::clone(&shares.ctx.broker));
         while let Some((id, client_id)) = self.update(|group| group.offline_member())? {
-            if self
-                .check_member((frontend, &router), id, &client_id)
-                .await?
-            {
+            if self.check_member((shares, &router), id, &client_id).await? {
                 break;
             }
         }
@@ -195,11 +192,11 @@ impl Dispatcher {
     /// Looks up the session of a member. Returns whether it is still subscribed.
     async fn check_member(
         &self,
-        (frontend, router): (&MqttFrontend, &Router),
+        (shares, router): (&SharedSubscriptionDispatchers, &Router),
         id: u64,
         client_id: &str,
     ) -> Option<bool> {
-        let session = store::describe((&frontend.store, router), client_id).await?;
+        let session = store::describe((&shares.store, router), client_id).await?;
         let stored = session.and_then(|session| {
             let subscriptions = decode_subscriptions(&session.subscriptions).ok()?;
             subscriptions
@@ -211,21 +208,29 @@ impl Dispatcher {
                 sent_below: Progress::decode(&session.progress).ok()?.sent_below(id),
             })
         });
-        frontend.broker.runtime().mark("mqtt.share-member-checked");
+        shares
+            .ctx
+            .broker
+            .runtime()
+            .mark("mqtt.share-member-checked");
         self.update(|group| group.checked(id, stored))?;
         Some(stored.is_some())
     }
 
     /// Loads the group and runs it, until it is idle or another broker coordinates it.
-    pub(super) async fn run(self: &Arc<Self>, frontend: &Arc<MqttFrontend>, router: &Rc<Router>) {
-        let runtime = frontend.broker.runtime();
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        shares: &Arc<SharedSubscriptionDispatchers>,
+        router: &Rc<Router>,
+    ) {
+        let runtime = shares.ctx.broker.runtime();
         // The group must not expire before its first save has set the real interval.
         let key = (key_of(&self.filter).into(), SessionUser::Broker);
-        let mut handle = SessionHandle::new(&frontend.store, key, u32::MAX).await;
+        let mut handle = SessionHandle::new(&shares.store, key, u32::MAX).await;
         if let Some(handle) = &mut handle
             && let Ok(resumed) = handle
                 .acquire(router, (false, None), || {
-                    is_coordinator(frontend, &self.filter)
+                    is_coordinator(shares, &self.filter)
                 })
                 .await
         {
@@ -242,9 +247,9 @@ impl Dispatcher {
             self.update(|_| ());
             runtime.spawn(
                 "mqtt share members",
-                Arc::clone(self).check_members(Arc::clone(frontend), Rc::clone(router)),
+                Arc::clone(self).check_members(Arc::clone(shares), Rc::clone(router)),
             );
-            self.serve(frontend, router, handle).await;
+            self.serve(shares, router, handle).await;
         }
         let stopped = State {
             is_stopped: true,
@@ -269,24 +274,24 @@ impl Dispatcher {
     /// Saves the group whenever it changes, and starts a reader for each partition.
     async fn serve(
         self: &Arc<Self>,
-        frontend: &Arc<MqttFrontend>,
+        shares: &Arc<SharedSubscriptionDispatchers>,
         router: &Rc<Router>,
         handle: &SessionHandle,
     ) -> Option<()> {
-        let (runtime, mut followed) = (frontend.broker.runtime(), BTreeSet::new());
+        let (runtime, mut followed) = (shares.ctx.broker.runtime(), BTreeSet::new());
         let (mut active_at, mut tick_at) = (runtime.mono(), Duration::ZERO);
-        while is_coordinator(frontend, &self.filter) && runtime.mono() < active_at + IDLE {
+        while is_coordinator(shares, &self.filter) && runtime.mono() < active_at + IDLE {
             let is_tick = runtime.mono() >= tick_at;
             if is_tick {
                 tick_at = runtime.mono() + TICK;
-                let added = topics::message_partitions(&frontend.broker).into_iter();
+                let added = topics::message_partitions(&shares.ctx.broker).into_iter();
                 for partition in added.filter(|it| followed.insert(*it)) {
                     runtime.spawn(
                         "mqtt share reader",
-                        Arc::clone(self).read(Arc::clone(frontend), Rc::clone(router), partition),
+                        Arc::clone(self).read(Arc::clone(shares), Rc::clone(router), partition),
                     );
                 }
-                let mut access = MemberAccess::new(frontend, &self.filter);
+                let mut access = MemberAccess::new(&shares.ctx, &self.filter);
                 self.update(|group| {
                     group.tick(runtime.mono());
                     group.remove_offline(|member| !access.allows(member, None));
@@ -326,13 +331,16 @@ impl Dispatcher {
         Some(())
     }
 
-    async fn check_members(self: Arc<Self>, frontend: Arc<MqttFrontend>, router: Rc<Router>) {
-        let runtime = frontend.broker.runtime();
+    async fn check_members(
+        self: Arc<Self>,
+        shares: Arc<SharedSubscriptionDispatchers>,
+        router: Rc<Router>,
+    ) {
+        let runtime = shares.ctx.broker.runtime();
         while let Some(members) = self.update(|group| group.members_to_check(runtime.mono())) {
             for (id, client_id) in members {
                 // After a failure the member is due again later.
-                self.check_member((&frontend, &router), id, &client_id)
-                    .await;
+                self.check_member((&shares, &router), id, &client_id).await;
             }
             runtime.sleep(TICK).await;
         }
@@ -341,11 +349,11 @@ impl Dispatcher {
     /// Offers the matching records of `partition` whenever a member has room.
     async fn read(
         self: Arc<Self>,
-        frontend: Arc<MqttFrontend>,
+        shares: Arc<SharedSubscriptionDispatchers>,
         router: Rc<Router>,
         partition: TopicIdPartition,
     ) {
-        let (broker, runtime) = (&frontend.broker, frontend.broker.runtime());
+        let (broker, runtime) = (&shares.ctx.broker, shares.ctx.broker.runtime());
         let cursor = |group: &mut SharedSubscription, _| {
             group.assign_returned().then(|| group.cursors.of(partition))
         };
@@ -356,11 +364,11 @@ impl Dispatcher {
             let (mut matching, end) =
                 match source::follow(&router, partition, from, READ_BYTES, READ_WAIT).await {
                     Ok(records) => (
-                        self.matching((&frontend, partition), &records, &mut names),
+                        self.matching((&shares, partition), &records, &mut names),
                         records.end(),
                     ),
                     Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
-                        report_deleted(&frontend, (partition, from, start), Some(&self.filter));
+                        report_deleted(&shares.ctx, (partition, from, start), Some(&self.filter));
                         (Vec::new(), start)
                     }
                     // The partition has lost committed records.
@@ -378,7 +386,7 @@ impl Dispatcher {
                     return Some(());
                 }
                 let has_room = group.assign_returned();
-                let mut access = MemberAccess::new(&frontend, &self.filter);
+                let mut access = MemberAccess::new(&shares.ctx, &self.filter);
                 let mut offer = |(offset, qos, name): &mut (Offset, u8, Range<usize>)| {
                     let message = Some((&names[name.clone()], partition.topic));
                     let may_read = |member: (u64, &_)| access.allows(member, message);
@@ -398,12 +406,12 @@ impl Dispatcher {
     /// The name is a range of `names`, and is empty if no ACLs need it.
     fn matching(
         &self,
-        (frontend, partition): (&MqttFrontend, TopicIdPartition),
+        (shares, partition): (&SharedSubscriptionDispatchers, TopicIdPartition),
         records: &Records,
         names: &mut String,
     ) -> Vec<(Offset, u8, Range<usize>)> {
-        let mut mapper = RecordMapper::new(&frontend.broker, partition);
-        let has_authorizer = frontend.security.settings().has_authorizer;
+        let mut mapper = RecordMapper::new(&shares.ctx.broker, partition);
+        let has_authorizer = shares.ctx.security.settings().has_authorizer;
         let filter = topic_filter(&self.filter);
         let messages = mapper.messages(records.frames());
         let matching = messages.filter(|(_, message)| topic::matches(filter, message.topic));
@@ -421,7 +429,7 @@ fn snapshot(group: &mut SharedSubscription, handle: &SessionHandle) -> Snapshot 
     group.is_dirty = false;
     handle.expiry_s.set(group.expiry_s());
     Snapshot {
-        subscriptions: None,
+        subscriptions: Vec::new(),
         progress: Some(group.encode()),
     }
 }

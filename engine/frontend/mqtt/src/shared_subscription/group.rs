@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use highwater_types::{Offset, TopicIdPartition};
 
-use crate::offsets::StartOffsets;
+use crate::mapping::offsets::StartOffsets;
 use crate::peer::{Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
 use member::{Assigned, Member, Offer};
 

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -12,15 +13,15 @@ use highwater_runtime::task::{Either, select_biased};
 use highwater_types::plant;
 
 use super::key_of;
-use crate::Hub;
-use crate::offsets::StartOffsets;
+use crate::delivery::{DeliveryHub, Subscriber};
+use crate::mapping::offsets::StartOffsets;
+use crate::mapping::topics::RETRY_BACKOFF;
 use crate::peer::{
     Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
     SharedSubscriptionRequest, SharedSubscriptionResponse,
 };
-use crate::references::{Reference, Ticket};
-use crate::session::Session;
-use crate::topics::RETRY_BACKOFF;
+use crate::session::{Reference, Ticket};
+use crate::store::SessionStore;
 
 /// How long a poll waits for assignments, in ms. The polls are also the member's heartbeats.
 const POLL_WAIT_MS: u32 = 2_000;
@@ -43,6 +44,7 @@ pub(crate) struct Membership {
     pub(crate) sent_below: Cell<u64>,
     /// Set when the ACLs no longer allow the subscription. The connection then ends it.
     pub(crate) is_revoked: Cell<bool>,
+    store: Arc<SessionStore>,
     epoch: u32,
     properties: SharedSubscriptionMember,
     received_below: Cell<u64>,
@@ -54,7 +56,7 @@ pub(crate) struct Membership {
     is_stopped: Cell<bool>,
     /// Wakes the task of [`Membership::run`].
     waker: Cell<Option<Waker>>,
-    /// See [`Hub::memberships`].
+    /// See [`DeliveryHub::memberships`].
     _counted: Rc<()>,
 }
 
@@ -75,7 +77,7 @@ impl Membership {
         filter: &str,
         options: (SubscriptionOptions, Option<u32>),
         properties: SharedSubscriptionMember,
-        hub: &Hub,
+        (hub, store): (&DeliveryHub, &Arc<SessionStore>),
     ) -> Rc<Self> {
         Rc::new(Self {
             id,
@@ -83,6 +85,7 @@ impl Membership {
             options: Cell::new(options),
             sent_below: Cell::new(sent_below),
             is_revoked: Cell::new(false),
+            store: Arc::clone(store),
             epoch,
             properties,
             received_below: Cell::new(sent_below),
@@ -144,7 +147,11 @@ impl Membership {
     }
 
     /// Joins the group, which starts at `ends` if it is new. Retries until it has a result.
-    pub(crate) async fn join(&self, hub: &Hub, ends: &StartOffsets) -> Result<(), JoinError> {
+    pub(crate) async fn join(
+        &self,
+        hub: &DeliveryHub,
+        ends: &StartOffsets,
+    ) -> Result<(), JoinError> {
         let qos = self.options.get().0.qos.level();
         let member = SharedSubscriptionMember {
             qos,
@@ -168,7 +175,7 @@ impl Membership {
 
     /// Tells the dispatcher that the connection has ended, and for how long its session stays. The
     /// state of a stored session must be durable, because what it has not sent goes to others.
-    pub(crate) async fn disconnect(&self, hub: &Hub, expiry_s: u32) {
+    pub(crate) async fn disconnect(&self, hub: &DeliveryHub, expiry_s: u32) {
         plant!(ShareDropsUnacknowledged => self.unacknowledged.take());
         plant!(ShareReturnsSent => if let Some(oldest) = self.unacknowledged.borrow().first() {
             self.sent_below.set(*oldest);
@@ -183,33 +190,38 @@ impl Membership {
     /// Starts polling. With `ends`, the member joins first.
     pub(crate) fn start(
         self: &Rc<Self>,
-        hub: &Rc<Hub>,
-        session: &Rc<Session>,
+        hub: &Rc<DeliveryHub>,
+        subscriber: &Rc<Subscriber>,
         ends: Option<Rc<StartOffsets>>,
     ) {
-        let (this, own_hub, session) = (Rc::clone(self), Rc::clone(hub), Rc::clone(session));
+        let (this, own_hub, subscriber) = (Rc::clone(self), Rc::clone(hub), Rc::clone(subscriber));
         hub.runtime().spawn("mqtt share member", async move {
             let stopped = this.until(|| this.is_stopped.get());
-            match select_biased(stopped, this.run(&own_hub, &session, ends)).await {
+            match select_biased(stopped, this.run(&own_hub, &subscriber, ends)).await {
                 Either::First(()) => {}
                 Either::Second(()) if this.is_revoked.get() => {
-                    session.has_revoked_member.set(true);
-                    session.wake();
+                    subscriber.has_revoked_member.set(true);
+                    subscriber.wake();
                 }
                 Either::Second(()) => {
                     own_hub.runtime().mark("mqtt.share-member-fenced");
-                    session.close(ReasonCode::SERVER_BUSY);
+                    subscriber.close(ReasonCode::SERVER_BUSY);
                 }
             }
         });
     }
 
     /// Queues the member's assignments until it is fenced or revoked.
-    async fn run(&self, hub: &Hub, session: &Session, join_at: Option<Rc<StartOffsets>>) {
+    async fn run(
+        &self,
+        hub: &DeliveryHub,
+        subscriber: &Subscriber,
+        join_at: Option<Rc<StartOffsets>>,
+    ) {
         let runtime = hub.runtime();
         let is_allowed = || {
             self.is_revoked
-                .set(!hub.may_subscribe(session, &self.filter));
+                .set(!hub.acls.may_subscribe(subscriber.client(), &self.filter));
             !self.is_revoked.get()
         };
         while let Some(ends) = &join_at {
@@ -252,7 +264,7 @@ impl Membership {
             .await
             {
                 Either::First(Some(SharedSubscriptionResponse::Assigned(assignments))) => {
-                    self.queue(session, &assignments)
+                    self.queue(subscriber, &assignments)
                 }
                 Either::First(Some(SharedSubscriptionResponse::Fenced)) => return,
                 Either::First(Some(SharedSubscriptionResponse::QuotaExceeded)) => {
@@ -275,7 +287,7 @@ impl Membership {
         })
     }
 
-    fn queue(&self, session: &Session, assignments: &[Assignment]) {
+    fn queue(&self, subscriber: &Subscriber, assignments: &[Assignment]) {
         if !self.denied.borrow().is_empty() {
             return;
         }
@@ -291,7 +303,7 @@ impl Membership {
             }
             self.received_below.set(serial + 1);
             self.queued_count.set(self.queued_count.get() + 1);
-            session
+            subscriber
                 .queue
                 .borrow_mut()
                 .references()
@@ -310,16 +322,16 @@ impl Membership {
                 });
         }
         if !assignments.is_empty() {
-            session.wake();
+            subscriber.wake();
         }
     }
 
     async fn call_until_reply(
         &self,
-        hub: &Hub,
+        hub: &DeliveryHub,
         action: SharedSubscriptionAction,
     ) -> SharedSubscriptionResponse {
-        while !hub.frontend.broker.is_stopping() {
+        while !hub.ctx.broker.is_stopping() {
             if let Some(reply) = self.call(hub, action.clone()).await {
                 return reply;
             }
@@ -330,17 +342,11 @@ impl Membership {
 
     async fn call(
         &self,
-        hub: &Hub,
+        hub: &DeliveryHub,
         action: SharedSubscriptionAction,
     ) -> Option<SharedSubscriptionResponse> {
         let key = key_of(&self.filter);
-        let partition = hub
-            .frontend
-            .store
-            .coordinators
-            .create_partition(&key)
-            .await
-            .ok()?;
+        let partition = self.store.coordinators.create_partition(&key).await.ok()?;
         let report = MemberReport {
             member: self.id,
             epoch: self.epoch,

@@ -25,9 +25,11 @@ use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::{TopicId, TopicIdPartition};
 
-use crate::MqttFrontend;
+use crate::context::MqttContext;
 use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse};
+use crate::store::SessionStore;
 use dispatcher::Dispatcher;
+
 pub(crate) use membership::{JoinError, Membership};
 
 /// The dispatcher of a group without connected members runs again after this long, in ms, to end
@@ -38,6 +40,8 @@ const SWEEP_GROUPS_MAX: usize = 256;
 
 /// The dispatchers that run on this broker.
 pub(crate) struct SharedSubscriptionDispatchers {
+    ctx: Arc<MqttContext>,
+    store: Arc<SessionStore>,
     /// By filter.
     running: Lock<BTreeMap<String, Arc<Dispatcher>>>,
     /// The dispatchers whose tasks the background core must start.
@@ -45,41 +49,41 @@ pub(crate) struct SharedSubscriptionDispatchers {
     changed: Arc<ReadySet>,
 }
 
-impl Default for SharedSubscriptionDispatchers {
-    fn default() -> Self {
-        Self {
+impl SharedSubscriptionDispatchers {
+    pub(crate) fn new(ctx: &Arc<MqttContext>, store: &Arc<SessionStore>) -> Arc<Self> {
+        Arc::new(Self {
+            ctx: Arc::clone(ctx),
+            store: Arc::clone(store),
             running: Lock::default(),
             starting: Lock::default(),
             changed: ReadySet::new(),
-        }
+        })
     }
-}
 
-impl SharedSubscriptionDispatchers {
     /// Starts the tasks of new dispatchers on the calling core, until the broker stops.
-    pub(crate) async fn run(frontend: Arc<MqttFrontend>, router: Rc<Router>) {
-        let (shares, runtime) = (&frontend.shares, frontend.broker.runtime());
+    pub(crate) async fn run(shares: Arc<SharedSubscriptionDispatchers>, router: Rc<Router>) {
+        let runtime = shares.ctx.broker.runtime();
         let mut sweep_at = runtime.mono() + SWEEP_INTERVAL;
-        while !frontend.broker.is_stopping() {
+        while !shares.ctx.broker.is_stopping() {
             if runtime.mono() >= sweep_at {
                 sweep_at = runtime.mono() + SWEEP_INTERVAL;
-                Self::start_dormant(&frontend);
+                Self::start_dormant(&shares);
             }
             drop(shares.changed.take());
             for dispatcher in std::mem::take(&mut *shares.starting.lock()) {
-                let (frontend, router) = (Arc::clone(&frontend), Rc::clone(&router));
+                let (shares, router) = (Arc::clone(&shares), Rc::clone(&router));
                 runtime.spawn("mqtt share dispatcher", async move {
-                    dispatcher.run(&frontend, &router).await;
-                    frontend.shares.running.lock().remove(&dispatcher.filter);
+                    dispatcher.run(&shares, &router).await;
+                    shares.running.lock().remove(&dispatcher.filter);
                 });
             }
             timeout(runtime, SWEEP_INTERVAL, shares.changed.notified()).await;
         }
     }
 
-    fn start_dormant(frontend: &MqttFrontend) {
-        let mono_ms = frontend.broker.runtime().mono().as_millis() as u64;
-        for shard in frontend.store.coordinators.shards().unwrap_or_default() {
+    fn start_dormant(shares: &SharedSubscriptionDispatchers) {
+        let mono_ms = shares.ctx.broker.runtime().mono().as_millis() as u64;
+        for shard in shares.store.coordinators.shards().unwrap_or_default() {
             let dormant = shard.read(|it| {
                 let filters = it
                     .idle_internal_keys(mono_ms, DORMANT_MS)
@@ -87,9 +91,7 @@ impl SharedSubscriptionDispatchers {
                 filters.map(str::to_owned).collect::<Vec<_>>()
             });
             for filter in dormant.unwrap_or_default() {
-                frontend
-                    .shares
-                    .get_or_start(&filter, frontend.settings.shared_groups_max);
+                shares.get_or_start(&filter, shares.ctx.settings.shared_groups_max);
             }
         }
     }
@@ -101,21 +103,20 @@ impl SharedSubscriptionDispatchers {
 
     /// Handles a member's request.
     pub(crate) async fn handle(
-        frontend: &MqttFrontend,
+        shares: &SharedSubscriptionDispatchers,
         call: &SharedSubscriptionRequest,
     ) -> Response<SharedSubscriptionRequest> {
-        if !is_coordinator(frontend, &call.filter) {
+        if !is_coordinator(shares, &call.filter) {
             return Err(PeerRejection::unavailable(
                 "this broker does not coordinate the shared subscription",
             ));
         }
-        let Some(dispatcher) = frontend
-            .shares
-            .get_or_start(&call.filter, frontend.settings.shared_groups_max)
+        let Some(dispatcher) =
+            shares.get_or_start(&call.filter, shares.ctx.settings.shared_groups_max)
         else {
             return Ok(SharedSubscriptionResponse::QuotaExceeded);
         };
-        let reply = dispatcher.handle(frontend, call).await;
+        let reply = dispatcher.handle(shares, call).await;
         reply.ok_or_else(|| PeerRejection::unavailable("the dispatcher has stopped or cannot save"))
     }
 
@@ -136,19 +137,9 @@ fn key_of(filter: &str) -> String {
     format!("{INTERNAL_KEY_PREFIX}{filter}")
 }
 
-/// The group of the valid shared `filter`.
-pub(crate) fn group_name(filter: &str) -> &str {
-    filter.split('/').nth(1).unwrap_or_default()
-}
-
-/// The part of the valid shared `filter` that topic names are matched against.
-pub(crate) fn topic_filter(filter: &str) -> &str {
-    filter.splitn(3, '/').nth(2).unwrap_or_default()
-}
-
-fn is_coordinator(frontend: &MqttFrontend, filter: &str) -> bool {
+fn is_coordinator(shares: &SharedSubscriptionDispatchers, filter: &str) -> bool {
     matches!(
-        frontend.store.coordinators.shard(&key_of(filter)),
+        shares.store.coordinators.shard(&key_of(filter)),
         Ok(Some(_))
     )
 }

@@ -9,12 +9,15 @@ use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
-use highwater_types::{Offset, TopicId, TopicIdPartition};
+use highwater_types::Offset;
 
-use super::ledger::Ledger;
 use crate::mapping::OwnedPublish;
-use crate::offsets::StartOffsets;
-use crate::references::{Reference, Ticket};
+use crate::mapping::offsets::StartOffsets;
+use crate::session::coding::{
+    list, offsets, partition, put_list, put_offsets, put_partition, text,
+};
+use crate::session::ledger::Ledger;
+use crate::session::{Reference, Subscription, Ticket};
 
 /// One topic filter of a stored session.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,42 +63,36 @@ pub(super) struct StoredWill {
     pub(super) host: IpAddr,
 }
 
-/// Encodes `subscriptions`, without the start offsets that the session's `positions` have reached.
-pub(crate) fn encode_subscriptions(
-    subscriptions: impl IntoIterator<Item = StoredSubscription>,
-    positions: &StartOffsets,
-) -> Bytes {
-    let (mut out, mut previous) = (BytesMut::new(), None);
-    put_list(&mut out, subscriptions, |out, it| {
-        let SubscriptionOptions {
-            qos,
-            no_local,
-            retain_as_published,
-            ..
-        } = it.options;
-        let is_shared = matches!(it.source, Source::Member(_));
-        put_bytes(out, it.filter.as_bytes());
-        out.put_u8(
-            qos.level()
-                | u8::from(no_local) << 2
-                | u8::from(retain_as_published) << 3
-                | u8::from(is_shared) << 4,
-        );
-        out.put_u32(it.id.unwrap_or(0));
-        match it.source {
-            Source::Log(starts) => put_starts(out, starts, &mut previous, Some(positions)),
-            Source::Member(id) => out.put_u64(id),
-        }
-    });
+/// Encodes the value of one filter, without the start offsets that `positions` have reached.
+pub(crate) fn encode_subscription(subscription: &Subscription, positions: &StartOffsets) -> Bytes {
+    let Subscription {
+        options,
+        id,
+        member,
+        starts,
+        ..
+    } = subscription;
+    let mut out = BytesMut::new();
+    out.put_u8(
+        options.qos.level()
+            | u8::from(options.no_local) << 2
+            | u8::from(options.retain_as_published) << 3
+            | u8::from(member.is_some()) << 4,
+    );
+    out.put_u32(id.unwrap_or(0));
+    match member {
+        Some(member) => out.put_u64(*member),
+        None => put_offsets(&mut out, starts.above(positions)),
+    }
     out.freeze()
 }
 
-/// Empty `bytes` are no subscriptions.
+/// Decodes a list of filters, each followed by its value. Empty `bytes` are no subscriptions.
 pub(crate) fn decode_subscriptions(bytes: &Bytes) -> Result<Vec<StoredSubscription>, RecordError> {
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let (mut input, mut previous) = (Input(bytes.clone()), Rc::default());
+    let mut input = Input(bytes.clone());
     let subscriptions = list(&mut input, |input| {
         let (filter, flags) = (text(input)?.into(), input.u8()?);
         Ok(StoredSubscription {
@@ -107,7 +104,7 @@ pub(crate) fn decode_subscriptions(bytes: &Bytes) -> Result<Vec<StoredSubscripti
             },
             id: Some(input.u32()?).filter(|id| *id > 0),
             source: match flags & 1 << 4 {
-                0 => Source::Log(starts(input, &mut previous)?),
+                0 => Source::Log(Rc::new(offsets(input)?)),
                 _ => Source::Member(input.u64()?),
             },
         })
@@ -148,7 +145,7 @@ impl Progress {
             put_bytes(out, filter.as_bytes());
             put_bytes(out, after.as_bytes());
             // The query for retained messages needs an offset for every partition, also a 0.
-            put_starts(out, Rc::clone(starts), &mut previous, None);
+            put_starts(out, Rc::clone(starts), &mut previous);
         });
         put_list(&mut out, &self.members, |out, (member, sent_below)| {
             out.put_u64(*member);
@@ -251,23 +248,17 @@ pub(crate) fn host(input: &mut Input) -> Result<IpAddr, RecordError> {
     Ok(IpAddr::from(input.id()?).to_canonical())
 }
 
-/// Writes the offsets of `starts` that are above `floor`, or all of them. The filters of one
-/// SUBSCRIBE share their offsets, so one byte stands for those of the `previous` filter.
+/// The filters of one SUBSCRIBE share their offsets, so one byte stands for those of the `previous`
+/// filter.
 fn put_starts(
     out: &mut BytesMut,
     starts: Rc<StartOffsets>,
     previous: &mut Option<Rc<StartOffsets>>,
-    floor: Option<&StartOffsets>,
 ) {
     let is_new = previous.as_ref().is_none_or(|previous| *previous != starts);
     out.put_u8(is_new.into());
     if is_new {
-        put_offsets(
-            out,
-            starts.iter().filter(|(partition, start)| {
-                floor.is_none_or(|floor| *start > floor.of(*partition))
-            }),
-        );
+        put_offsets(out, starts.iter());
     }
     *previous = Some(starts);
 }
@@ -282,69 +273,14 @@ fn starts(
     Ok(Rc::clone(previous))
 }
 
-/// Writes the number of `items`, and then each with `put`.
-pub(crate) fn put_list<T>(
-    out: &mut BytesMut,
-    items: impl IntoIterator<Item = T>,
-    mut put: impl FnMut(&mut BytesMut, T),
-) {
-    let (at, mut count) = (out.len(), 0u32);
-    out.put_u32(0);
-    for item in items {
-        put(out, item);
-        count += 1;
-    }
-    out[at..at + 4].copy_from_slice(&count.to_be_bytes());
-}
-
-pub(crate) fn list<T>(
-    input: &mut Input,
-    mut item: impl FnMut(&mut Input) -> Result<T, RecordError>,
-) -> Result<Vec<T>, RecordError> {
-    (0..input.u32()?).map(|_| item(input)).collect()
-}
-
-pub(crate) fn put_offsets(
-    out: &mut BytesMut,
-    offsets: impl IntoIterator<Item = (TopicIdPartition, Offset)>,
-) {
-    put_list(out, offsets, |out, (partition, offset)| {
-        put_partition(out, partition);
-        out.put_u64(offset.0);
-    });
-}
-
-pub(crate) fn offsets(input: &mut Input) -> Result<StartOffsets, RecordError> {
-    (0..input.u32()?)
-        .map(|_| Ok((partition(input)?, Offset(input.u64()?))))
-        .collect()
-}
-
-pub(crate) fn put_partition(
-    out: &mut BytesMut,
-    TopicIdPartition {
-        topic,
-        partition: index,
-    }: TopicIdPartition,
-) {
-    out.put_slice(&topic.0);
-    out.put_u32(index);
-}
-
-pub(crate) fn partition(input: &mut Input) -> Result<TopicIdPartition, RecordError> {
-    Ok(TopicIdPartition::new(TopicId(input.id()?), input.u32()?))
-}
-
-pub(crate) fn text(input: &mut Input) -> Result<String, RecordError> {
-    String::from_utf8(input.bytes()?.into()).map_err(|_| RecordError::Corrupt)
-}
-
 fn qos(level: u8) -> Result<QoS, RecordError> {
     QoS::from_level(level).ok_or(RecordError::Corrupt)
 }
 
 #[cfg(test)]
 mod tests {
+    use highwater_types::{TopicId, TopicIdPartition};
+
     use super::*;
 
     fn at(offsets: &[u64]) -> Rc<StartOffsets> {
@@ -377,7 +313,16 @@ mod tests {
 
     #[test]
     fn subscriptions_keep_only_the_start_offsets_that_are_ahead_of_the_session() {
-        let bytes = encode_subscriptions(subscriptions(&at(&[8, 3])), &at(&[7, 3]));
+        let mut bytes = BytesMut::new();
+        put_list(&mut bytes, subscriptions(&at(&[8, 3])), |out, it| {
+            put_bytes(out, it.filter.as_bytes());
+            let subscription = match it.source {
+                Source::Log(starts) => Subscription::of_log((it.options, it.id), &starts),
+                Source::Member(id) => Subscription::of_member((it.options, it.id), id),
+            };
+            out.put(encode_subscription(&subscription, &at(&[7, 3])));
+        });
+        let bytes = bytes.freeze();
         assert_eq!(decode_subscriptions(&bytes), Ok(subscriptions(&at(&[8]))));
         assert!((1..bytes.len()).all(|cut| decode_subscriptions(&bytes.slice(..cut)).is_err()));
     }

@@ -37,7 +37,7 @@ pub(crate) struct SessionHandle {
 /// The parts of a session that have changed.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
-    pub(crate) subscriptions: Option<Bytes>,
+    pub(crate) subscriptions: Vec<(String, Option<Bytes>)>,
     pub(crate) progress: Option<Bytes>,
 }
 

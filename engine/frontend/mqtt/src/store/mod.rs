@@ -5,10 +5,11 @@
 //!                                                  '--> WillPublisher --> mqtt.messages
 //! ```
 
-pub(crate) mod admin;
+pub(crate) mod backlog;
 pub(crate) mod format;
 mod handle;
-pub(crate) mod ledger;
+pub(crate) mod registry;
+pub(crate) mod takeover;
 mod wills;
 
 use std::collections::BTreeMap;

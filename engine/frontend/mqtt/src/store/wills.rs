@@ -13,11 +13,11 @@ use highwater_runtime::{Lock, LogLimiter, debug, error, warn};
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition};
 
 use super::format::{StoredWill, decode_will};
-use super::ledger::SEQUENCE_MAX;
-use crate::mapping::OwnedPublish;
-use crate::publisher::RecordEncoder;
-use crate::routes::Routes;
-use crate::{authorization, topics};
+use crate::context::authorization;
+use crate::mapping::routes::Routes;
+use crate::mapping::{OwnedPublish, topics};
+use crate::publish::RecordEncoder;
+use crate::session::ledger::SEQUENCE_MAX;
 
 /// The target of corrupt and denied wills. Like the wills for a deleted topic, they are dropped.
 const NO_PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId::NONE, 0);

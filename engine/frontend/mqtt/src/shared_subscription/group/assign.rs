@@ -4,7 +4,8 @@ use std::ops::Bound;
 
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::{Assigned, Member, Offer, SharedSubscription};
+use super::SharedSubscription;
+use super::member::{Assigned, Member, Offer};
 use crate::peer::SharedSubscriptionMember;
 
 /// Records that only full or offline members may read are set aside, so that the other members

@@ -7,11 +7,13 @@ use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::{Assigned, Member, Offer, SharedSubscription};
+use super::SharedSubscription;
+use super::member::{Assigned, Member, Offer};
 use crate::peer::SharedSubscriptionMember;
-use crate::store::format::{
-    host, list, offsets, partition, put_host, put_list, put_offsets, put_partition, text,
+use crate::session::coding::{
+    list, offsets, partition, put_list, put_offsets, put_partition, text,
 };
+use crate::store::format::{host, put_host};
 
 impl SharedSubscription {
     pub(in crate::shared_subscription) fn encode(&self) -> Bytes {

@@ -1,0 +1,206 @@
+//! Passes packets, completions and time to a session, and starts what it asks for.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use highwater_runtime::Writer;
+use highwater_runtime::task::{LocalBoxFuture, timeout};
+
+use super::inbound::Inbound;
+use super::input::Input;
+use super::jobs::{Job, Jobs};
+use super::outbound::Outbound;
+use super::{Connection, FLUSH_TIMEOUT, refill, sys};
+use crate::session::{End, Rejection, Stored};
+use crate::store::registry::Registration;
+
+/// How long a closing connection waits for the commits that its last responses depend on.
+const COMMIT_WAIT: Duration = Duration::from_secs(1);
+
+/// Runs one established connection.
+pub(crate) struct Driver {
+    pub(crate) connection: Rc<Connection>,
+    /// `None` once the connection closes.
+    registration: Option<Registration>,
+    inbound: Inbound,
+    outbound: Outbound,
+    jobs: Jobs,
+    /// Never later than the session's next timeout.
+    timer: Option<(Duration, LocalBoxFuture<'static, ()>)>,
+    /// This connection's part of the core's count.
+    in_flight_count: u64,
+}
+
+impl Driver {
+    pub(crate) fn new(connection: Rc<Connection>, registration: Registration) -> Box<Self> {
+        Box::new(Self {
+            connection,
+            registration: Some(registration),
+            inbound: Inbound::default(),
+            outbound: Outbound::default(),
+            jobs: Jobs::default(),
+            timer: None,
+            in_flight_count: 0,
+        })
+    }
+
+    /// Does all that is possible now. After a result, call [`Driver::close`].
+    pub(crate) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        input: &mut Input,
+        writer: &mut Writer,
+    ) -> Poll<Result<End, Rejection>> {
+        // Checked before any input is handled: no publish may be stored after a lost one.
+        self.inbound.poll_commits(context, &self.connection)?;
+        if let Some(reason) = self.connection.subscriber.close_reason.get() {
+            let why = format_args!("{reason}: the subscriber cannot be served any more");
+            return Poll::Ready(Err(Rejection::new(reason, why)));
+        }
+        self.jobs.poll(context)?;
+        if let Poll::Ready(end) =
+            self.inbound
+                .poll(context, &self.connection, input, &mut self.jobs)?
+        {
+            return Poll::Ready(Ok(end));
+        }
+        self.inbound
+            .start_round(context, &self.connection, &mut self.jobs)?;
+        let is_done = self
+            .outbound
+            .poll(context, &self.connection, writer)
+            .is_ready();
+        assert!(!is_done, "only a closed session has a last packet");
+        self.start_jobs(context)?;
+        let count = self.connection.session().in_flight().len();
+        self.count_in_flight(count as u64);
+        self.poll_timer(context).map(Ok)
+    }
+
+    /// Whether the connection was asked to close.
+    pub(crate) fn is_displaced(&self) -> bool {
+        !self
+            .registration
+            .as_ref()
+            .is_some_and(Registration::is_held)
+            || self.connection.subscriber.close_reason.get().is_some()
+    }
+
+    fn start_jobs(&mut self, context: &mut Context<'_>) -> Result<(), Rejection> {
+        let Self {
+            connection,
+            jobs,
+            outbound,
+            ..
+        } = self;
+        let is_due = |it: &Stored| it.snapshots.is_due(outbound.awaited_snapshot());
+        if connection.session().stored.as_deref().is_some_and(is_due) {
+            let connection = Rc::clone(connection);
+            jobs.start(context, Job::Save, async move { connection.save().await })?;
+        }
+        if !jobs.is_running(Job::Refill) && refill::is_due(connection, outbound.is_writing()) {
+            jobs.start(context, Job::Refill, refill::run(Rc::clone(connection)))?;
+        }
+        if !jobs.is_running(Job::Sys) && connection.sys.take_subscribed() {
+            jobs.start(context, Job::Sys, sys::serve(Rc::clone(connection)))?;
+        }
+        Ok(())
+    }
+
+    fn poll_timer(&mut self, context: &mut Context<'_>) -> Poll<End> {
+        let (runtime, mut session) = (self.connection.hub.runtime(), self.connection.session());
+        session.check();
+        if let Some(registration) = self
+            .registration
+            .as_mut()
+            .filter(|_| !session.liveness.is_stopping())
+            && let Poll::Ready(reason) = Pin::new(&mut registration.stop).poll(context)
+        {
+            session.liveness.stop(
+                reason.expect("the registry sends a reason before it drops an entry"),
+                runtime.mono(),
+            );
+        }
+        if let Some(at) = session.next_timeout(|| runtime.mono())
+            && self.timer.as_ref().is_none_or(|(armed, _)| at < *armed)
+        {
+            self.timer = Some((at, runtime.sleep(at.saturating_sub(runtime.mono()))));
+        }
+        if self
+            .timer
+            .take_if(|(_, sleep)| sleep.as_mut().poll(context).is_ready())
+            .is_none()
+        {
+            return Poll::Pending;
+        }
+        context.waker().wake_by_ref();
+        session
+            .handle_timeout(runtime.mono(), self.outbound.is_writing())
+            .map_or(Poll::Pending, Poll::Ready)
+    }
+
+    fn count_in_flight(&mut self, count: u64) {
+        let total = &self.connection.hub.delivery.counters.in_flight;
+        total.set(total.get() + count - std::mem::replace(&mut self.in_flight_count, count));
+    }
+
+    /// Sends the remaining responses to `writer`, and meanwhile saves the session, commits the will and
+    /// releases the client id. A client that does not read delays none of these.
+    pub(crate) async fn close(&mut self, end: End, writer: Option<&mut Writer>) {
+        let connection = Rc::clone(&self.connection);
+        let runtime = connection.hub.runtime();
+        self.registration.iter_mut().for_each(|it| it.stop.close());
+        self.jobs.cancel(&[Job::Input, Job::Refill, Job::Sys]);
+        self.count_in_flight(0);
+        connection.update_positions();
+        connection.session().close(end);
+        connection.stop_deliveries();
+        // A blocked write of a stalled subscriber holds the memory that it is closed for.
+        let is_stalled =
+            connection.subscriber.close_reason.get().is_some() && self.outbound.is_writing();
+        if let Some(writer) = writer.filter(|_| !is_stalled) {
+            let mut flush = poll_fn(|context| {
+                let _ = self.poll_release(context, end);
+                self.outbound.poll(context, &connection, writer)
+            });
+            if timeout(runtime, COMMIT_WAIT, &mut flush).await.is_none() {
+                // The client moves to another broker sooner than the writer gives up.
+                connection.session().drop_responses();
+                timeout(runtime, FLUSH_TIMEOUT, flush).await;
+            }
+        }
+        self.outbound = Outbound::default();
+        poll_fn(|context| self.poll_release(context, end)).await;
+    }
+
+    /// Finishes the appends, and then releases the session. Errors only concern the responses.
+    fn poll_release(&mut self, context: &mut Context<'_>, end: End) -> Poll<()> {
+        let Self {
+            connection,
+            jobs,
+            inbound,
+            ..
+        } = self;
+        let _ = jobs.poll(context);
+        let _ = inbound.poll_commits(context, connection);
+        let _ = inbound.start_round(context, connection, jobs);
+        if inbound.poll_all_published(context).is_ready()
+            && let Some(registration) = self.registration.take()
+        {
+            let connection = Rc::clone(connection);
+            let _ = jobs.start(context, Job::Release, async move {
+                connection.release(end).await;
+                drop(registration);
+                Ok(())
+            });
+        }
+        if self.registration.is_some() || jobs.is_running(Job::Release) {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
+    }
+}

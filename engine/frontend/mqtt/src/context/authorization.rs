@@ -1,0 +1,165 @@
+//! Applies the ACLs to MQTT clients. The rules are in [`highwater_metadata::acl`].
+//!
+//! A message is checked when it is written to the client, whichever way it was read. So a change of
+//! the ACLs also applies to queued messages, and a stored session has nothing to update.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::sync::Arc;
+
+use highwater_broker::Security;
+use highwater_metadata::MetadataState;
+use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
+use highwater_metadata::state::RETAINED_TOPIC;
+use highwater_protocol_mqtt::topic;
+use highwater_types::{SessionUser, TopicId, plant};
+
+use super::MqttContext;
+use crate::filter::{group_name, topic_filter};
+
+/// The ACLs and topics of one version of the metadata.
+pub(crate) struct AclSnapshot {
+    version: u64,
+    state: Arc<MetadataState>,
+    authorizer: Authorizer,
+}
+
+/// Checks the clients of one core against its own snapshot, so that a message takes no lock.
+pub(crate) struct AclCache {
+    ctx: Arc<MqttContext>,
+    snapshot: RefCell<Option<AclSnapshot>>,
+}
+
+/// A decision, and the resource that it is about.
+type Checked<'a> = ((ResourceType, &'a str), Decision<'a>);
+
+impl AclSnapshot {
+    pub(crate) fn new(ctx: &MqttContext) -> Self {
+        let metadata = ctx.broker.metadata();
+        let (version, state) = (metadata.version(), metadata.state());
+        let allows_unprotected = ctx.security.settings().allows_unprotected;
+        Self {
+            version,
+            authorizer: Authorizer::new(Arc::clone(&state), allows_unprotected),
+            state,
+        }
+    }
+
+    /// Decides on a subscription to the valid `filter`. A shared one also needs its group.
+    pub(crate) fn subscribe<'a>(
+        &'a self,
+        (who, client_id): (&Identity, &str),
+        filter: &'a str,
+    ) -> Checked<'a> {
+        if topic::is_shared(filter) {
+            let (kind, group) = (ResourceType::Group, group_name(filter));
+            let decision = self.authorizer.authorize(who, Operation::Read, kind, group);
+            if !decision.is_allowed() {
+                return ((kind, group), decision);
+            }
+        }
+        let filter = topic_filter(filter);
+        let decision = self.authorizer.subscribe(who, client_id, filter);
+        ((ResourceType::MqttTopic, filter), decision)
+    }
+
+    /// Decides on the delivery of a message with the topic `name`, which was read from `source`.
+    pub(crate) fn deliver(
+        &self,
+        (who, client_id): (&Identity, &str),
+        name: &str,
+        source: TopicId,
+    ) -> Decision<'_> {
+        let topic = self.state.topic_by_id(source).map(|it| &*it.name);
+        let topic = topic.filter(|it| *it != RETAINED_TOPIC);
+        self.authorizer.deliver(who, client_id, name, topic)
+    }
+}
+
+impl AclCache {
+    pub(crate) fn new(ctx: &Arc<MqttContext>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            snapshot: RefCell::default(),
+        }
+    }
+
+    fn current(&self) -> Ref<'_, AclSnapshot> {
+        let ctx = &self.ctx;
+        let version = ctx.broker.metadata().version();
+        if (self.snapshot.borrow().as_ref()).is_none_or(|it| it.version != version) {
+            self.snapshot.replace(Some(AclSnapshot::new(ctx)));
+        }
+        Ref::map(self.snapshot.borrow(), |it| {
+            it.as_ref().expect("it was just set")
+        })
+    }
+
+    /// Drops the snapshot. While it exists, the next commit must copy the metadata.
+    pub(crate) fn release(&self) {
+        self.snapshot.take();
+    }
+
+    /// Whether a client may publish to the topic `name`. Logs a denial.
+    #[inline]
+    pub(crate) fn may_publish(&self, client: (&Identity, &str), name: &str) -> bool {
+        client.0.is_exempt || {
+            let acls = self.current();
+            may_publish((&self.ctx.security, &acls.authorizer), client, name)
+        }
+    }
+
+    /// Whether a client may have a subscription to the valid `filter`. Logs a denial.
+    pub(crate) fn may_subscribe(&self, client: (&Identity, &str), filter: &str) -> bool {
+        client.0.is_exempt || {
+            let acls = self.current();
+            let (resource, decision) = acls.subscribe(client, filter);
+            let security = &self.ctx.security;
+            security.enforce(client.0, Operation::Read, resource, decision)
+        }
+    }
+
+    /// Whether a client may get a message with the topic `name`, which was read from `source`.
+    /// Logs only the first denial of a connection: a filter may match denied names for good.
+    #[inline]
+    pub(crate) fn may_receive(
+        &self,
+        (client, has_logged): ((&Identity, &str), &Cell<bool>),
+        name: &str,
+        source: TopicId,
+    ) -> bool {
+        plant!(MqttDeliveryUnchecked => return true);
+        if client.0.is_exempt {
+            return true;
+        }
+        let acls = self.current();
+        let decision = acls.deliver(client, name, source);
+        if !decision.is_allowed() && !has_logged.replace(true) {
+            let (security, resource) = (&self.ctx.security, (ResourceType::MqttTopic, name));
+            security.enforce(client.0, Operation::Read, resource, decision);
+        }
+        decision.is_allowed()
+    }
+}
+
+/// Whether a client may publish a message or a will to the topic `name`. Logs a denial.
+pub(crate) fn may_publish(
+    (security, authorizer): (&Security, &Authorizer),
+    (who, client_id): (&Identity, &str),
+    name: &str,
+) -> bool {
+    let decision = authorizer.publish(who, client_id, name);
+    security.enforce(
+        who,
+        Operation::Write,
+        (ResourceType::MqttTopic, name),
+        decision,
+    )
+}
+
+/// The user to whom the sessions of `who` belong.
+pub(crate) fn session_user(who: &Identity) -> SessionUser {
+    match who.user() {
+        Identity::ANONYMOUS => SessionUser::Anonymous,
+        name => SessionUser::Named(name.to_owned()),
+    }
+}

@@ -1,0 +1,85 @@
+//! Logs why clients are rejected or disconnected. Before MQTT 5 nothing else tells them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
+
+/// Minimum interval between events of one cause: anyone who can reach the port may reconnect
+/// continuously.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// What has a rate limit of its own, so that one client in a reconnect loop hides no other error.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    Reason(u8),
+    Bridge,
+    MissingFeature(&'static str),
+}
+
+/// The rate-limited log of a broker's MQTT clients. Shared by all cores.
+pub(crate) struct ClientLog {
+    runtime: Runtime,
+    limiters: Lock<BTreeMap<Cause, LogLimiter>>,
+}
+
+impl ClientLog {
+    pub(crate) fn new(runtime: Runtime) -> Self {
+        Self {
+            runtime,
+            limiters: Lock::default(),
+        }
+    }
+
+    /// Logs that the broker closes a connection. `client_id` is empty before CONNECT.
+    pub(crate) fn closed(
+        &self,
+        peer: SocketAddr,
+        client_id: &str,
+        reason: ReasonCode,
+        why: impl fmt::Display,
+    ) {
+        self.log(
+            Cause::Reason(reason.0),
+            peer,
+            client_id,
+            format_args!("closed: {why}"),
+        );
+    }
+
+    /// Logs that a request is rejected because the broker lacks a feature or has reached a limit.
+    pub(crate) fn unsupported(&self, peer: SocketAddr, client_id: &str, why: &'static str) {
+        self.log(
+            Cause::MissingFeature(why),
+            peer,
+            client_id,
+            format_args!("rejected: {why}"),
+        );
+    }
+
+    /// Logs that a bridge drops a message.
+    pub(crate) fn refused(&self, peer: SocketAddr, client_id: &str, reason: ReasonCode) {
+        self.log(Cause::Bridge, peer, client_id, format_args!("is a bridge, and drops a message that was rejected: {reason}; check the ACLs and limits of both brokers"));
+    }
+
+    fn log(&self, cause: Cause, peer: SocketAddr, client_id: &str, what: fmt::Arguments<'_>) {
+        let mut limiters = self.limiters.lock();
+        let allowed = limiters
+            .entry(cause)
+            .or_default()
+            .try_log(self.runtime.mono(), PAUSE);
+        drop(limiters);
+        if let Some(suppressed) = allowed {
+            warn!(
+                self.runtime,
+                client_address = %peer,
+                client_id = &client_id[..client_id.floor_char_boundary(128)],
+                suppressed = suppressed,
+                "MQTT client {peer} {what}"
+            );
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! What all parts of the front end share: the core's services, settings, counters and logs.
+
+pub(crate) mod authorization;
+pub(crate) mod availability;
+mod client_log;
+pub(crate) mod counters;
+mod metadata_watch;
+pub(crate) mod stats;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use highwater_broker::{Broker, ClientQuotas, Security};
+use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
+use highwater_runtime::LogLimiter;
+
+use self::availability::Availability;
+use self::client_log::ClientLog;
+use self::counters::SysCounters;
+use self::metadata_watch::MetadataWatch;
+use self::stats::MqttStats;
+
+/// Shared by all cores.
+pub(crate) struct MqttContext {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) quotas: Arc<ClientQuotas>,
+    pub(crate) settings: MqttSettings,
+    pub(crate) stats: MqttStats,
+    pub(crate) sys: SysCounters,
+    pub(crate) metadata_watch: MetadataWatch,
+    pub(crate) availability: Availability,
+    pub(crate) client_log: ClientLog,
+    pub(crate) deleted_log: LogLimiter,
+    pub(crate) unmappable_log: LogLimiter,
+    /// Whether a listener can have clients that are not anonymous.
+    has_users: AtomicBool,
+}
+
+impl MqttContext {
+    pub(crate) fn new(
+        broker: Arc<Broker>,
+        security: Arc<Security>,
+        quotas: Arc<ClientQuotas>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            settings: broker.settings().mqtt,
+            sys: SysCounters::new(broker.runtime().mono()),
+            client_log: ClientLog::new(broker.runtime().clone()),
+            broker,
+            security,
+            quotas,
+            stats: MqttStats::default(),
+            metadata_watch: MetadataWatch::default(),
+            availability: Availability::default(),
+            deleted_log: LogLimiter::default(),
+            unmappable_log: LogLimiter::default(),
+            has_users: AtomicBool::new(false),
+        })
+    }
+
+    /// Notes that a core serves `listener`.
+    pub(crate) fn add_listener(&self, listener: &Listener) {
+        let client_auth = listener.tls.as_ref().map(|tls| tls.client_auth);
+        if listener.security.has_sasl() || client_auth.is_some_and(|it| it != ClientAuth::None) {
+            self.has_users.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a client can authenticate on any MQTT listener of this broker.
+    pub(crate) fn has_users(&self) -> bool {
+        self.has_users.load(Ordering::Relaxed)
+    }
+
+    /// Whether new connections are rejected.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.availability
+            .is_unavailable(|| self.broker.runtime().mono())
+    }
+}

@@ -1,0 +1,156 @@
+//! Matches records against subscriptions and queues the messages for their sessions.
+
+use std::rc::Rc;
+
+use highwater_protocol_mqtt::QoS;
+use highwater_types::{Offset, TopicIdPartition};
+
+use super::memory::DeliveryMemory;
+use super::message_set::MessageSetBuilder;
+use super::queue::{Deliveries, Delivery, DeliveryQueue, QueuedSet};
+use super::trie::Matches;
+use super::{Subscriber, SubscriberTrie};
+use crate::mapping::Message;
+use crate::session::Subscription;
+
+/// One call visits about this many trie nodes and subscriptions at most, so that it does not
+/// monopolize the core.
+const STEPS_MAX: usize = 128 << 10;
+
+/// Who reads the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// The tailer, for the sessions at the tail. A session with this many queued bytes starts to
+    /// lag.
+    Tailer { queued_bytes_max: usize },
+    /// One lagging session, for itself.
+    CatchUp,
+}
+
+/// The result of [`dispatch`].
+pub(crate) struct Dispatched {
+    /// The offset of the first record that was not handled, if the call stopped early.
+    pub(crate) stopped_at: Option<Offset>,
+    /// How many of the records were queued.
+    pub(crate) message_count: u32,
+    pub(crate) dropped_headers: u64,
+}
+
+/// Queues the `messages` of `partition`, in order, for the sessions in `trie`, and wakes them.
+///
+/// A session gets one copy of a message however many of its filters match, at the highest granted
+/// QoS and with all subscription identifiers. Source: MQTT 5, 3.3.4.
+pub(crate) fn dispatch<'a>(
+    (partition, messages): (
+        TopicIdPartition,
+        impl Iterator<Item = (Offset, Message<'a>)>,
+    ),
+    trie: &SubscriberTrie,
+    reader: Reader,
+    memory: &DeliveryMemory,
+) -> Dispatched {
+    let (mut set, mut receivers) = (MessageSetBuilder::default(), Vec::<&Subscriber>::new());
+    let (mut matches, mut matched_topic) = (Matches::default(), "");
+    let (mut steps, mut stopped_at) = (0, None);
+    for (offset, message) in messages {
+        if steps >= STEPS_MAX {
+            stopped_at = Some(offset);
+            break;
+        }
+        if message.topic != matched_topic {
+            steps += trie.find(message.topic, &mut matches);
+            matched_topic = message.topic;
+        }
+        steps += matches.values.len();
+        let mut is_wanted = false;
+        for of_session in matches.values.chunk_by(|a, b| Rc::ptr_eq(&a.1.0, &b.1.0)) {
+            let subscriber = &*of_session[0].1.0;
+            let subscriptions = of_session.iter().map(|(_, it)| &*it.1).filter(|it| {
+                let is_own = || message.fields.client_id == Some(subscriber.client_id.as_bytes());
+                let starts = match it.options.qos.min(message.qos()) {
+                    QoS::AtMostOnce => &it.qos0_starts,
+                    _ => &it.starts,
+                };
+                offset >= starts.of(partition) && !(it.options.no_local && is_own())
+            });
+            if subscriptions.clone().next().is_none() {
+                continue;
+            }
+            let queue = &mut *subscriber.queue.borrow_mut();
+            if queue.staged.list.is_empty() {
+                if !admit(queue, (partition, offset), reader, memory) {
+                    continue;
+                }
+                receivers.push(subscriber);
+            }
+            stage(&mut queue.staged, set.next_index(), &message, subscriptions);
+            is_wanted = true;
+        }
+        if is_wanted {
+            set.push(offset, &message);
+        }
+    }
+    let (message_count, dropped_headers) = (set.next_index(), set.dropped_headers);
+    if !receivers.is_empty() {
+        let set = set.finish(memory);
+        for subscriber in receivers {
+            let queue = &mut *subscriber.queue.borrow_mut();
+            let queued =
+                QueuedSet::new((partition, &set), std::mem::take(&mut queue.staged), memory);
+            queue.push(queued.expect("a receiver has a delivery"));
+            subscriber.wake();
+        }
+    }
+    Dispatched {
+        stopped_at,
+        message_count,
+        dropped_headers,
+    }
+}
+
+/// Whether `queue` takes the message at `offset` and the rest of this read. If not, the session
+/// lags. It has queued messages then, so its connection will notice without a wake-up.
+fn admit(
+    queue: &mut DeliveryQueue,
+    (partition, offset): (TopicIdPartition, Offset),
+    reader: Reader,
+    memory: &DeliveryMemory,
+) -> bool {
+    let Reader::Tailer { queued_bytes_max } = reader else {
+        return true;
+    };
+    if queue.cursors.contains_key(&partition) {
+        return false;
+    }
+    let len = queue.live_len();
+    let is_full = len > 0 && (len >= queued_bytes_max || memory.is_exhausted());
+    if is_full {
+        queue.cursors.insert(partition, offset);
+    }
+    !is_full
+}
+
+/// Adds the delivery of `message` for the matching `subscriptions` of one session.
+#[inline]
+fn stage<'s>(
+    staged: &mut Deliveries,
+    index: u32,
+    message: &Message<'_>,
+    subscriptions: impl Iterator<Item = &'s Subscription>,
+) {
+    let mut delivery = Delivery {
+        index,
+        id_count: 0,
+        qos: QoS::AtMostOnce,
+        retain: false,
+    };
+    for Subscription { options, id, .. } in subscriptions {
+        delivery.qos = delivery.qos.max(options.qos.min(message.qos()));
+        delivery.retain |= options.retain_as_published && message.fields.retain;
+        if let Some(id) = id {
+            delivery.id_count += 1;
+            staged.subscription_ids.push_back(*id);
+        }
+    }
+    staged.list.push_back(delivery);
+}

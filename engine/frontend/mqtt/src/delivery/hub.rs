@@ -1,0 +1,278 @@
+//! The subscribers of one core, and what they share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_metadata::acl::Identity;
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_runtime::Runtime;
+use highwater_runtime::task::Semaphore;
+use highwater_types::Offset;
+
+use super::catch_up::CatchUp;
+use super::idle_positions::IdlePositions;
+use super::mailbox::Mailbox;
+use super::memory::DeliveryMemory;
+use super::tailer::Tailer;
+use super::{Subscriber, SubscriberTrie};
+use crate::context::MqttContext;
+use crate::context::authorization::AclCache;
+use crate::context::counters::CoreCounters;
+use crate::mapping::offsets::StartOffsets;
+use crate::mapping::rules;
+use crate::mapping::topics::{self, MESSAGES_TOPIC, RETRY_BACKOFF};
+use crate::session::Session;
+
+/// How often a hub with sessions looks for new partitions and at its memory.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Clients are disconnected once a write has kept a message set in memory for this many checks at
+/// which memory is exhausted.
+const BLOCKED_CHECKS_MAX: u32 = 8;
+
+/// How many sessions may read the log, and how many may read retained messages, at once.
+const CONCURRENT_READS_MAX: usize = 8;
+
+/// How long a SUBSCRIBE waits for the partitions' leaders.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long it waits for the leaders of topics that its filters cannot match.
+const UNMATCHED_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The subscribers of one core. It must stay on the core that created it.
+pub(crate) struct DeliveryHub {
+    pub(crate) ctx: Arc<MqttContext>,
+    pub(crate) router: Rc<Router>,
+    pub(crate) trie: RefCell<SubscriberTrie>,
+    pub(crate) acls: AclCache,
+    pub(crate) tailer: Tailer,
+    pub(crate) catch_up: CatchUp,
+    pub(crate) memory: DeliveryMemory,
+    pub(crate) counters: Arc<CoreCounters>,
+    pub(crate) catch_up_reads: Semaphore,
+    pub(crate) retained_reads: Semaphore,
+    pub(crate) topic_creation: Semaphore,
+    mailbox: Arc<Mailbox>,
+    pub(crate) subscribers: RefCell<BTreeMap<u64, Rc<Subscriber>>>,
+    /// Each shared subscription on this core holds a clone, which counts them.
+    pub(crate) memberships: Rc<()>,
+    next_id: Cell<u64>,
+    /// Whether the task of [`DeliveryHub::run_checks`] is running.
+    is_checking: Cell<bool>,
+}
+
+impl DeliveryHub {
+    /// Creates the hub of the calling core.
+    pub(crate) fn new(
+        ctx: &Arc<MqttContext>,
+        router: Rc<Router>,
+        mailbox: Arc<Mailbox>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            ctx: Arc::clone(ctx),
+            router,
+            trie: RefCell::default(),
+            acls: AclCache::new(ctx),
+            tailer: Tailer::default(),
+            catch_up: CatchUp::default(),
+            memory: DeliveryMemory::new(ctx.settings.queued_bytes_max),
+            counters: ctx.sys.cores.add_core(),
+            catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
+            retained_reads: Semaphore::new(CONCURRENT_READS_MAX),
+            topic_creation: Semaphore::new(1),
+            mailbox,
+            subscribers: RefCell::default(),
+            memberships: Rc::default(),
+            next_id: Cell::new(0),
+            is_checking: Cell::new(false),
+        })
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        self.ctx.broker.runtime()
+    }
+
+    /// Creates the log topics if they are missing. Returns whether they exist.
+    pub(crate) async fn ensure_topics(&self) -> bool {
+        topics::ensure(&self.ctx.broker, &self.topic_creation).await
+    }
+
+    /// Adds a subscriber whose connection runs in the task of `waker`.
+    pub(crate) fn add(
+        self: &Rc<Self>,
+        client: (Identity, Arc<str>, u16),
+        state: Session,
+        waker: Waker,
+    ) -> Rc<Subscriber> {
+        let id = self.next_id.replace(self.next_id.get() + 1);
+        let subscriber = Subscriber::new(id, client, state, waker);
+        self.subscribers
+            .borrow_mut()
+            .insert(id, Rc::clone(&subscriber));
+        self.ctx.sys.client_connected();
+        if !self.is_checking.replace(true) {
+            self.mailbox.open();
+            self.runtime()
+                .spawn("mqtt hub", Rc::clone(self).run_checks());
+        }
+        subscriber
+    }
+
+    /// Stops the messages to `subscriber` and drops those that are queued. The session keeps its
+    /// subscriptions for its last snapshot. Idempotent.
+    pub(crate) fn remove(&self, subscriber: &Subscriber) {
+        if self
+            .subscribers
+            .borrow_mut()
+            .remove(&subscriber.id)
+            .is_none()
+        {
+            return;
+        }
+        self.ctx.sys.client_disconnected();
+        for (filter, subscription) in subscriber.subscriptions().of_log() {
+            subscriber.remove_from(&mut self.trie.borrow_mut(), filter, subscription);
+        }
+        subscriber.queue.borrow_mut().release();
+    }
+
+    /// Updates this core's part of `$SYS/broker/subscriptions/count`.
+    pub(crate) fn count_subscriptions(&self) {
+        self.counters
+            .subscriptions
+            .set(self.trie.borrow().len() as u64);
+    }
+
+    /// Asks every connection that has a subscription to close.
+    pub(crate) fn close_subscribers(&self, reason: ReasonCode) {
+        let subscribers = self.subscribers.borrow();
+        let subscribers = subscribers
+            .values()
+            .filter(|it| it.subscriptions().reads_log());
+        subscribers.for_each(|subscriber| subscriber.close(reason));
+    }
+
+    /// Asks the leaders where subscriptions to `filters` start. Returns `None` if one does not
+    /// respond whose topic they can match.
+    ///
+    /// The other topics hold no message for them, so these may be read from their start. Their
+    /// offsets only save that reading after a change of the rules.
+    pub(crate) async fn fetch_start_offsets(&self, filters: &[&str]) -> Option<StartOffsets> {
+        let (broker, runtime) = (&self.ctx.broker, self.runtime());
+        let deadline = runtime.mono() + SUBSCRIBE_TIMEOUT;
+        while runtime.mono() < deadline && self.ensure_topics().await {
+            let (mut needed, mut others, mut has_catch_all) = (Vec::new(), Vec::new(), false);
+            for (partition, history) in topics::mapped_partitions(broker) {
+                has_catch_all |= history.name() == MESSAGES_TOPIC;
+                if topics::may_match(&history, filters) {
+                    needed.push(partition)
+                } else {
+                    others.push(partition)
+                }
+            }
+            let ends = rules::fetch_end_offsets(&self.router, &needed, SUBSCRIBE_TIMEOUT).await;
+            if has_catch_all && ends.len() == needed.len() {
+                let more = rules::fetch_end_offsets(&self.router, &others, UNMATCHED_TIMEOUT).await;
+                return Some(ends.into_iter().chain(more).collect());
+            }
+            runtime.sleep(RETRY_BACKOFF).await;
+        }
+        None
+    }
+
+    /// Makes the tailer deliver every record from the returned offsets on. The caller adds its
+    /// subscriptions before it awaits anything.
+    ///
+    /// The tailer may have passed `starts` while the leaders responded. The subscription then
+    /// starts at the tailer's position, which is committed too, and the SUBACK has not been sent
+    /// yet.
+    pub(crate) fn start_tailing(
+        self: &Rc<Self>,
+        mut starts: StartOffsets,
+        filters: &[&str],
+    ) -> Rc<StartOffsets> {
+        let is_first = self.trie.borrow().is_empty();
+        if is_first {
+            self.tailer.retain(&[]);
+        }
+        for (partition, history) in topics::mapped_partitions(&self.ctx.broker) {
+            let is_unread = is_first || self.tailer.is_deferred(partition, &history);
+            match starts.get(partition) {
+                Some(start) if is_unread => self.tailer.follow(self, partition, start),
+                None if is_unread && !topics::may_match(&history, filters) => {
+                    self.tailer.defer(partition, history);
+                }
+                // A partition that is new to a subscription is read from its start.
+                _ => self.tailer.follow(self, partition, Offset::ZERO),
+            }
+        }
+        starts.raise(self.tailer.positions());
+        Rc::new(starts)
+    }
+
+    /// Runs the periodic checks for as long as there are sessions or cached records.
+    async fn run_checks(self: Rc<Self>) {
+        let mut idle_positions = IdlePositions::default();
+        loop {
+            self.mailbox.serve_for(&self, CHECK_INTERVAL).await;
+            idle_positions.advance(&self);
+            let partitions = if self.trie.borrow().is_empty() {
+                Vec::new()
+            } else {
+                topics::mapped_partitions(&self.ctx.broker)
+            };
+            self.tailer.retain(&partitions);
+            for (partition, history) in partitions {
+                if !self.tailer.is_deferred(partition, &history) {
+                    self.tailer.follow(&self, partition, Offset::ZERO);
+                }
+            }
+            if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
+                self.release_memory();
+            }
+            self.count_subscriptions();
+            self.acls.release();
+            let has_no_caches = self.catch_up.release_idle(self.runtime().mono());
+            if has_no_caches && self.subscribers.borrow().is_empty() {
+                self.mailbox.close();
+                return self.is_checking.set(false);
+            }
+        }
+    }
+
+    /// Drops all queued messages, so that the sessions take turns in reading them again. A
+    /// half-written packet cannot be dropped, so clients that are slow to read theirs are closed.
+    fn release_memory(&self) {
+        let subscribers = self.subscribers.borrow();
+        for subscriber in subscribers.values() {
+            if subscriber.queue.borrow_mut().release() {
+                self.runtime().mark("mqtt.queue-released");
+                subscriber.wake();
+            }
+        }
+        if !self.memory.is_exhausted() {
+            return;
+        }
+        let (mut slow, mut is_due) = (Vec::new(), false);
+        for subscriber in subscribers.values() {
+            if let Some(checks) = subscriber.blocked_checks.get() {
+                subscriber.blocked_checks.set(Some(checks + 1));
+                slow.extend((checks >= BLOCKED_CHECKS_MAX / 2).then_some(subscriber));
+                is_due |= checks >= BLOCKED_CHECKS_MAX;
+            }
+        }
+        if is_due {
+            // If all were closed, they would reconnect together and none would get its message.
+            let (older, newer) = slow.split_at(slow.len() / 2);
+            older.iter().for_each(|it| it.blocked_checks.set(Some(0)));
+            newer
+                .iter()
+                .for_each(|it| it.close(ReasonCode::QUOTA_EXCEEDED));
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! A session on its core, with the messages that wait for its connection.
+//!
+//! In each partition a session is in one of two states:
+//!
+//! ```text
+//!  at the tail ---- its queue is full, or is released ----> lagging, with a cursor
+//!              <--- its cursor has reached the tailer -----
+//! ```
+//! The tailer fills the queue of a session at the tail. A lagging session reads the log itself, as
+//! fast as its client reads. So a slow client costs an offset, and loses no message.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Waker;
+
+use highwater_metadata::acl::Identity;
+use highwater_protocol_mqtt::{QoS, ReasonCode};
+use highwater_types::TopicId;
+
+use super::catch_up::ReadMode;
+use super::queue::DeliveryQueue;
+use super::tailer::Tailer;
+use super::trie::SubscriptionTrie;
+use crate::context::authorization::AclCache;
+use crate::filter::topic_filter;
+use crate::mapping::offsets::StartOffsets;
+use crate::session::{Session, Subscription, Subscriptions};
+
+/// The subscriptions of several subscribers. Those of one subscriber have adjacent ids.
+pub(crate) type SubscriberTrie = SubscriptionTrie<(Rc<Subscriber>, Rc<Subscription>)>;
+
+/// What a connection shares with the other tasks of its core.
+pub(crate) struct Subscriber {
+    /// Unique on this core.
+    pub(crate) id: u64,
+    pub(crate) client_id: Arc<str>,
+    pub(crate) identity: Identity,
+    /// The client's port.
+    pub(crate) port: u16,
+    pub(crate) session: RefCell<Session>,
+    has_logged_denial: Cell<bool>,
+    /// Set when the ACLs no longer allow one of the shared subscriptions.
+    pub(crate) has_revoked_member: Cell<bool>,
+    pub(crate) queue: RefCell<DeliveryQueue>,
+    pub(crate) read_mode: Cell<ReadMode>,
+    /// How many offsets were deleted before the session read them.
+    pub(crate) deleted_offsets: Cell<u64>,
+    /// Set when the hub wants the connection closed.
+    pub(crate) close_reason: Cell<Option<ReasonCode>>,
+    /// While a write keeps a message set in memory: how often the hub has found memory exhausted.
+    pub(crate) blocked_checks: Cell<Option<u32>>,
+    waker: Waker,
+}
+
+impl Subscriber {
+    pub(super) fn new(
+        id: u64,
+        (identity, client_id, port): (Identity, Arc<str>, u16),
+        session: Session,
+        waker: Waker,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            id,
+            client_id,
+            identity,
+            port,
+            session: RefCell::new(session),
+            has_logged_denial: Cell::new(false),
+            has_revoked_member: Cell::new(false),
+            queue: RefCell::default(),
+            read_mode: Cell::default(),
+            deleted_offsets: Cell::new(0),
+            close_reason: Cell::new(None),
+            blocked_checks: Cell::new(None),
+            waker,
+        })
+    }
+
+    /// The client as ACLs see it: its identity and its client id.
+    pub(crate) fn client(&self) -> (&Identity, &str) {
+        (&self.identity, &self.client_id)
+    }
+
+    /// See [`AclCache::may_receive`].
+    #[inline]
+    pub(crate) fn may_receive(&self, acls: &AclCache, name: &str, source: TopicId) -> bool {
+        acls.may_receive((self.client(), &self.has_logged_denial), name, source)
+    }
+
+    pub(crate) fn subscriptions(&self) -> Ref<'_, Subscriptions> {
+        Ref::map(self.session.borrow(), Session::subscriptions)
+    }
+
+    /// Passes each topic filter, shared or not, to `visit` with its granted QoS.
+    pub(crate) fn for_each_filter(&self, visit: &mut dyn FnMut(&str, QoS)) {
+        for (filter, subscription) in self.subscriptions().iter() {
+            visit(filter, subscription.options.qos);
+        }
+    }
+
+    pub(crate) fn add_to(
+        self: &Rc<Self>,
+        trie: &mut SubscriberTrie,
+        filter: &str,
+        subscription: &Rc<Subscription>,
+    ) {
+        trie.insert(
+            topic_filter(filter),
+            self.trie_id(subscription),
+            (Rc::clone(self), Rc::clone(subscription)),
+        );
+    }
+
+    pub(crate) fn remove_from(
+        &self,
+        trie: &mut SubscriberTrie,
+        filter: &str,
+        subscription: &Subscription,
+    ) {
+        trie.remove(topic_filter(filter), self.trie_id(subscription));
+    }
+
+    fn trie_id(&self, subscription: &Subscription) -> u64 {
+        self.id << u8::BITS | u64::from(subscription.slot)
+    }
+
+    /// The offsets of the first records that were not sent, while the subscriber is in its hub.
+    pub(crate) fn positions(&self, tailer: &Tailer) -> StartOffsets {
+        let (queue, tails) = (self.queue.borrow(), tailer.positions().into_iter());
+        tails
+            .map(|(partition, tail)| (partition, queue.first_unsent(partition).unwrap_or(tail)))
+            .collect()
+    }
+
+    /// Makes the subscriber read for itself where `starts` are below the tailer. No messages are queued.
+    pub(crate) fn read_from(&self, starts: &StartOffsets, tailer: &Tailer) {
+        let cursors = &mut self.queue.borrow_mut().cursors;
+        for (partition, tail) in tailer.positions() {
+            let start = starts.of(partition);
+            if start < tail {
+                let cursor = cursors.entry(partition).or_insert(start);
+                *cursor = start.min(*cursor);
+            }
+        }
+    }
+
+    /// Wakes the connection's task.
+    pub(crate) fn wake(&self) {
+        self.waker.wake_by_ref();
+    }
+
+    /// Asks the connection to close.
+    pub(crate) fn close(&self, reason: ReasonCode) {
+        self.close_reason.set(Some(reason));
+        self.wake();
+    }
+}

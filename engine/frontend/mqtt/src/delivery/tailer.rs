@@ -1,0 +1,192 @@
+//! Follows the partitions that a core's subscribers read.
+//!
+//! Each record is read and matched once per core, however many subscribers there are.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::access::ReadFailure;
+use highwater_metadata::mapping::TopicHistory;
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_record::FrameView;
+use highwater_runtime::task::yield_now;
+use highwater_runtime::warn;
+use highwater_types::{Offset, TopicIdPartition};
+
+use super::dispatch::{Reader, dispatch};
+use super::{DeliveryHub, SubscriberTrie};
+use crate::context::{MqttContext, stats};
+use crate::mapping::source::{self, RecordMapper};
+use crate::mapping::topics::RETRY_BACKOFF;
+
+/// The size of one read from the log.
+pub(crate) const READ_BYTES: u32 = 128 << 10;
+
+/// How long one read waits for records.
+const READ_WAIT: Duration = Duration::from_secs(1);
+
+/// A session with this many queued bytes starts to lag.
+const QUEUED_BYTES_MAX: usize = 1 << 20;
+
+/// The partitions that a core follows, each in a task of its own.
+#[derive(Default)]
+pub(crate) struct Tailer {
+    /// The offset up to which each partition was dispatched. A task ends when its entry is removed.
+    positions: RefCell<BTreeMap<TopicIdPartition, Rc<Cell<Offset>>>>,
+    /// The partitions that were unavailable when this core began to read, and that none of its
+    /// subscriptions can match under this history. Following them from their start would delay the
+    /// first subscription that can.
+    deferred: RefCell<BTreeMap<TopicIdPartition, Arc<TopicHistory>>>,
+}
+
+impl Tailer {
+    /// The offset up to which `partition` was dispatched, if it is followed.
+    pub(crate) fn position(&self, partition: TopicIdPartition) -> Option<Offset> {
+        self.positions.borrow().get(&partition).map(|it| it.get())
+    }
+
+    /// The positions of all partitions that are followed.
+    pub(crate) fn positions(&self) -> Vec<(TopicIdPartition, Offset)> {
+        let positions = self.positions.borrow();
+        positions
+            .iter()
+            .map(|(partition, it)| (*partition, it.get()))
+            .collect()
+    }
+
+    /// Follows `partition` from `from`, unless it is followed already.
+    pub(crate) fn follow(&self, hub: &Rc<DeliveryHub>, partition: TopicIdPartition, from: Offset) {
+        self.deferred.borrow_mut().remove(&partition);
+        self.positions
+            .borrow_mut()
+            .entry(partition)
+            .or_insert_with(|| {
+                let position = Rc::new(Cell::new(from));
+                let task = tail(Rc::clone(hub), partition, Rc::clone(&position));
+                hub.runtime().spawn("mqtt tailer", task);
+                position
+            });
+    }
+
+    /// Does not follow `partition` for as long as its topic has this `history`.
+    pub(crate) fn defer(&self, partition: TopicIdPartition, history: Arc<TopicHistory>) {
+        self.deferred.borrow_mut().insert(partition, history);
+    }
+
+    pub(crate) fn is_deferred(
+        &self,
+        partition: TopicIdPartition,
+        history: &Arc<TopicHistory>,
+    ) -> bool {
+        self.deferred.borrow().get(&partition) == Some(history)
+    }
+
+    /// Stops following the partitions that are not in `wanted`, which is sorted.
+    pub(crate) fn retain(&self, wanted: &[(TopicIdPartition, Arc<TopicHistory>)]) {
+        let is_wanted =
+            |key: &TopicIdPartition| wanted.binary_search_by_key(key, |it| it.0).is_ok();
+        self.positions.borrow_mut().retain(|key, _| is_wanted(key));
+        self.deferred.borrow_mut().retain(|key, _| is_wanted(key));
+    }
+}
+
+async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Cell<Offset>>) {
+    let runtime = hub.runtime();
+    loop {
+        let from = position.get();
+        let read = source::follow(&hub.router, partition, from, READ_BYTES, READ_WAIT).await;
+        if Rc::strong_count(&position) == 1 {
+            return;
+        }
+        match read {
+            Ok(records) => {
+                let is_small = runtime.buggify("mqtt.small-queue");
+                let queued_bytes_max = if is_small { 1 } else { QUEUED_BYTES_MAX };
+                let (trie, reader) = (hub.trie.borrow(), Reader::Tailer { queued_bytes_max });
+                position.set(
+                    deliver(
+                        &hub,
+                        (partition, records.frames()),
+                        records.end(),
+                        &trie,
+                        reader,
+                    )
+                    .0,
+                );
+            }
+            Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
+                report_deleted(&hub.ctx, (partition, from, start), None);
+                position.set(start);
+            }
+            Err(ReadFailure::OutOfRange { end, .. }) => {
+                let catalog = hub.ctx.broker.catalog();
+                let topic = catalog.with_id(partition.topic).map_or("?", |it| &it.name);
+                warn!(
+                    runtime,
+                    topic = topic,
+                    partition = partition.partition,
+                    "{topic}-{} lost committed records: it ends at offset {end}, and MQTT \
+                     subscribers have read up to {from}. Disconnecting them",
+                    partition.partition
+                );
+                position.set(end);
+                hub.catch_up.clear();
+                hub.close_subscribers(ReasonCode::UNSPECIFIED_ERROR);
+            }
+            Err(ReadFailure::Unavailable) => runtime.sleep(RETRY_BACKOFF).await,
+        }
+        // The subscribers write before the next read.
+        yield_now().await;
+    }
+}
+
+/// Dispatches the `frames` below `end`, which are all that matter there. Returns the offset at which
+/// to continue, and the number of messages that were queued.
+pub(crate) fn deliver<'a>(
+    hub: &DeliveryHub,
+    (partition, frames): (TopicIdPartition, impl Iterator<Item = FrameView<'a>>),
+    end: Offset,
+    trie: &SubscriberTrie,
+    reader: Reader,
+) -> (Offset, u32) {
+    let frames = frames.take_while(|frame| frame.offset < end);
+    let mut mapper = RecordMapper::new(&hub.ctx.broker, partition);
+    let messages = mapper.messages(frames);
+    let dispatched = dispatch((partition, messages), trie, reader, &hub.memory);
+    stats::add(&hub.ctx.stats.dropped_headers, dispatched.dropped_headers);
+    (
+        dispatched.stopped_at.unwrap_or(end),
+        dispatched.message_count,
+    )
+}
+
+/// Reports that the offsets `[from, start)` were deleted before `reader` read them: a client id, a
+/// shared subscription, or `None` for the tailer.
+pub(crate) fn report_deleted(
+    ctx: &MqttContext,
+    (partition, from, start): (TopicIdPartition, Offset, Offset),
+    reader: Option<&str>,
+) {
+    let runtime = ctx.broker.runtime();
+    runtime.mark("mqtt.deleted-unread");
+    stats::add(&ctx.stats.deleted_offsets, start.since(from));
+    if ctx.deleted_log.allows(runtime.mono()) {
+        let catalog = ctx.broker.catalog();
+        let topic = catalog.with_id(partition.topic).map_or("?", |it| &it.name);
+        let reader = reader.map_or("the MQTT subscribers of this broker".to_owned(), |id| {
+            format!("the MQTT session {:?}", &id[..id.floor_char_boundary(128)])
+        });
+        warn!(
+            runtime,
+            topic = topic,
+            partition = partition.partition,
+            "offsets {from} to {} of {topic}-{} were deleted before {reader} read them; raise \
+             retention.ms or retention.bytes",
+            start.0 - 1,
+            partition.partition
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! The parts and the cost of a topic filter, and how it skips through ordered topic names.
+
+use highwater_protocol_mqtt::topic;
+
+/// Whether the first level of `filter` is `$replay`. The filter need not be valid.
+pub(crate) fn is_replay(filter: &str) -> bool {
+    filter == "$replay" || filter.starts_with("$replay/")
+}
+
+/// The part of `filter` that topic names are matched against: without `$share/GROUP/` or
+/// `$replay/FROM/`.
+pub(crate) fn topic_filter(filter: &str) -> &str {
+    if topic::is_shared(filter) || is_replay(filter) {
+        filter.splitn(3, '/').nth(2).unwrap_or_default()
+    } else {
+        filter
+    }
+}
+
+/// The group of the valid shared `filter`.
+pub(crate) fn group_name(filter: &str) -> &str {
+    filter.split('/').nth(1).unwrap_or_default()
+}
+
+/// The memory that `filter` can take, in units of about 300 bytes: a node for each level, and the
+/// text.
+pub(crate) fn filter_cost(filter: &str) -> usize {
+    filter.split('/').count() + filter.len() / 128
+}
+
+/// Where the next match can be, in the order of names.
+pub(crate) enum Candidate {
+    Next,
+    From(String),
+    None,
+}
+
+/// Skips the names after `name` that differ from `filter` in the same level as it does.
+pub(crate) fn next_candidate(filter: &str, name: &str) -> Candidate {
+    let mut at = 0;
+    for (pattern, level) in filter.split('/').zip(name.split('/')) {
+        if matches!(pattern, "+" | "#") || pattern == level {
+            at += level.len() + 1;
+            continue;
+        }
+        let parent = &name[..at];
+        let mut targets = [format!("{parent}{pattern}"), format!("{parent}{pattern}/")].into_iter();
+        return match (
+            targets.find(|target| name < target.as_str()),
+            parent.strip_suffix('/'),
+        ) {
+            (Some(target), _) => Candidate::From(target),
+            // `0` follows `/`, so this is the first name after all that start with `parent`.
+            (None, Some(parent)) => Candidate::From(format!("{parent}0")),
+            (None, None) => Candidate::None,
+        };
+    }
+    Candidate::Next
+}

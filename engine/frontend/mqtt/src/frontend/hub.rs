@@ -1,0 +1,111 @@
+//! The MQTT state of one core, shared by its listeners and connections.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use highwater_broker::access::{Receipt, Router};
+use highwater_protocol_mqtt::{Publish, ReasonCode};
+use highwater_runtime::Runtime;
+use highwater_types::{SessionUser, TopicIdPartition};
+
+use super::MqttFrontend;
+use super::admission::Admission;
+use crate::context::MqttContext;
+use crate::delivery::DeliveryHub;
+use crate::mapping::{check_name, topics};
+use crate::publish::{Blocked, Publisher};
+use crate::store::SessionHandle;
+
+/// The MQTT state of one core. It must stay on the core that created it.
+pub struct Hub {
+    pub(crate) ctx: Arc<MqttContext>,
+    pub(crate) frontend: Arc<MqttFrontend>,
+    pub(crate) router: Rc<Router>,
+    pub(crate) delivery: Rc<DeliveryHub>,
+    pub(crate) connects: Admission,
+    pub(crate) subscribes: Admission,
+    /// Separate, because a CONNECT may wait for the client's previous connection.
+    pub(crate) disconnects: Admission,
+    /// All connections read into this buffer, and keep a copy of the bytes that have arrived.
+    pub(crate) read_buffer: RefCell<BytesMut>,
+    publisher: RefCell<Publisher>,
+}
+
+impl Hub {
+    pub(crate) fn for_this_core(frontend: &Arc<MqttFrontend>) -> Rc<Self> {
+        let ctx = Arc::clone(&frontend.ctx);
+        let router = Router::new(Arc::clone(&ctx.broker));
+        Rc::new(Self {
+            delivery: DeliveryHub::new(&ctx, Rc::clone(&router), frontend.mailboxes.add()),
+            ctx,
+            frontend: Arc::clone(frontend),
+            router,
+            connects: Admission::default(),
+            subscribes: Admission::default(),
+            disconnects: Admission::default(),
+            read_buffer: RefCell::default(),
+            publisher: RefCell::default(),
+        })
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        self.ctx.broker.runtime()
+    }
+
+    /// Checks that clients may publish to the valid topic name `name`.
+    #[inline]
+    pub(crate) fn check_topic(&self, name: &str) -> Result<(), (ReasonCode, &'static str)> {
+        check_name(name, &self.ctx.settings, || self.is_exposed(name))
+    }
+
+    /// See [`SessionHandle::new`]. One caller at a time creates the topic.
+    pub(crate) async fn session_handle(
+        &self,
+        (client_id, user): (Arc<str>, SessionUser),
+        expiry_s: u32,
+    ) -> Option<SessionHandle> {
+        let store = &self.frontend.store;
+        let _permit = match store.coordinators.partition(&client_id) {
+            Some(_) => None,
+            None => Some(self.delivery.topic_creation.acquire().await),
+        };
+        SessionHandle::new(store, (client_id, user), expiry_s).await
+    }
+
+    /// See [`Publisher::publish`].
+    pub(crate) fn publish(
+        &self,
+        client_id: &str,
+        publish: &Publish<'_>,
+    ) -> Result<Receipt, Blocked> {
+        let mut publisher = self.publisher.borrow_mut();
+        publisher.publish((&self.ctx, &self.router), client_id, publish)
+    }
+
+    /// See [`Publisher::partition`].
+    pub(crate) fn partition(&self, topic: &str) -> Result<TopicIdPartition, Blocked> {
+        self.publisher.borrow_mut().partition(&self.ctx, topic)
+    }
+
+    /// See [`Publisher::is_exposed`].
+    pub(crate) fn is_exposed(&self, topic: &str) -> bool {
+        self.publisher.borrow_mut().is_exposed(&self.ctx, topic)
+    }
+
+    /// Waits until publishing is worth another try. Returns `false` if it is not.
+    pub(crate) async fn unblock(&self, blocked: Blocked) -> bool {
+        match blocked {
+            Blocked::Backpressure(oldest) => {
+                self.runtime().mark("mqtt.backpressure");
+                // The batch may belong to other clients, so its result does not matter here.
+                let _ = oldest.await;
+                true
+            }
+            Blocked::NoTopic(name) => {
+                topics::ensure_target(&self.ctx.broker, &self.delivery.topic_creation, &name).await
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Creates the services of the lower layers, for the broker and for each of its cores.
+
+mod admission;
+mod hub;
+pub(crate) mod sys;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use highwater_broker::{Broker, ClientQuotas, Security};
+
+use crate::context::MqttContext;
+use crate::context::stats::MqttStats;
+use crate::delivery::mailbox::Mailboxes;
+use crate::retained::RetainedStore;
+use crate::shared_subscription::SharedSubscriptionDispatchers;
+use crate::store::SessionStore;
+use crate::store::registry::ClientRegistry;
+use crate::store::takeover::MissedClaims;
+
+pub use hub::Hub;
+
+/// Serves MQTT on top of a [`Broker`]. Shared by all cores, each of which has a [`Hub`].
+pub struct MqttFrontend {
+    pub(crate) ctx: Arc<MqttContext>,
+    pub(crate) registry: ClientRegistry,
+    pub(crate) mailboxes: Mailboxes,
+    pub(crate) missed_claims: MissedClaims,
+    pub(crate) retained: RetainedStore,
+    pub(crate) store: Arc<SessionStore>,
+    pub(crate) shares: Arc<SharedSubscriptionDispatchers>,
+    pub(crate) has_background_tasks: AtomicBool,
+}
+
+impl MqttFrontend {
+    /// A front end for `broker`. Pass it to [`highwater_broker::Startup::run`] before it serves.
+    pub fn new(
+        broker: Arc<Broker>,
+        security: Arc<Security>,
+        quotas: Arc<ClientQuotas>,
+    ) -> Arc<Self> {
+        let ctx = MqttContext::new(broker, security, quotas);
+        let store = Arc::new(SessionStore::new(&ctx.broker, &ctx.security));
+        Arc::new(Self {
+            registry: ClientRegistry::new(ctx.broker.metadata().broker()),
+            mailboxes: Mailboxes::default(),
+            missed_claims: MissedClaims::default(),
+            retained: RetainedStore::default(),
+            shares: SharedSubscriptionDispatchers::new(&ctx, &store),
+            store,
+            ctx,
+            has_background_tasks: AtomicBool::new(false),
+        })
+    }
+
+    /// The counters of skipped messages.
+    pub fn stats(&self) -> &MqttStats {
+        &self.ctx.stats
+    }
+}

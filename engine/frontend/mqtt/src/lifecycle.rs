@@ -1,0 +1,224 @@
+//! Starts and stops the front end: its listeners, background tasks and request handlers.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_broker::Frontend;
+use highwater_broker::access::Router;
+use highwater_metadata::settings;
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_protocol_peer::Handlers;
+use highwater_runtime::task::timeout;
+use highwater_runtime::{Listener, warn};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
+
+use crate::context::availability::ISOLATION_GRACE;
+use crate::frontend::{Hub, MqttFrontend};
+use crate::mapping::{rules, topics};
+use crate::shared_subscription::SharedSubscriptionDispatchers;
+use crate::store::takeover;
+use crate::{connection, peer, retained};
+
+/// How often the background tasks run, once an MQTT topic exists.
+const TICK: Duration = Duration::from_millis(250);
+
+/// How long a clean shutdown waits for the sessions and wills.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Hub {
+    /// Creates the hub of the calling core. The first hub of a broker also runs the front end's
+    /// background tasks, so a broker needs one even if it has no MQTT listener.
+    pub fn new(frontend: &Arc<MqttFrontend>) -> Rc<Self> {
+        let hub = Self::for_this_core(frontend);
+        frontend.start_background_tasks(&hub.router);
+        hub
+    }
+
+    /// Serves the connections of `listener` until the broker stops.
+    pub async fn serve(self: Rc<Self>, listener: (Arc<settings::Listener>, Listener)) {
+        let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
+        self.ctx.add_listener(&listener.0);
+        let serve = move |reader, writer, client| {
+            let accepted_at = self.runtime().mono();
+            connection::serve(Rc::clone(&self), reader, writer, (client, accepted_at))
+        };
+        broker.accept(runtime, listener, serve).await;
+    }
+}
+
+impl MqttFrontend {
+    /// Activates changed `mqtt.mapping.rules` if this is a single node, so that they apply to its
+    /// first client. In a cluster, the controller does so in the background.
+    pub async fn activate_rules(&self) {
+        if self.ctx.broker.is_alone() {
+            rules::activate(&Router::shared(Arc::clone(&self.ctx.broker))).await;
+        }
+    }
+
+    /// Disconnects all clients and waits a few seconds at most for their sessions and wills.
+    /// Call it before
+    /// [`Broker::stop`], while the hubs are running.
+    pub async fn drain(&self) {
+        self.ctx.availability.drain();
+        let runtime = self.ctx.broker.runtime();
+        let deadline = runtime.mono() + DRAIN_TIMEOUT;
+        while !self.registry.is_empty() && runtime.mono() < deadline {
+            self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
+            runtime.sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Starts the background tasks on the calling core, unless another core has.
+    pub(crate) fn start_background_tasks(self: &Arc<Self>, router: &Rc<Router>) {
+        if !self.has_background_tasks.swap(true, Ordering::SeqCst) {
+            let task = Arc::clone(self).run_background(Rc::clone(router));
+            self.ctx.broker.runtime().spawn("mqtt background", task);
+            let task = rules::keep_active(Arc::clone(&self.ctx), Rc::clone(router));
+            self.ctx.broker.runtime().spawn("mqtt mapping rules", task);
+        }
+    }
+
+    async fn run_background(self: Arc<Self>, router: Rc<Router>) {
+        let (broker, runtime) = (&self.ctx.broker, self.ctx.broker.runtime());
+        let metadata_changed = self.ctx.metadata_watch.background();
+        while retained::sources(broker).is_empty() && topics::retained_partition(broker).is_none() {
+            metadata_changed.notified().await;
+            drop(metadata_changed.take());
+            if broker.is_stopping() {
+                return;
+            }
+        }
+        // These wait for other brokers, so each has a task of its own.
+        self.repeat("mqtt missed claims", &router, async |frontend, router| {
+            frontend
+                .missed_claims
+                .resend(router, &frontend.registry)
+                .await;
+        });
+        self.repeat("mqtt retention limit", &router, async |frontend, router| {
+            frontend.retained.refresh_retention_limits(router).await;
+        });
+        let mut suspects = BTreeMap::new();
+        self.repeat("mqtt lost brokers", &router, async move |frontend, _| {
+            frontend.store.end_lost_connections(&mut suspects).await;
+        });
+        runtime.spawn(
+            "mqtt share groups",
+            SharedSubscriptionDispatchers::run(Arc::clone(&self.shares), Rc::clone(&router)),
+        );
+        if !broker.is_alone() {
+            self.ctx.availability.watch_lease(runtime.mono());
+        }
+        while !broker.is_stopping() {
+            drop(metadata_changed.take());
+            self.retained.apply_leadership(&self.ctx, &router);
+            if self.ctx.availability.is_isolated(|| runtime.mono()) && !self.registry.is_empty() {
+                runtime.mark("mqtt.isolated");
+                if self.ctx.availability.try_log_isolation(runtime.mono()) {
+                    warn!(
+                        runtime,
+                        "no contact with the controller for {ISOLATION_GRACE:?}: closing all MQTT \
+                         connections, and rejecting new ones until it is back"
+                    );
+                }
+                self.registry.close_all(ReasonCode::SERVER_BUSY);
+            }
+            // Updated last, so that the check above also detects a long pause of this process.
+            if !broker.lease_expired() {
+                self.ctx.availability.on_valid_lease(|| runtime.mono());
+            }
+            timeout(runtime, TICK, metadata_changed.notified()).await;
+        }
+    }
+
+    /// Runs `job` every [`TICK`] until the broker stops.
+    fn repeat(
+        self: &Arc<Self>,
+        name: &'static str,
+        router: &Rc<Router>,
+        mut job: impl AsyncFnMut(&Self, &Router) + 'static,
+    ) {
+        let (frontend, router) = (Arc::clone(self), Rc::clone(router));
+        self.ctx.broker.runtime().spawn(name, async move {
+            while !frontend.ctx.broker.is_stopping() {
+                job(&frontend, &router).await;
+                frontend.ctx.broker.runtime().sleep(TICK).await;
+            }
+        });
+    }
+}
+
+impl Frontend for MqttFrontend {
+    fn leadership_changed(&self) {
+        self.store.coordinators.apply_leadership_changes();
+        self.ctx.metadata_watch.on_change();
+    }
+
+    /// [`Frontend::leadership_changed`] follows.
+    fn topic_deleted(&self, _topic: TopicId) {}
+
+    fn lease_changed(&self, is_expired: bool) {
+        self.store.coordinators.set_lease_expired(is_expired);
+    }
+
+    /// An idle connection holds no buffer.
+    fn release_idle(&self) {}
+
+    fn close(&self) {
+        self.ctx.availability.drain();
+        self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
+        self.store.coordinators.close();
+        self.shares.close();
+        self.ctx.metadata_watch.wake_tasks();
+    }
+
+    fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
+        handlers.add(&self, async |this, _, peer::Takeover(claims)| {
+            Ok(takeover::handle(this.ctx.broker.runtime(), &this.registry, &claims).await)
+        });
+        handlers.add(&self, async |this, _, it: peer::CheckUser| {
+            Ok(this.registry.check_user(&it.client_id, &it.user))
+        });
+        handlers.add(&self, async |this, _, it: peer::RetainedQuery| {
+            this.retained.handle_query(&it).await
+        });
+        handlers.add(&self, async |this, _, peer::CopiedOffsets(topics)| {
+            this.retained.handle_copied_offsets(&topics)
+        });
+        handlers.add(&self, async |this, _, it: peer::SkipCopy| {
+            this.retained.handle_skip(it.partition, it.before).await
+        });
+        handlers.add(&self, async |this, _, it: peer::SessionOperation| {
+            this.store.handle_request(&it.client_id, it.request).await
+        });
+        handlers.add(&self, async |this, _, it: peer::ListStoredSessions| {
+            this.store.handle_list(it.partition, &it.after)
+        });
+        handlers.add(
+            &self,
+            async |this, _, it: peer::SharedSubscriptionRequest| {
+                SharedSubscriptionDispatchers::handle(&this.shares, &it).await
+            },
+        );
+        self.add_browse_handlers(handlers);
+        self.add_admin_handlers(handlers);
+    }
+
+    fn retention_limit(&self, partition: TopicIdPartition) -> Offset {
+        let history = self
+            .ctx
+            .broker
+            .metadata()
+            .state()
+            .topic_history(partition.topic);
+        let is_copied = history.is_some_and(|it| it.is_target());
+        if is_copied {
+            self.retained.retention_limit(partition)
+        } else {
+            Offset::MAX
+        }
+    }
+}

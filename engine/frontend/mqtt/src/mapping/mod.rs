@@ -1,0 +1,13 @@
+//! The mapping between MQTT and the log: rules, routes, and a PUBLISH to a record and back.
+
+mod message;
+pub(crate) mod offsets;
+pub(crate) mod routes;
+pub(crate) mod rules;
+pub(crate) mod source;
+pub(crate) mod topics;
+
+pub(crate) use message::{
+    Message, OwnedPublish, as_topic_name, check_name, check_properties, checksum,
+    encode_properties, remaining_seconds, to_record,
+};

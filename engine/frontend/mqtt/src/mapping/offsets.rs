@@ -1,0 +1,75 @@
+//! One offset for each of a set of partitions.
+
+use highwater_types::{Offset, TopicIdPartition};
+
+/// The offsets from which records are read, sorted by partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StartOffsets(Vec<(TopicIdPartition, Offset)>);
+
+impl StartOffsets {
+    /// A partition or topic that was created after the offsets were taken is read from its start.
+    #[inline]
+    pub(crate) fn of(&self, partition: TopicIdPartition) -> Offset {
+        self.get(partition).unwrap_or(Offset::ZERO)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, partition: TopicIdPartition) -> Option<Offset> {
+        self.find(partition).ok().map(|at| self.0[at].1)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (TopicIdPartition, Offset)> + Clone {
+        self.0.iter().copied()
+    }
+
+    /// The offsets that are above those of `floor`.
+    pub(crate) fn above(&self, floor: &Self) -> impl Iterator<Item = (TopicIdPartition, Offset)> {
+        self.iter()
+            .filter(|(partition, offset)| *offset > floor.of(*partition))
+    }
+
+    pub(crate) fn set(&mut self, partition: TopicIdPartition, offset: Offset) {
+        match self.find(partition) {
+            Ok(at) => self.0[at].1 = offset,
+            Err(at) => self.0.insert(at, (partition, offset)),
+        }
+    }
+
+    /// Raises each offset to that of `others`, and adds their other partitions.
+    pub(crate) fn raise(&mut self, others: impl IntoIterator<Item = (TopicIdPartition, Offset)>) {
+        for (partition, offset) in others {
+            self.set(partition, offset.max(self.of(partition)));
+        }
+    }
+
+    /// Like [`StartOffsets::raise`], on a copy.
+    pub(crate) fn raised(&self, others: &Self) -> Self {
+        let mut raised = self.clone();
+        raised.raise(others.iter());
+        raised
+    }
+
+    /// A copy in which no offset is above the one that `others` have for its partition.
+    pub(crate) fn lowered(&self, others: &Self) -> Self {
+        let lower = |(partition, offset): (_, Offset)| {
+            (
+                partition,
+                offset.min(others.get(partition).unwrap_or(offset)),
+            )
+        };
+        Self(self.iter().map(lower).collect())
+    }
+
+    #[inline]
+    fn find(&self, partition: TopicIdPartition) -> Result<usize, usize> {
+        self.0.binary_search_by(|(key, _)| key.cmp(&partition))
+    }
+}
+
+impl FromIterator<(TopicIdPartition, Offset)> for StartOffsets {
+    fn from_iter<I: IntoIterator<Item = (TopicIdPartition, Offset)>>(offsets: I) -> Self {
+        let mut all = Self::default();
+        all.raise(offsets);
+        all
+    }
+}

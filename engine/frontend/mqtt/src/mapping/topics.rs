@@ -1,0 +1,141 @@
+//! The log topics of the MQTT front end, which are created at the first CONNECT.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::{Broker, access};
+use highwater_metadata::mapping::TopicHistory;
+use highwater_metadata::state::{NewTopic, RETAINED_TOPIC};
+use highwater_runtime::task::{Semaphore, timeout};
+use highwater_types::TopicIdPartition;
+
+use super::routes::partitions_of;
+use crate::filter::topic_filter;
+
+pub use highwater_metadata::mapping::MESSAGES_TOPIC;
+/// The pause before an operation on a partition or the controller is retried.
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// How long a client waits for the topics.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A subscription with more filters needs every topic, because comparing them would take too long.
+const COMPARED_FILTERS_MAX: usize = 256;
+
+/// How long the creation of the topics waits for the first activation of the configured rules.
+const RULES_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The partitions that can hold messages, sorted, each with the history of its topic.
+pub(crate) fn mapped_partitions(broker: &Broker) -> Vec<(TopicIdPartition, Arc<TopicHistory>)> {
+    let (state, mut all) = (broker.metadata().state(), Vec::new());
+    for (topic, history) in state.mapped_topics() {
+        let partitions = partitions_of(broker, &state, &topic.name).into_iter();
+        all.extend(partitions.flatten().map(|it| (it, Arc::clone(&history))));
+    }
+    all
+}
+
+/// The keys of [`mapped_partitions`].
+pub(crate) fn message_partitions(broker: &Broker) -> Vec<TopicIdPartition> {
+    mapped_partitions(broker)
+        .into_iter()
+        .map(|it| it.0)
+        .collect()
+}
+
+/// Whether a topic with this `history` may hold a message for a subscription to one of `filters`.
+pub(crate) fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
+    let may_match = |filter: &&str| history.may_match(topic_filter(filter));
+    filters.len() > COMPARED_FILTERS_MAX || filters.iter().any(may_match)
+}
+
+/// The partition that stores the retained messages, if its topic exists.
+pub(crate) fn retained_partition(broker: &Broker) -> Option<TopicIdPartition> {
+    Some(TopicIdPartition::new(
+        broker.catalog().named(RETAINED_TOPIC)?.id,
+        0,
+    ))
+}
+
+/// Whether this broker serves both topics.
+pub(crate) fn exist(broker: &Broker) -> bool {
+    let catalog = broker.catalog();
+    catalog.named(MESSAGES_TOPIC).is_some() && catalog.named(RETAINED_TOPIC).is_some()
+}
+
+/// Creates the topics that are missing, one caller of `turn` at a time. Returns whether both exist.
+pub(crate) async fn ensure(broker: &Arc<Broker>, turn: &Semaphore) -> bool {
+    create_until(broker, turn, MESSAGES_TOPIC, || exist(broker)).await
+}
+
+/// Like [`ensure`], for the mapped topic `name`. Returns whether a publish to it is worth a retry.
+pub(crate) async fn ensure_target(broker: &Arc<Broker>, turn: &Semaphore, name: &str) -> bool {
+    let is_ready = || {
+        let state = broker.metadata().state();
+        let partitions = partitions_of(broker, &state, name);
+        let is_writable = !partitions.is_empty() && partitions.iter().all(Option::is_some);
+        is_writable || !state.mapping().rules().uses(name)
+    };
+    create_until(broker, turn, name, is_ready).await
+}
+
+async fn create_until(
+    broker: &Arc<Broker>,
+    turn: &Semaphore,
+    name: &str,
+    is_done: impl Fn() -> bool,
+) -> bool {
+    if is_done() {
+        return true;
+    }
+    let created = Box::pin(async {
+        while !is_done() {
+            let permit = turn.acquire().await;
+            if !is_done() {
+                create(broker, name).await;
+            }
+            // A topic that cannot be created must not delay the others.
+            drop(permit);
+            if !is_done() {
+                broker.runtime().sleep(10 * RETRY_BACKOFF).await;
+            }
+        }
+    });
+    timeout(broker.runtime(), CREATE_TIMEOUT, created)
+        .await
+        .is_some()
+}
+
+/// Makes one attempt to create the mapped topic `name` and `__mqtt_retained`, if one is missing.
+pub(crate) async fn create(broker: &Arc<Broker>, name: &str) {
+    if broker.catalog().named(name).is_some() && retained_partition(broker).is_some() {
+        return;
+    }
+    // The first clients of a new cluster can arrive before its controller has activated the rules.
+    let deadline = broker.runtime().mono() + RULES_TIMEOUT;
+    while *broker.metadata().state().mapping().rules() != broker.settings().mqtt_mapping_rules
+        && broker.runtime().mono() < deadline
+    {
+        broker.runtime().sleep(RETRY_BACKOFF).await;
+    }
+    let topics = [NewTopic::named(name), new_retained_topic(broker)];
+    access::create_topics(broker, &topics).await;
+}
+
+/// The retained messages outlive their source records, so their topic is at least as durable.
+pub(crate) fn new_retained_topic(broker: &Broker) -> NewTopic {
+    let metadata = broker.metadata().state();
+    let sources = metadata.mapped_topics().into_iter();
+    let sources = sources.filter(|(_, history)| history.is_target());
+    let replicas = sources.map(|(topic, _)| topic.partitions[0].replicas.len());
+    let replicas = replicas.fold(
+        broker.settings().default_replication_factor as usize,
+        usize::max,
+    );
+    let set = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+    NewTopic {
+        replication: replicas.min(metadata.brokers().count().max(1)) as i16,
+        configs: vec![set("durability", "fsync"), set("segment.bytes", "67108864")],
+        ..NewTopic::named(RETAINED_TOPIC)
+    }
+}

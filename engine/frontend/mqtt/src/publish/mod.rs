@@ -1,0 +1,6 @@
+//! Appends the messages that clients publish.
+
+pub(crate) mod exactly_once;
+mod publisher;
+
+pub(crate) use publisher::{Blocked, Publisher, RecordEncoder};

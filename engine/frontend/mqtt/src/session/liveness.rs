@@ -1,0 +1,140 @@
+//! The timers that end a connection: the keep alive, and the last input after a request to stop.
+
+use std::time::Duration;
+
+use highwater_protocol_mqtt::ReasonCode;
+use highwater_types::plant;
+
+/// A connection that must stop handles input until none arrives for the pause, up to the timeout: a
+/// client that reconnects at once may have sent publishes and a DISCONNECT before.
+const LAST_INPUT_PAUSE: Duration = Duration::from_millis(1);
+const LAST_INPUT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Decides when the peer has been silent for one and a half times the keep alive. Time during which
+/// the broker does not read for its own reasons does not count. Source: MQTT 5, 3.1.2.10.
+#[derive(Debug)]
+pub(crate) struct Liveness {
+    /// Half of the keep alive; zero disables it.
+    half: Duration,
+    /// Since when the broker has been waiting for the peer.
+    last_input: Duration,
+    /// Whether the broker waits for input, and not for something of its own.
+    is_reading: bool,
+    /// For how long the quota has paused the input since the last PINGRESP.
+    paused: Duration,
+    /// When a client sends its next PINGREQ.
+    ping_at: Option<Duration>,
+    stop: Option<Box<Stop>>,
+}
+
+#[derive(Debug)]
+struct Stop {
+    reason: ReasonCode,
+    deadline: Duration,
+    check_at: Duration,
+    has_input: bool,
+}
+
+impl Liveness {
+    pub(super) fn new(keep_alive_s: u16, now: Duration) -> Self {
+        Self {
+            half: Duration::from_millis(u64::from(keep_alive_s) * 500),
+            last_input: now,
+            is_reading: false,
+            paused: Duration::ZERO,
+            ping_at: None,
+            stop: None,
+        }
+    }
+
+    /// Like [`Liveness::new`], for the side that sends PINGREQ.
+    pub(super) fn of_client(keep_alive_s: u16, now: Duration) -> Self {
+        let this = Self::new(keep_alive_s, now);
+        Self {
+            ping_at: (keep_alive_s > 0).then(|| now + this.half),
+            ..this
+        }
+    }
+
+    /// Bytes have arrived at `now`.
+    #[inline]
+    pub(crate) fn input_arrived(&mut self, now: Duration) {
+        (self.last_input, self.is_reading) = (now, false);
+    }
+
+    /// All whole packets are handled.
+    #[inline]
+    pub(crate) fn awaits_input(&mut self, now: impl FnOnce() -> Duration) {
+        if !std::mem::replace(&mut self.is_reading, true) {
+            self.last_input = now();
+            self.stop.iter_mut().for_each(|it| it.has_input = true);
+        }
+    }
+
+    /// Ends the connection once the input that has arrived is handled.
+    pub(crate) fn stop(&mut self, reason: ReasonCode, now: Duration) {
+        self.stop = Some(Box::new(Stop {
+            reason,
+            deadline: now + LAST_INPUT_TIMEOUT,
+            check_at: now + LAST_INPUT_PAUSE,
+            has_input: false,
+        }));
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stop.is_some()
+    }
+
+    /// Returns whether a PINGRESP is due.
+    pub(super) fn throttled(&mut self, now: Duration, pause: Duration) -> bool {
+        (self.last_input, self.paused) = (now, self.paused + pause);
+        let is_due = !self.half.is_zero() && self.paused >= self.half;
+        if is_due {
+            self.pinged();
+        }
+        is_due
+    }
+
+    pub(super) fn pinged(&mut self) {
+        self.paused = Duration::ZERO;
+    }
+
+    /// Returns whether a PINGREQ is due.
+    pub(super) fn take_ping(&mut self, now: Duration) -> bool {
+        let due = self.ping_at.as_mut().filter(|at| **at <= now);
+        due.map(|at| *at = now + self.half).is_some()
+    }
+
+    #[inline]
+    pub(super) fn next_timeout(&self) -> Option<Duration> {
+        [
+            self.expires_at(),
+            self.ping_at,
+            self.stop.as_ref().map(|it| it.check_at),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// Returns the reason if the connection must end.
+    pub(super) fn handle_timeout(&mut self, now: Duration, is_writing: bool) -> Option<ReasonCode> {
+        if let Some(stop) = self.stop.as_mut().filter(|it| it.check_at <= now) {
+            if now >= stop.deadline || self.is_reading && !stop.has_input {
+                return Some(stop.reason);
+            }
+            (stop.check_at, stop.has_input) = (now + LAST_INPUT_PAUSE, false);
+        }
+        if !self.is_reading && !is_writing {
+            self.last_input = now;
+        }
+        (self.expires_at()? <= now).then_some(ReasonCode::KEEP_ALIVE_TIMEOUT)
+    }
+
+    #[inline]
+    fn expires_at(&self) -> Option<Duration> {
+        let limit = 3 * self.half;
+        plant!(KeepAliveEarly => let limit = 2 * self.half);
+        (!limit.is_zero()).then(|| self.last_input + limit)
+    }
+}

@@ -1,0 +1,335 @@
+//! The packets from the peer, one at a time and in order.
+//!
+//! ```text
+//!  receive --Publish--> the shell's checks --> admit --Writer, ExactlyOnce--> append --> appended
+//! ```
+//! Until `appended`, the shell may stop and pass the same packet again later.
+
+use highwater_protocol_mqtt::{
+    Ack, Packet, PacketType, Property, Publish, QoS, Reason, ReasonCode, Sender, Version,
+};
+use highwater_types::plant;
+
+use super::ledger::State;
+use super::responses::Response;
+use super::{Effect, End, Rejection, Session};
+use crate::mapping::checksum;
+
+/// What the shell does with a packet.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Received<'p> {
+    Done,
+    /// Pass it again after the next commit.
+    Wait,
+    /// Check it, and call [`Session::admit`]. It has its local topic name.
+    Publish(Publish<'p>),
+    /// Handle it before any later packet.
+    Request(Request),
+    End(End),
+}
+
+/// The packets that need other services of the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    Subscribe,
+    Unsubscribe,
+    Authenticate,
+}
+
+/// The result of the shell's checks of a PUBLISH.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Verdict {
+    Allowed,
+    Invalid(ReasonCode, &'static str),
+    /// By the ACLs.
+    Denied,
+}
+
+/// Where a PUBLISH goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// It has its response.
+    Nowhere,
+    /// Pass it again after the next commit.
+    Wait,
+    /// To the core's writer of its partition.
+    Writer,
+    /// To the session's own producer: see [`super::ledger`].
+    ExactlyOnce,
+}
+
+impl Session {
+    /// Handles one whole `packet`. `name` is scratch space.
+    ///
+    /// # Errors
+    /// The peer has violated the protocol. Close the connection.
+    #[inline]
+    pub(crate) fn receive<'p>(
+        &mut self,
+        packet: &'p [u8],
+        name: &'p mut String,
+    ) -> Result<Received<'p>, Rejection> {
+        let sender = if self.remote.is_some() {
+            Sender::Server
+        } else {
+            Sender::Client
+        };
+        let packet = Packet::decode(packet, self.options.version, sender);
+        let packet = packet.map_err(|error| Rejection::new(error.reason_code(), error))?;
+        match packet {
+            Packet::Publish(publish) => return self.publish(publish, name),
+            Packet::PubAck(ack) | Packet::PubRec(ack) | Packet::PubComp(ack) => {
+                self.acknowledge(packet.packet_type(), &ack)?
+            }
+            Packet::PubRel(ack) => return Ok(self.release(ack.packet_id)),
+            // The subscription starts after the client's own earlier publishes.
+            Packet::Subscribe(_) if !self.responses.is_all_committed() => {
+                return Ok(Received::Wait);
+            }
+            Packet::Subscribe(_) => return Ok(Received::Request(Request::Subscribe)),
+            Packet::Unsubscribe(_) => return Ok(Received::Request(Request::Unsubscribe)),
+            Packet::Auth(_) => return Ok(Received::Request(Request::Authenticate)),
+            Packet::PingReq => {
+                self.liveness.pinged();
+                self.responses.push(Response::PingResp);
+            }
+            Packet::PingResp => {}
+            Packet::SubAck(ack) => {
+                if let Some(reason) = ack
+                    .reasons
+                    .iter()
+                    .map(|it| ReasonCode(*it))
+                    .find(|it| it.is_error())
+                {
+                    let why = format_args!("the remote broker rejected a subscription: {reason}");
+                    return Err(Rejection::new(ReasonCode::UNSPECIFIED_ERROR, why));
+                }
+            }
+            Packet::Disconnect(reason) => return self.disconnect(&reason).map(Received::End),
+            Packet::Connect(_) | Packet::ConnAck(_) | Packet::UnsubAck(_) => {
+                let why = format_args!("unexpected {}", packet.packet_type());
+                return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, why));
+            }
+        }
+        Ok(Received::Done)
+    }
+
+    #[inline]
+    fn publish<'p>(
+        &mut self,
+        mut publish: Publish<'p>,
+        name: &'p mut String,
+    ) -> Result<Received<'p>, Rejection> {
+        let aliased = self
+            .aliases
+            .resolve(&publish, self.limits.topic_bytes_max)?;
+        if let Some(remote) = &self.remote {
+            let Some(local) = remote.to_local(aliased.unwrap_or(publish.topic), name) else {
+                self.respond_to(&publish, ReasonCode::SUCCESS);
+                return Ok(Received::Done);
+            };
+            publish.topic = local;
+        } else if let Some(aliased) = aliased {
+            aliased.clone_into(name);
+            publish.topic = name;
+        }
+        plant!(Qos2ReplayStored => self.unreleased.remove(&publish.packet_id));
+        if publish.qos == QoS::ExactlyOnce && self.unreleased.contains_key(&publish.packet_id) {
+            self.effects.push(Effect::Mark("mqtt.qos2-duplicate"));
+            self.respond_to(&publish, ReasonCode::SUCCESS);
+            return Ok(Received::Done);
+        }
+        let maximum = self.limits.receive_maximum;
+        if self.can_report(&publish)
+            && self.remote.is_none()
+            && self.responses.puback_count() + self.unreleased.len() >= maximum.into()
+        {
+            let why = format_args!(
+                "more than {maximum} publishes (mqtt.receive.maximum) are unacknowledged"
+            );
+            return Err(Rejection::new(ReasonCode::RECEIVE_MAXIMUM_EXCEEDED, why));
+        }
+        Ok(Received::Publish(publish))
+    }
+
+    /// Decides on a PUBLISH from [`Session::receive`].
+    ///
+    /// # Errors
+    /// There is no other way to tell the client that the message is not stored.
+    #[inline]
+    pub(crate) fn admit(
+        &mut self,
+        publish: &Publish<'_>,
+        verdict: Verdict,
+    ) -> Result<Route, Rejection> {
+        let stored = self
+            .stored
+            .as_mut()
+            .filter(|_| publish.qos == QoS::ExactlyOnce);
+        let route = if stored.is_some() {
+            Route::ExactlyOnce
+        } else {
+            Route::Writer
+        };
+        if let Some(stored) = stored {
+            // It still needs its PUBREC and PUBREL, whatever the ACLs and the rules say by now.
+            if stored
+                .ledger
+                .find(publish.packet_id, checksum(publish.topic, publish.payload))
+                == Some(State::Stored)
+            {
+                self.effects.push(Effect::Mark("mqtt.qos2-stored-before"));
+                self.appended(publish, false);
+                return Ok(Route::Nowhere);
+            }
+            // No PUBREL follows an error, and the client may use the packet id again.
+            if !matches!(verdict, Verdict::Allowed) && stored.ledger.release(publish.packet_id) {
+                self.save_before_write();
+            }
+        }
+        match verdict {
+            Verdict::Allowed => {}
+            Verdict::Invalid(reason, why) => return self.refuse(publish, reason, why),
+            Verdict::Denied if publish.qos == QoS::AtMostOnce && self.remote.is_none() => {
+                return Ok(Route::Nowhere);
+            }
+            Verdict::Denied => {
+                let why = "the ACLs deny its PUBLISH, which only MQTT 5 can report";
+                return self.refuse(publish, ReasonCode::NOT_AUTHORIZED, why);
+            }
+        }
+        // The two routes do not keep the order between them.
+        plant!(Qos2Overtaken => self.last_route = route);
+        if route != self.last_route && !self.responses.is_all_committed() {
+            return Ok(Route::Wait);
+        }
+        self.last_route = route;
+        Ok(route)
+    }
+
+    /// Queues the response to `publish`. With `is_new_append`, the shell owes another call of
+    /// [`Session::committed`]; otherwise the message is part of an earlier append.
+    #[inline]
+    pub(crate) fn appended(&mut self, publish: &Publish<'_>, is_new_append: bool) {
+        let append = self.responses.start_append(is_new_append);
+        self.respond_to(publish, ReasonCode::SUCCESS);
+        if publish.qos == QoS::ExactlyOnce {
+            self.unreleased.insert(publish.packet_id, append);
+        }
+        if let Some(remote) = &mut self.remote {
+            remote.received_count += 1;
+        }
+    }
+
+    fn refuse(
+        &mut self,
+        publish: &Publish<'_>,
+        reason: ReasonCode,
+        why: &str,
+    ) -> Result<Route, Rejection> {
+        if self.remote.is_some() {
+            // Without an acknowledgement the remote broker would send the message for ever.
+            self.effects.push(Effect::Refused(reason));
+            self.respond_to(publish, ReasonCode::SUCCESS);
+        } else if self.can_report(publish) {
+            self.respond_to(publish, reason);
+        } else {
+            return Err(Rejection::new(reason, why));
+        }
+        Ok(Route::Nowhere)
+    }
+
+    /// Whether the response to `publish` has a reason code.
+    #[inline]
+    fn can_report(&self, publish: &Publish<'_>) -> bool {
+        self.options.version == Version::V5 && publish.qos != QoS::AtMostOnce
+    }
+
+    #[inline]
+    fn respond_to(&mut self, publish: &Publish<'_>, reason: ReasonCode) {
+        let id = publish.packet_id;
+        match publish.qos {
+            QoS::AtMostOnce => {}
+            QoS::AtLeastOnce => self.responses.push(Response::PubAck(id, reason)),
+            QoS::ExactlyOnce => self.responses.push(Response::PubRec(id, reason)),
+        }
+    }
+
+    /// Handles a PUBREL.
+    fn release(&mut self, id: u16) -> Received<'static> {
+        let mut was_in_use = false;
+        if let Some(stored) = &mut self.stored {
+            if self
+                .unreleased
+                .get(&id)
+                .is_some_and(|it| !self.responses.is_committed(*it))
+            {
+                return Received::Wait;
+            }
+            was_in_use = stored.ledger.release(id);
+        }
+        // Otherwise the next message with this id could be taken for the old one after a crash.
+        if was_in_use {
+            self.save_before_write();
+        }
+        let reason = if self.unreleased.remove(&id).is_some() || was_in_use {
+            ReasonCode::SUCCESS
+        } else {
+            ReasonCode::PACKET_IDENTIFIER_NOT_FOUND
+        };
+        self.responses.push(Response::PubComp(id, reason));
+        Received::Done
+    }
+
+    fn acknowledge(&mut self, packet: PacketType, ack: &Ack<'_>) -> Result<(), Rejection> {
+        let (id, reason) = (ack.packet_id, ack.reason);
+        if self.remote.is_some() && reason.is_error() {
+            // The message stays in flight, so the next connection sends it again.
+            if reason == ReasonCode::QUOTA_EXCEEDED {
+                return Err(Rejection::new(
+                    reason,
+                    "the remote broker reports an exceeded quota",
+                ));
+            }
+            self.effects.push(Effect::Refused(reason));
+        }
+        let Ok(acknowledged) = self.in_flight.acknowledge(packet, id, reason) else {
+            let why = format_args!("{packet} does not fit the state of packet id {id}");
+            return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, why));
+        };
+        self.effects
+            .extend(acknowledged.ticket.map(Effect::AssignmentSettled));
+        self.save_later();
+        // After the PUBREL the client would take a repeated PUBLISH for a new message.
+        if acknowledged.is_received {
+            self.save_before_write();
+        }
+        if let Some(reason) = acknowledged.release {
+            self.responses.push(Response::PubRel(id, reason));
+        }
+        Ok(())
+    }
+
+    /// Source: MQTT 5, 3.14.2.2.2 and 3.14.4.
+    fn disconnect(&mut self, disconnect: &Reason<'_>) -> Result<End, Rejection> {
+        if self.remote.is_some() {
+            let why = format_args!("the remote broker sent DISCONNECT: {}", disconnect.reason);
+            return Err(Rejection::new(disconnect.reason, why));
+        }
+        for property in disconnect.properties {
+            let Property::SessionExpiryInterval(expiry_s) = property else {
+                continue;
+            };
+            if self.options.expiry_s == 0 && expiry_s > 0 {
+                let why = "DISCONNECT sets a session expiry, but CONNECT had none";
+                return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, why));
+            }
+            plant!(DisconnectExpiryIgnored => continue);
+            self.options.expiry_s = expiry_s;
+        }
+        Ok(match disconnect.reason {
+            ReasonCode::SUCCESS => End::Disconnected,
+            _ => End::Lost,
+        })
+    }
+}

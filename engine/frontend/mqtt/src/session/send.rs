@@ -1,0 +1,190 @@
+//! The packets to the peer. Before it writes them, the shell waits for
+//! [`Session::required_snapshot`].
+
+use bytes::BytesMut;
+use highwater_protocol_mqtt::{
+    Ack, Packet, Properties, Property, Publish, QoS, Reason, ReasonCode, Version,
+};
+use highwater_types::plant;
+
+use super::{ClientOptions, Effect, End, Reference, Session};
+use crate::mapping::remaining_seconds;
+
+/// A message for the peer.
+pub(crate) struct Outgoing<'a> {
+    /// The topic name, the properties and the payload.
+    pub(crate) publish: Publish<'a>,
+    pub(crate) reference: Reference,
+    /// When it expires and the current time, in ms since the Unix epoch.
+    pub(crate) expiry_ms: Option<(i64, i64)>,
+}
+
+impl Session {
+    /// Encodes the responses that are due. Returns whether they end with the connection's last packet.
+    #[inline]
+    pub(crate) fn transmit(&mut self, out: &mut BytesMut) -> bool {
+        let version = self.options.version;
+        self.responses.encode_ready(version, out);
+        let Some(end) = self.end.filter(|_| self.responses.is_empty()) else {
+            return false;
+        };
+        let reason = match end {
+            End::Closed(_) if self.remote.is_some() => ReasonCode::SUCCESS,
+            End::Closed(reason) if version == Version::V5 => reason,
+            _ => return true,
+        };
+        Packet::Disconnect(Reason::new(reason)).encode(version, out);
+        true
+    }
+
+    /// Encodes the PUBRELs that an earlier connection owes (MQTT 5, 4.4).
+    #[inline]
+    pub(crate) fn transmit_releases(&mut self, out: &mut BytesMut) {
+        plant!(PubrelNotResent => return);
+        self.in_flight.take_releases(|id| {
+            self.effects.push(Effect::Mark("mqtt.pubrel-resent"));
+            Packet::PubRel(Ack::new(id, ReasonCode::SUCCESS)).encode(self.options.version, out);
+        });
+    }
+
+    /// Whether the send quota allows a message with this `qos`.
+    #[inline]
+    pub(crate) fn can_send(&self, qos: QoS, is_resend: bool) -> bool {
+        if is_resend {
+            plant!(ResendsIgnoreQuota => return true);
+            return self.in_flight.has_room_to_resend();
+        }
+        qos == QoS::AtMostOnce || self.in_flight.has_room()
+    }
+
+    /// Encodes `message` up to its payload, which the caller adds. `extra` has its subscription
+    /// identifiers, and `name` is scratch space. The caller has checked [`Session::can_send`].
+    ///
+    /// Returns `false` if the message is skipped instead: it has expired, is too large, or is a resend
+    /// that the peer has acknowledged meanwhile.
+    #[inline]
+    pub(crate) fn send(
+        &mut self,
+        message: &Outgoing<'_>,
+        (extra, name): (&mut BytesMut, &mut String),
+        out: &mut BytesMut,
+    ) -> bool {
+        let is_sent = self.encode(message, (extra, name), out).is_some();
+        if !is_sent {
+            self.skip(&message.reference);
+        }
+        is_sent
+    }
+
+    #[inline]
+    fn encode(
+        &mut self,
+        message: &Outgoing<'_>,
+        (extra, name): (&mut BytesMut, &mut String),
+        out: &mut BytesMut,
+    ) -> Option<()> {
+        let Reference {
+            packet_id,
+            qos,
+            retain,
+            ..
+        } = message.reference;
+        let ClientOptions {
+            version,
+            packet_bytes_max,
+            topic_alias_maximum,
+            ..
+        } = self.options;
+        let mut publish = Publish {
+            dup: packet_id != 0,
+            qos,
+            retain,
+            packet_id,
+            ..message.publish
+        };
+        if let Some(remote) = &self.remote {
+            publish.topic = remote.to_remote(publish.topic, name)?;
+            publish.retain &= remote.is_retain_available;
+        }
+        if let Some((expiry_ms, now_ms)) = message.expiry_ms {
+            // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
+            let is_sent_anyway = publish.dup;
+            plant!(ExpiredMessageSent => let is_sent_anyway = true);
+            let Some(seconds) =
+                remaining_seconds(expiry_ms, now_ms).or(is_sent_anyway.then_some(0))
+            else {
+                self.effects.push(Effect::Expired);
+                return None;
+            };
+            Property::MessageExpiryInterval(seconds).encode(extra);
+        }
+        let fits = |publish: &Publish<'_>, extra: &[u8]| {
+            publish.packet_len(version, Properties::from_encoded(extra)) <= packet_bytes_max
+        };
+        // The message counts as sent (MQTT 5, 3.1.2.11.4). Whether it fits does not depend on aliases.
+        if !fits(&publish, extra) {
+            self.effects.push(Effect::Oversized);
+            return None;
+        }
+        if publish.dup {
+            self.in_flight.resend(packet_id).then_some(())?;
+            self.effects.push(Effect::Mark("mqtt.resent"));
+            plant!(ResendWithoutDup => publish.dup = false);
+        } else {
+            publish.packet_id = self.start_delivery(&message.reference);
+        }
+        if topic_alias_maximum > 0 {
+            self.aliases
+                .apply(topic_alias_maximum, &mut publish, extra, fits);
+        }
+        publish.encode_head(version, Properties::from_encoded(extra), out);
+        Some(())
+    }
+
+    /// Records that `message` is sent for the first time, and returns its packet id.
+    #[inline]
+    fn start_delivery(&mut self, message: &Reference) -> u16 {
+        let awaits_acknowledgement = message.qos != QoS::AtMostOnce;
+        if let Some(remote) = &mut self.remote {
+            remote.sent_count += 1;
+        }
+        if let Some(ticket) = message.ticket {
+            self.effects.push(Effect::AssignmentSent {
+                ticket,
+                awaits_acknowledgement,
+            });
+        }
+        // A resumed session skips QoS 0 messages, except those of a replay.
+        if awaits_acknowledgement || message.ticket.is_some() || self.subscriptions.has_replay() {
+            self.save_later();
+        }
+        // Otherwise the client could get the message again with another packet id after a crash.
+        let needs_save = message.qos == QoS::ExactlyOnce;
+        plant!(Qos2SentBeforeSave => let needs_save = false);
+        if needs_save {
+            self.save_before_write();
+        }
+        if awaits_acknowledgement {
+            self.in_flight.start(*message)
+        } else {
+            0
+        }
+    }
+
+    /// Gives up a message that cannot be sent.
+    pub(crate) fn skip(&mut self, message: &Reference) {
+        self.save_later();
+        if message.is_resend() {
+            let ticket = self.in_flight.abandon(message.packet_id);
+            self.effects.extend(ticket.map(Effect::AssignmentSettled));
+            if message.qos == QoS::ExactlyOnce {
+                self.save_before_write();
+            }
+        } else if let Some(ticket) = message.ticket {
+            self.effects.push(Effect::AssignmentSent {
+                ticket,
+                awaits_acknowledgement: false,
+            });
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The subscriptions of a session, and their limits. Source: MQTT 5, 3.8.4.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::rc::Rc;
+
+use highwater_protocol_mqtt::SubscriptionOptions;
+
+use crate::filter::{filter_cost, is_replay};
+use crate::mapping::offsets::StartOffsets;
+
+/// Limits on the text of all filters of a stored session, and on the size of their records, which
+/// must fit into one batch.
+const STORED_TEXT_BYTES_MAX: usize = 1 << 20;
+const STORED_BYTES_MAX: usize = 4 << 20;
+/// The size of such a record without its filter, client id and offsets, and that of one offset.
+pub(crate) const RECORD_BYTES: usize = 96;
+const OFFSET_BYTES: usize = 28;
+
+/// One topic filter of a session.
+#[derive(Clone, Debug)]
+pub(crate) struct Subscription {
+    pub(crate) options: SubscriptionOptions,
+    /// The subscription identifier (MQTT 5, 3.8.2.1.2).
+    pub(crate) id: Option<u32>,
+    /// The member id, if the subscription is shared. It has no offsets then.
+    pub(crate) member: Option<u64>,
+    /// The offsets from which it gets records.
+    pub(crate) starts: Rc<StartOffsets>,
+    /// The same for QoS 0. They are later in a resumed session, which skips such messages from the
+    /// time that it was offline.
+    pub(crate) qos0_starts: Rc<StartOffsets>,
+    /// How many of `starts` its record has.
+    pub(crate) stored_offset_count: usize,
+    /// Unique in the connection. A replacement keeps it; a subscription after an UNSUBSCRIBE does not.
+    pub(crate) serial: u64,
+    /// Tells a session's replays from each other and from its other subscriptions, which have 0.
+    pub(crate) slot: u8,
+}
+
+impl Subscription {
+    pub(crate) fn of_log(
+        (options, id): (SubscriptionOptions, Option<u32>),
+        starts: &Rc<StartOffsets>,
+    ) -> Self {
+        Self {
+            options,
+            id,
+            member: None,
+            starts: Rc::clone(starts),
+            qos0_starts: Rc::clone(starts),
+            stored_offset_count: 0,
+            serial: 0,
+            slot: 0,
+        }
+    }
+
+    pub(crate) fn of_member(options: (SubscriptionOptions, Option<u32>), member: u64) -> Self {
+        Self {
+            member: Some(member),
+            ..Self::of_log(options, &Rc::default())
+        }
+    }
+
+    /// Whether both have the same record.
+    pub(super) fn is_stored_as(&self, other: &Self) -> bool {
+        let stored = |it: &Self| {
+            (
+                it.options.qos,
+                it.options.no_local,
+                it.options.retain_as_published,
+                it.id,
+                it.member,
+            )
+        };
+        stored(self) == stored(other) && self.starts == other.starts
+    }
+}
+
+/// What the subscriptions of one session may take now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SubscriptionLimits {
+    pub(crate) count_max: usize,
+    /// Limit on the sum of [`filter_cost`].
+    pub(crate) cost_max: usize,
+    /// The length of the client id, if the session is stored.
+    pub(crate) stored_id_len: Option<usize>,
+}
+
+/// The subscriptions by their whole filter.
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions {
+    by_filter: BTreeMap<Box<str>, Rc<Subscription>>,
+    cost: usize,
+    text_len: usize,
+    offset_count: usize,
+    member_count: usize,
+    replay_count: u8,
+    last_serial: u64,
+}
+
+impl Subscriptions {
+    pub(crate) fn get(&self, filter: &str) -> Option<&Rc<Subscription>> {
+        self.by_filter.get(filter)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Rc<Subscription>)> {
+        self.starting_with("")
+    }
+
+    /// The subscriptions that are not shared.
+    pub(crate) fn of_log(&self) -> impl Iterator<Item = (&str, &Rc<Subscription>)> {
+        self.iter().filter(|(_, it)| it.member.is_none())
+    }
+
+    pub(crate) fn starting_with(
+        &self,
+        prefix: &'static str,
+    ) -> impl Iterator<Item = (&str, &Rc<Subscription>)> + Clone {
+        let later = self
+            .by_filter
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        later.map_while(move |(filter, it)| filter.starts_with(prefix).then_some((&**filter, it)))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_filter.len()
+    }
+
+    /// Whether a subscription is not shared.
+    pub(crate) fn reads_log(&self) -> bool {
+        self.len() > self.member_count
+    }
+
+    #[inline]
+    pub(super) fn has_replay(&self) -> bool {
+        self.replay_count > 0
+    }
+
+    /// Whether the new `filter` fits, if it adds `offset_count` stored offsets.
+    pub(crate) fn has_room(
+        &self,
+        filter: &str,
+        offset_count: usize,
+        limits: SubscriptionLimits,
+    ) -> bool {
+        let (count, text_len) = (self.len() + 1, self.text_len + filter.len());
+        let can_store = |id_len| {
+            let offsets_len = (self.offset_count + offset_count) * OFFSET_BYTES;
+            text_len <= STORED_TEXT_BYTES_MAX
+                && text_len + count * (RECORD_BYTES + id_len) + offsets_len <= STORED_BYTES_MAX
+        };
+        count <= limits.count_max
+            && self.cost + filter_cost(filter) <= limits.cost_max
+            && limits.stored_id_len.is_none_or(can_store)
+            && (self.replay_count < u8::MAX || !is_replay(filter))
+    }
+
+    pub(super) fn insert(&mut self, filter: &str, mut new: Subscription) -> Rc<Subscription> {
+        self.last_serial += 1;
+        (new.serial, new.slot) = match self.remove(filter) {
+            Some(old) => (old.serial, old.slot),
+            None if is_replay(filter) => (self.last_serial, self.free_slot()),
+            None => (self.last_serial, 0),
+        };
+        self.cost += filter_cost(filter);
+        self.text_len += filter.len();
+        self.offset_count += new.stored_offset_count;
+        self.member_count += usize::from(new.member.is_some());
+        self.replay_count += u8::from(new.slot > 0);
+        let new = Rc::new(new);
+        self.by_filter.insert(filter.into(), Rc::clone(&new));
+        new
+    }
+
+    pub(super) fn remove(&mut self, filter: &str) -> Option<Rc<Subscription>> {
+        let old = self.by_filter.remove(filter)?;
+        self.cost -= filter_cost(filter);
+        self.text_len -= filter.len();
+        self.offset_count -= old.stored_offset_count;
+        self.member_count -= usize::from(old.member.is_some());
+        self.replay_count -= u8::from(old.slot > 0);
+        Some(old)
+    }
+
+    fn free_slot(&self) -> u8 {
+        let used: BTreeSet<u8> = self
+            .starting_with("$replay/")
+            .map(|(_, it)| it.slot)
+            .collect();
+        (1..=u8::MAX)
+            .find(|slot| !used.contains(slot))
+            .expect("the number of replays is limited")
+    }
+}

@@ -1,0 +1,186 @@
+//! Describes stored sessions, and counts the messages that wait for them in the log.
+
+use std::time::Duration;
+
+use highwater_broker::access::{ReadFailure, Router};
+use highwater_metadata::acl::Identity;
+use highwater_metadata::mapping::TopicHistory;
+use highwater_protocol_admin::SessionDescription;
+use highwater_protocol_mqtt::QoS;
+use highwater_runtime::task::yield_now;
+use highwater_types::{Offset, SessionInfo, SessionUser, TopicIdPartition};
+
+use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
+use crate::delivery::trie::{Matches, SubscriptionTrie};
+use crate::filter::{filter_cost, topic_filter};
+use crate::mapping::source::{self, RecordMapper};
+use crate::mapping::{Message, topics};
+
+/// Limit on the [`filter_cost`] of the sessions whose backlogs one request counts.
+const COST_MAX: usize = 1 << 18;
+
+/// The size of one read from the log.
+const READ_BYTES: u32 = 512 << 10;
+
+/// A session whose backlog is being counted.
+pub(crate) struct Counted {
+    pub(crate) description: SessionDescription,
+    subscriptions: Vec<StoredSubscription>,
+    progress: Progress,
+}
+
+/// Describes `sessions`. Their backlogs are counted in one pass over the log, which ends after
+/// `limit`.
+pub(crate) async fn with_backlogs(
+    router: &Router,
+    sessions: Vec<SessionInfo>,
+    limit: Duration,
+) -> Vec<SessionDescription> {
+    let mut sessions: Vec<Counted> = sessions.into_iter().map(Counted::new).collect();
+    let mut trie = SubscriptionTrie::default();
+    for (at, session) in (0..).zip(&mut sessions) {
+        let cost: usize = session
+            .subscriptions
+            .iter()
+            .map(|it| filter_cost(&it.filter))
+            .sum();
+        if trie.cost() + cost > COST_MAX {
+            session.subscriptions.clear();
+            session.description.is_backlog_exact = false;
+        }
+        for (index, subscription) in session.subscriptions.iter().enumerate() {
+            if matches!(subscription.source, Source::Log(_)) {
+                trie.insert(topic_filter(&subscription.filter), at, index);
+            }
+        }
+        if at % 256 == 0 || cost > 256 {
+            yield_now().await;
+        }
+    }
+    let deadline = router.broker().runtime().mono() + limit;
+    for (partition, history) in topics::mapped_partitions(router.broker()) {
+        let starts = sessions.iter().map(|it| it.start(partition, &history));
+        let starts: Vec<Offset> = starts.collect();
+        let reached = count(router, (partition, &starts, deadline), &trie, &mut sessions).await;
+        for (session, start) in sessions.iter_mut().zip(starts) {
+            session.description.is_backlog_exact &= reached || start == Offset::MAX;
+        }
+    }
+    sessions.into_iter().map(|it| it.description).collect()
+}
+
+/// Counts the backlogs in `partition`. Returns whether the end of the log was reached.
+async fn count(
+    router: &Router,
+    (partition, starts, deadline): (TopicIdPartition, &[Offset], Duration),
+    trie: &SubscriptionTrie<usize>,
+    sessions: &mut [Counted],
+) -> bool {
+    let Some(mut from) = starts.iter().copied().min().filter(|it| *it < Offset::MAX) else {
+        return true;
+    };
+    let Some(end) = router.committed_end(partition).await else {
+        return false;
+    };
+    let runtime = router.broker().runtime();
+    while from < end && runtime.mono() < deadline {
+        match source::read(router, partition, from, READ_BYTES, topics::RETRY_BACKOFF).await {
+            Ok(records) => {
+                let mut mapper = RecordMapper::new(router.broker(), partition);
+                let (mut matches, now_ms) = (Matches::default(), runtime.wall_ms());
+                for (offset, message) in mapper.messages(records.frames()) {
+                    let is_due = |it: &Message<'_>| {
+                        it.fields.qos > 0 && it.fields.expiry_ms.is_none_or(|at| at >= now_ms)
+                    };
+                    if !is_due(&message) {
+                        continue;
+                    }
+                    trie.find(message.topic, &mut matches);
+                    for of_session in matches.values.chunk_by(|a, b| a.0 == b.0) {
+                        let session = &mut sessions[of_session[0].0 as usize];
+                        let gets = |(_, index): &(u64, &usize)| {
+                            session.gets(**index, (partition, offset), &message)
+                        };
+                        session.description.backlog += u64::from(of_session.iter().any(gets));
+                    }
+                }
+                from = records.end();
+            }
+            Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
+                for (session, own) in sessions.iter_mut().zip(starts) {
+                    session.description.deleted_offsets += start.0.saturating_sub(own.max(&from).0);
+                }
+                from = start;
+            }
+            Err(_) => return false,
+        }
+        yield_now().await;
+    }
+    from >= end
+}
+
+impl Counted {
+    pub(crate) fn new(session: SessionInfo) -> Self {
+        let decoded = decode_subscriptions(&session.subscriptions)
+            .ok()
+            .zip(Progress::decode(&session.progress).ok());
+        let is_backlog_exact = decoded.is_some();
+        let (subscriptions, progress) = decoded.unwrap_or_default();
+        let granted = |it: &StoredSubscription| (it.filter.to_string(), it.options.qos.level());
+        let description = SessionDescription {
+            client_id: session.client_id,
+            user: match session.user {
+                SessionUser::Named(name) => name,
+                SessionUser::Anonymous | SessionUser::Broker => Identity::ANONYMOUS.to_owned(),
+            },
+            broker: session.owner.node,
+            disconnected_ms: session.disconnected_ms,
+            expiry_s: session.expiry_s,
+            epoch: session.epoch,
+            has_will: session.has_will,
+            subscriptions: subscriptions.iter().map(granted).collect(),
+            in_flight_count: progress.in_flight.len() as u32,
+            unreleased_count: progress.ledger.unreleased_count() as u32,
+            backlog: 0,
+            is_backlog_exact,
+            deleted_offsets: progress.deleted_offsets,
+        };
+        Self {
+            description,
+            subscriptions,
+            progress,
+        }
+    }
+
+    /// The first offset of `partition` that can be in the backlog; `Offset::MAX` if there is none.
+    fn start(&self, partition: TopicIdPartition, history: &TopicHistory) -> Offset {
+        let starts = self
+            .subscriptions
+            .iter()
+            .filter(|it| history.may_match(topic_filter(&it.filter)))
+            .map(|it| self.start_of(it, partition));
+        starts.min().unwrap_or(Offset::MAX)
+    }
+
+    fn start_of(&self, subscription: &StoredSubscription, partition: TopicIdPartition) -> Offset {
+        match &subscription.source {
+            Source::Log(starts) if subscription.options.qos > QoS::AtMostOnce => starts
+                .of(partition)
+                .max(self.progress.positions.of(partition)),
+            _ => Offset::MAX,
+        }
+    }
+
+    /// Whether the subscription at `index`, whose filter matches, still gets `message`.
+    fn gets(
+        &self,
+        index: usize,
+        (partition, offset): (TopicIdPartition, Offset),
+        message: &Message<'_>,
+    ) -> bool {
+        let subscription = &self.subscriptions[index];
+        let is_own = message.fields.client_id == Some(self.description.client_id.as_bytes());
+        offset >= self.start_of(subscription, partition)
+            && !(subscription.options.no_local && is_own)
+    }
+}
