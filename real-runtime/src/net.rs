@@ -23,8 +23,8 @@ use crate::lookup::lookup;
 use crate::resources::limit_of;
 use crate::tls::TlsContext;
 pub use byte_stream::ByteStream;
-pub(crate) use halves::advance;
-use halves::{plain_halves, tls_halves};
+use halves::plain_halves;
+pub(crate) use halves::{advance, tls_halves};
 
 /// The listen backlog: connections that the kernel queues while the accepting core is busy.
 const BACKLOG: u32 = 4096;
@@ -48,9 +48,6 @@ impl RealNet {
 
     /// The halves of the new connection to `addr`, after any handshake.
     async fn opened(&self, stream: TcpStream, addr: &str) -> Result<(Reader, Writer), NetError> {
-        stream
-            .set_nodelay(true)
-            .map_err(|error| net_error(&error))?;
         match &self.tls {
             None => Ok(plain_halves(stream, None)),
             Some(tls) => Box::pin(tls.connect(stream, addr)).await.map(tls_halves),
@@ -64,7 +61,9 @@ impl NetBackend for RealNet {
     }
 
     fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> NetFuture<'a, (Reader, Writer)> {
-        Box::pin(self.open(addr, limit))
+        Box::pin(open(addr, limit, async |stream| {
+            self.opened(stream, addr).await
+        }))
     }
 }
 
@@ -107,28 +106,36 @@ impl RealNet {
             source,
         })
     }
+}
 
-    async fn open(&self, addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
-        let began = std::time::Instant::now();
-        let named = tokio::time::timeout(limit, lookup(addr)).await;
-        let named = named.map_err(|_| NetError::TimedOut)?;
-        let named = named.map_err(|error| net_error(&error))?;
-        // An unresponsive address must not consume the time of the others.
-        let share = limit / u32::try_from(named.len().max(1)).unwrap_or(u32::MAX);
-        let mut failed = NetError::Failed(format!("{addr:?} resolves to no address"));
-        for resolved in named {
-            match tokio::time::timeout(share, TcpStream::connect(resolved)).await {
-                Ok(Ok(stream)) => {
-                    let left = limit.saturating_sub(began.elapsed());
-                    let opened = tokio::time::timeout(left, self.opened(stream, addr)).await;
-                    return opened.unwrap_or(Err(NetError::TimedOut));
-                }
-                Ok(Err(error)) => failed = net_error(&error),
-                Err(_) => failed = NetError::TimedOut,
+/// Connects to `addr`, and passes the socket to `opened`, all within `limit`.
+pub(crate) async fn open(
+    addr: &str,
+    limit: Duration,
+    opened: impl AsyncFnOnce(TcpStream) -> Result<(Reader, Writer), NetError>,
+) -> Result<(Reader, Writer), NetError> {
+    let began = std::time::Instant::now();
+    let named = tokio::time::timeout(limit, lookup(addr)).await;
+    let named = named.map_err(|_| NetError::TimedOut)?;
+    let named = named.map_err(|error| net_error(&error))?;
+    // An unresponsive address must not consume the time of the others.
+    let share = limit / u32::try_from(named.len().max(1)).unwrap_or(u32::MAX);
+    let mut failed = NetError::Failed(format!("{addr:?} resolves to no address"));
+    for resolved in named {
+        match tokio::time::timeout(share, TcpStream::connect(resolved)).await {
+            Ok(Ok(stream)) => {
+                stream
+                    .set_nodelay(true)
+                    .map_err(|error| net_error(&error))?;
+                let left = limit.saturating_sub(began.elapsed());
+                let opened = tokio::time::timeout(left, opened(stream)).await;
+                return opened.unwrap_or(Err(NetError::TimedOut));
             }
+            Ok(Err(error)) => failed = net_error(&error),
+            Err(_) => failed = NetError::TimedOut,
         }
-        Err(failed)
     }
+    Err(failed)
 }
 
 fn bind(addr: SocketAddr) -> io::Result<TcpListener> {

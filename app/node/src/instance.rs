@@ -3,6 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, BrokerConfig, ClusterConfig};
@@ -16,6 +17,7 @@ use highwater_runtime::ListenerBackend;
 use highwater_server::Server;
 use highwater_types::BrokerId;
 
+use crate::bridge_dialer::HostDialer;
 use crate::http::Http;
 use crate::listeners::{ListenerPlan, Socket};
 use crate::members::Members;
@@ -102,6 +104,8 @@ impl Instance {
             Some(_) => rejecting_connections(&mut listeners, starting).await,
         };
         let (server, report) = started.map_err(|error| start_error::startup_failed(&error, dir))?;
+        let files_dir = server.broker().settings().mqtt_bridge_files_dir.clone();
+        server.set_bridge_dialer(Arc::new(HostDialer { files_dir }));
         for (name, why) in &report.offline {
             highwater_runtime::error!(
                 runtime,

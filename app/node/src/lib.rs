@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bridge_dialer;
 mod certificates;
 mod config;
 mod data_dir;

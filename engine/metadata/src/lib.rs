@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+pub mod bridges;
 mod changes;
 mod codec;
 pub mod mapping;

@@ -12,6 +12,8 @@ pub mod logins;
 pub mod metrics;
 pub mod peer;
 
+pub use highwater_frontend_mqtt::{BridgeDialer, Dialed};
+
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -118,6 +120,11 @@ impl Server {
     /// The MQTT front end's counters.
     pub fn mqtt_stats(&self) -> &MqttStats {
         self.mqtt.stats()
+    }
+
+    /// Sets how MQTT bridges connect. Call it before [`Server::serve`].
+    pub fn set_bridge_dialer(&self, dialer: Arc<dyn BridgeDialer>) {
+        self.mqtt.set_bridge_dialer(dialer);
     }
 
     /// Serves the clients of `listeners` on the calling core until the broker stops.

@@ -47,7 +47,7 @@ pub(super) fn plain_halves(stream: TcpStream, counted: Option<Arc<Counted>>) -> 
     halves(reader, writer)
 }
 
-pub(super) fn tls_halves(stream: TlsStream) -> (Reader, Writer) {
+pub(crate) fn tls_halves(stream: TlsStream) -> (Reader, Writer) {
     let stream = Rc::new(stream);
     halves(Half::Tls(Rc::clone(&stream)), Half::Tls(stream))
 }

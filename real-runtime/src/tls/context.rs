@@ -6,8 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use highwater_metadata::settings::{ClientAuth, TlsSettings};
 use highwater_runtime::{Lock, LogLimiter, NetError};
-use rustls::client::{Resumption, UnbufferedClientConnection};
-use rustls::pki_types::ServerName;
+use rustls::client::Resumption;
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -29,7 +28,7 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
 /// Minimum interval between log lines about failed handshakes with other brokers.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
-const VERSIONS: &str = "the provider supports the default versions";
+pub(super) const VERSIONS: &str = "the provider supports the default versions";
 
 /// The keystore and truststore that new connections use. Open connections keep what they had.
 pub struct TlsContext {
@@ -152,17 +151,9 @@ impl TlsContext {
         socket: TcpStream,
         addr: &str,
     ) -> Result<TlsStream, NetError> {
-        let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let config = self.loaded().client.clone();
         let config = config.ok_or_else(|| failed("there is no truststore"))?;
-        let connected = async {
-            let side = UnbufferedClientConnection::new(config, name.map_err(failed)?);
-            let session = Session::new(Side::Client(side.map_err(failed)?))?;
-            let stream = TlsStream::new(socket, session, None);
-            stream.handshake().await.map(|_| stream)
-        };
-        let connected = connected.await;
+        let connected = super::client::handshake(config, socket, addr).await;
         // Callers treat an unreachable node as routine, but this needs the operator.
         if let Err(NetError::Failed(why)) = &connected
             && let Some(suppressed) = self.connect_log.try_log(self.created.elapsed(), LOG_PAUSE)
@@ -268,7 +259,7 @@ fn roots(truststore: &PemFile) -> Result<RootCertStore, TlsFileError> {
     Ok(roots)
 }
 
-fn failed(error: impl ToString) -> NetError {
+pub(super) fn failed(error: impl ToString) -> NetError {
     NetError::Failed(error.to_string())
 }
 

@@ -4,6 +4,7 @@
 //! encrypts and decrypts without I/O, inside a `TlsStream`, which both halves of the connection
 //! share.
 
+mod client;
 mod context;
 mod explain;
 mod pem;
@@ -11,6 +12,7 @@ mod session;
 mod stream;
 mod subject;
 
+pub use client::TlsClient;
 pub use context::{Reload, TlsContext};
 pub use pem::TlsFileError;
 pub use pem::read_certificates;

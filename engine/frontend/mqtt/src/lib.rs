@@ -13,6 +13,7 @@
 //! |---|---|---|
 //! | 13 | `lifecycle` | listeners, background tasks, handlers of peer requests, shutdown |
 //! | 12 | `admin` | listings, metrics, and the requests of the console and the command line |
+//! | 11 | `bridge` | sessions that connect to other brokers |
 //! | 10 | `connection` | the shell around a session: socket, WebSocket, login |
 //! | 9 | `frontend` | creates the services of the broker and of each core |
 //! | 8 | `shared_subscription` | dispatchers and members |
@@ -31,6 +32,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod bridge;
 mod connection;
 mod context;
 mod delivery;
@@ -49,6 +51,8 @@ pub use admin::{
     MessageView, MessageViewer, MqttTotals, PublishTotals, RetainedMessage, SessionList,
     SessionView, SingleMessage, SubscriptionView,
 };
+pub use context::bridges::BridgeStatus;
+pub use context::dialer::{BridgeDialer, Dialed};
 pub use context::stats::MqttStats;
 pub use frontend::{Hub, MqttFrontend};
 pub use mapping::topics::MESSAGES_TOPIC;

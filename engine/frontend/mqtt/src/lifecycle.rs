@@ -20,7 +20,7 @@ use crate::frontend::{Hub, MqttFrontend};
 use crate::mapping::{rules, topics};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
 use crate::store::takeover;
-use crate::{connection, peer, retained};
+use crate::{bridge, connection, peer, retained};
 
 /// How often the background tasks run, once an MQTT topic exists.
 const TICK: Duration = Duration::from_millis(250);
@@ -33,7 +33,7 @@ impl Hub {
     /// background tasks, so a broker needs one even if it has no MQTT listener.
     pub fn new(frontend: &Arc<MqttFrontend>) -> Rc<Self> {
         let hub = Self::for_this_core(frontend);
-        frontend.start_background_tasks(&hub.router);
+        frontend.start_background_tasks(&hub);
         hub
     }
 
@@ -72,12 +72,15 @@ impl MqttFrontend {
     }
 
     /// Starts the background tasks on the calling core, unless another core has.
-    pub(crate) fn start_background_tasks(self: &Arc<Self>, router: &Rc<Router>) {
+    fn start_background_tasks(self: &Arc<Self>, hub: &Rc<Hub>) {
+        let router = &hub.router;
         if !self.has_background_tasks.swap(true, Ordering::SeqCst) {
             let task = Arc::clone(self).run_background(Rc::clone(router));
             self.ctx.broker.runtime().spawn("mqtt background", task);
             let task = rules::keep_active(Arc::clone(&self.ctx), Rc::clone(router));
             self.ctx.broker.runtime().spawn("mqtt mapping rules", task);
+            hub.runtime()
+                .spawn("mqtt bridges", bridge::supervise(Rc::clone(hub)));
         }
     }
 

@@ -24,6 +24,7 @@ use crate::{MetadataState, Topic};
 use history::PENDING;
 pub use history::TopicHistory;
 pub(crate) use history::Version;
+pub(crate) use rules::unescape;
 pub use rules::{Rule, RuleError, Rules};
 
 /// The topic of the catch-all rule.

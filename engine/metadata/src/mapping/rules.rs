@@ -200,20 +200,23 @@ impl FromStr for Rule {
 
     fn from_str(text: &str) -> Result<Self, RuleError> {
         let syntax = || RuleError::Syntax(text.trim().to_owned());
-        let decode = |word: &str| {
-            let escapes = ESCAPES.iter().rev();
-            escapes.fold(word.to_owned(), |it, (plain, code)| it.replace(code, plain))
-        };
+
         match text.split_whitespace().collect::<Vec<_>>()[..] {
-            [prefix, "<-", topic] => Self::expose(&decode(prefix), topic),
-            [filter, "->", topic] => Self::store(&decode(filter), topic, &[]),
+            [prefix, "<-", topic] => Self::expose(&unescape(prefix), topic),
+            [filter, "->", topic] => Self::store(&unescape(filter), topic, &[]),
             [filter, "->", topic, "hash", ref levels @ ..] if !levels.is_empty() => {
                 let levels: Result<Vec<u32>, _> = levels.iter().map(|it| it.parse()).collect();
-                Self::store(&decode(filter), topic, &levels.map_err(|_| syntax())?)
+                Self::store(&unescape(filter), topic, &levels.map_err(|_| syntax())?)
             }
             _ => Err(syntax()),
         }
     }
+}
+
+/// Replaces `%20`, `%2C` and `%25` in one word of a setting.
+pub(crate) fn unescape(word: &str) -> String {
+    let escapes = ESCAPES.iter().rev();
+    escapes.fold(word.to_owned(), |it, (plain, code)| it.replace(code, plain))
 }
 
 impl fmt::Display for Rule {

@@ -251,6 +251,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("message.max.bytes", int(0), Some("1048588"), "Default of the topic setting `max.message.bytes`."),
     key("min.insync.replicas", int(1), Some("1"), "Default of the topic setting `min.insync.replicas`. Use the same value on all brokers: both the leader and the controller apply it."),
+    key("mqtt.bridge.files.dir", Kind::Directory, None, "The directory with the passwords and certificates that `mqtt.bridges` may name. Whoever may change that setting can send these files to any address, so keep nothing else there.").at_start(),
+    key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge."),
     key(
         "mqtt.client.id.header",
         bool(),

@@ -145,6 +145,9 @@ pub enum BadValue {
     /// The mapping rules are invalid.
     #[error(transparent)]
     Rules(#[from] crate::mapping::RuleError),
+    /// The definition of a bridge is invalid.
+    #[error(transparent)]
+    Bridges(#[from] crate::bridges::BridgeError),
     /// An entry of a list of users is invalid.
     #[error("each entry must be NAME=CREDENTIAL, as `highwater secure init` writes it: {0}")]
     Users(#[from] highwater_sasl::CredentialError),

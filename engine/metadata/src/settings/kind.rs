@@ -67,6 +67,8 @@ pub enum Kind {
     List,
     /// MQTT mapping rules: see [`Rules`].
     MappingRules,
+    /// MQTT bridges: see [`crate::bridges`].
+    Bridges,
     /// Principals such as `User:ann;User:bob`.
     Principals,
     /// A secret: any string.
@@ -109,7 +111,7 @@ impl Kind {
             Self::Choices { .. } => ValueType::List,
             Self::ProtocolMap | Self::PrincipalMapping => ValueType::String,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
-            Self::List | Self::MappingRules => ValueType::List,
+            Self::List | Self::MappingRules | Self::Bridges => ValueType::List,
             Self::Principals => ValueType::String,
             Self::Password | Self::Users => ValueType::Password,
         }
@@ -197,6 +199,7 @@ impl Kind {
             Self::Directory | Self::Text if value.is_empty() => Err(BadValue::Empty),
             Self::Directory | Self::Text => Ok(value.to_owned()),
             Self::List => Ok(items(value).collect::<Vec<_>>().join(",")),
+            Self::Bridges => Ok(crate::bridges::parse(value).map(|_| value.trim().to_owned())?),
             Self::MappingRules => Ok(value.parse::<Rules>()?.to_string()),
             Self::Principals => check_principals(value),
             Self::Password => Ok(value.to_owned()),
@@ -257,6 +260,7 @@ impl Kind {
             Self::Principals => "`User:NAME`, separated by `;`".to_owned(),
             Self::Password => "secret text".to_owned(),
             Self::Users => "secret; comma-separated `NAME=CREDENTIAL` (RFC 5803)".to_owned(),
+            Self::Bridges => "comma-separated `NAME mqtt://HOST:PORT OPTION ...`".to_owned(),
             Self::MappingRules => {
                 "comma-separated `FILTER -> TOPIC [hash LEVEL ...]` or `PREFIX <- TOPIC`".to_owned()
             }

@@ -190,6 +190,10 @@ pub struct BrokerSettings {
     pub mqtt_sessions_topic: InternalTopicSettings,
     /// `mqtt.mapping.rules`. They apply once they are in [`crate::MetadataState::mapping`].
     pub mqtt_mapping_rules: Rules,
+    /// `mqtt.bridges`.
+    pub mqtt_bridges: Vec<crate::bridges::BridgeDefinition>,
+    /// `mqtt.bridge.files.dir`.
+    pub mqtt_bridge_files_dir: Option<String>,
     /// `mqtt.sys.interval.ms`.
     pub mqtt_sys_interval_ms: u64,
     /// `mqtt.max.keep.alive.seconds`; 0 is no limit.
@@ -396,6 +400,10 @@ impl Layers<'_> {
                     ("durability", "fsync".to_owned()),
                 ],
             },
+            mqtt_bridges: crate::bridges::parse(&text("mqtt.bridges")).expect("it was validated"),
+            mqtt_bridge_files_dir: self
+                .broker_value("mqtt.bridge.files.dir")
+                .map(|it| it.value),
             mqtt_mapping_rules: text(RULES_SETTING)
                 .parse()
                 .expect("values are checked when they are set"),

@@ -1,7 +1,7 @@
 //! Readiness and health: what a broker knows ([`Facts`]), and the rules that judge it ([`assess`]).
 //!
 //! No other broker is asked, so a check is as fast with a broker down as without. Reports are public:
-//! they name brokers, and no topic or group.
+//! they name brokers and bridges, and no topic or group.
 
 mod facts;
 mod report;
@@ -30,7 +30,9 @@ impl Server {
     /// The health of the cluster as this broker knows it, and of this broker. Takes the lock of each
     /// local replica briefly.
     pub fn health(&self) -> Report {
-        assess(&Facts::of(self.broker()))
+        let mut report = assess(&Facts::of(self.broker()));
+        rules::assess_bridges(&self.mqtt.bridges(), &mut report);
+        report
     }
 }
 

@@ -1,6 +1,8 @@
 //! The rules of readiness and health: pure functions of [`Facts`].
 
+use highwater_frontend_mqtt::BridgeStatus;
 use highwater_types::BrokerId;
+use std::collections::BTreeMap;
 
 use super::facts::{BrokerFacts, ClusterFacts, Facts, StorageFacts};
 use super::report::{Report, Status};
@@ -104,6 +106,25 @@ fn assess_storage(storage: StorageFacts, report: &mut Report) {
         let message =
             format!("{subject} corrupt or unreadable on this broker. Its log names the segments.");
         degraded("corrupt_replicas", message);
+    }
+}
+
+/// Adds the bridges of this broker that cannot reach their remote brokers.
+pub(super) fn assess_bridges(bridges: &BTreeMap<String, BridgeStatus>, report: &mut Report) {
+    for (name, bridge) in bridges.iter().filter(|(_, it)| it.is_failing) {
+        let (backlog, bound) = (
+            bridge.backlog,
+            if bridge.is_backlog_exact {
+                ""
+            } else {
+                "at least "
+            },
+        );
+        let message = format!(
+            "The MQTT bridge {name} is not connected, and has a backlog of {bound}{backlog} \
+             messages. This broker's log has the cause."
+        );
+        report.add(Status::Degraded, "bridge_down", message);
     }
 }
 

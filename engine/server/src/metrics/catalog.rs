@@ -116,6 +116,16 @@ metrics! {
         "Messages that subscribers did not get: `expired`, `oversized` for the client, `deleted` by retention, or Kafka records that are `unmappable`.";
     MqttDroppedHeaders: Counter "mqtt_dropped_headers_total" []
         "Kafka headers that could not be delivered as user properties.";
+    MqttReplays: Counter "mqtt_replays_total" []
+        "Subscriptions to `$replay` that were started.";
+    MqttBridgeConnected: Gauge "mqtt_bridge_connected" [bridge]
+        "1 while a bridge of this broker is connected, else 0.";
+    MqttBridgeBacklog: Gauge "mqtt_bridge_backlog_messages" [bridge]
+        "Messages with QoS 1 or 2 that the remote broker has not acknowledged. A lower bound if there are millions.";
+    MqttBridgeMessages: Counter "mqtt_bridge_messages_total" [bridge direction]
+        "Messages that a bridge has taken `in` or sent `out`, without retransmissions.";
+    MqttBridgeRejected: Counter "mqtt_bridge_rejected_messages_total" []
+        "Messages that bridges dropped, because this broker or the remote one rejected them.";
 
     Controller: Gauge "controller_active" []
         "1 on the controller, else 0.";

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use highwater_broker::{BrokerCounters, SecurityCounters};
 use highwater_frontend_kafka::KafkaCounters;
-use highwater_frontend_mqtt::{MqttStats, MqttTotals, PublishTotals};
+use highwater_frontend_mqtt::{BridgeStatus, MqttStats, MqttTotals, PublishTotals};
 
 use super::{Metric as M, Scrape};
 
@@ -90,4 +90,21 @@ pub(super) fn add_mqtt(
         scrape.count(M::MqttDropped, &[&reason], load(counter));
     }
     scrape.count(M::MqttDroppedHeaders, &[], load(&stats.dropped_headers));
+    scrape.count(M::MqttReplays, &[], load(&stats.replays));
+    scrape.count(
+        M::MqttBridgeRejected,
+        &[],
+        load(&stats.refused_bridge_messages),
+    );
+}
+
+pub(super) fn add_bridge(scrape: &mut Scrape, name: &str, bridge: &BridgeStatus) {
+    scrape.count(M::MqttBridgeConnected, &[&name], bridge.is_connected.into());
+    scrape.count(M::MqttBridgeBacklog, &[&name], bridge.backlog);
+    scrape.count(
+        M::MqttBridgeMessages,
+        &[&name, &"in"],
+        bridge.received_count,
+    );
+    scrape.count(M::MqttBridgeMessages, &[&name, &"out"], bridge.sent_count);
 }

@@ -55,6 +55,9 @@ impl Collector {
         clients::add_connections(scrape, broker.counters(), self.server.security.counters());
         clients::add_kafka(scrape, kafka.counters());
         clients::add_mqtt(scrape, &mqtt.totals(), mqtt.publishes(), mqtt.stats());
+        for (name, bridge) in mqtt.bridges() {
+            clients::add_bridge(scrape, &name, &bridge);
+        }
         let [produce, fetch] = self.server.quotas.throttled_time();
         scrape.add(
             M::Throttled,

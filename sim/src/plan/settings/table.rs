@@ -112,7 +112,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     (
         "console.mode http.allowed.hosts http.listeners http.metrics.anonymous metrics.detail
-         metrics.max.series mqtt.max.keep.alive.seconds
+         metrics.max.series mqtt.bridge.files.dir mqtt.bridges mqtt.max.keep.alive.seconds
          mqtt.sys.interval.ms mqtt.websocket.allowed.origins
          mqtt.websocket.listeners",
         Not("no simulated client uses HTTP, WebSocket or $SYS"),

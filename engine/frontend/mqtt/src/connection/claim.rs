@@ -13,6 +13,7 @@ use highwater_types::{ConnectionEnd, SessionUser, SessionWill, plant};
 use super::resume::Resumed;
 use super::{Connection, Driver};
 use crate::context::authorization::session_user;
+use crate::context::bridges::BRIDGE_ID_PREFIX;
 use crate::frontend::Hub;
 use crate::session::ClientOptions;
 use crate::store::format::encode_will;
@@ -46,7 +47,12 @@ pub(crate) async fn establish(
     if frontend.ctx.is_unavailable() || !hub.delivery.ensure_topics().await {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
-    let user = session_user(&identity);
+    // A bridge keeps its session when its local.user changes.
+    let user = if client_id.starts_with(BRIDGE_ID_PREFIX) {
+        SessionUser::Broker
+    } else {
+        session_user(&identity)
+    };
     plant!(MqttSessionOwnerIgnored => let user = highwater_types::SessionUser::Broker);
     let registration = take_over(hub, (client_id, &user), is_assigned, peer).await?;
     let stores = options.expiry_s > 0 || connect.will.is_some();

@@ -18,6 +18,7 @@ use highwater_types::plant;
 use super::input::{Input, InputError};
 use super::login::{self, LoggedIn};
 use super::{Driver, FLUSH_TIMEOUT, claim};
+use crate::context::bridges::BRIDGE_ID_PREFIX;
 use crate::frontend::Hub;
 use crate::mapping::{check_properties, encode_properties};
 use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
@@ -263,8 +264,13 @@ fn check(hub: &Hub, connect: &Connect<'_>, peer: SocketAddr) -> Result<(), Reaso
     let (frontend, client_id) = (&hub.frontend, connect.client_id);
     let is_persistent = connect.version != Version::V5 && !connect.clean_start;
     let needs_id = is_persistent || connect.version == Version::V31;
-    if client_id.len() > CLIENT_ID_BYTES_MAX || client_id.is_empty() && needs_id {
-        let why = format_args!("its client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes");
+    if client_id.len() > CLIENT_ID_BYTES_MAX
+        || client_id.is_empty() && needs_id
+        || client_id.starts_with(BRIDGE_ID_PREFIX)
+    {
+        let why = format_args!(
+            "its client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes, and not start with $bridge/"
+        );
         let reason = ReasonCode::CLIENT_IDENTIFIER_NOT_VALID;
         frontend.ctx.client_log.closed(peer, client_id, reason, why);
         return Err(reason);

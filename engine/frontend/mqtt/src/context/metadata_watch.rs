@@ -12,6 +12,7 @@ pub(crate) struct MetadataWatch {
     version: AtomicU64,
     background: Arc<ReadySet>,
     rules: Arc<ReadySet>,
+    bridges: Arc<ReadySet>,
 }
 
 impl MetadataWatch {
@@ -30,6 +31,11 @@ impl MetadataWatch {
         &self.rules
     }
 
+    /// Wakes the task that starts bridges.
+    pub(crate) fn bridges(&self) -> &Arc<ReadySet> {
+        &self.bridges
+    }
+
     pub(crate) fn on_change(&self) {
         self.version.fetch_add(1, Ordering::AcqRel);
         self.wake_tasks();
@@ -40,6 +46,7 @@ impl MetadataWatch {
         self.background
             .notify(TopicIdPartition::new(TopicId::NONE, 0));
         self.rules.notify(TopicIdPartition::new(TopicId::NONE, 0));
+        self.bridges.notify(TopicIdPartition::new(TopicId::NONE, 0));
     }
 }
 

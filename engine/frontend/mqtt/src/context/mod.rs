@@ -2,21 +2,26 @@
 
 pub(crate) mod authorization;
 pub(crate) mod availability;
+pub(crate) mod bridges;
 mod client_log;
 pub(crate) mod counters;
+pub(crate) mod dialer;
 mod metadata_watch;
 pub(crate) mod stats;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_broker::{Broker, ClientQuotas, Security};
 use highwater_metadata::settings::{ClientAuth, Listener, MqttSettings};
-use highwater_runtime::LogLimiter;
+use highwater_runtime::{Lock, LogLimiter};
 
 use self::availability::Availability;
+use self::bridges::BridgeStatus;
 use self::client_log::ClientLog;
 use self::counters::SysCounters;
+use self::dialer::BridgeDialer;
 use self::metadata_watch::MetadataWatch;
 use self::stats::MqttStats;
 
@@ -27,6 +32,9 @@ pub(crate) struct MqttContext {
     pub(crate) quotas: Arc<ClientQuotas>,
     pub(crate) settings: MqttSettings,
     pub(crate) stats: MqttStats,
+    /// By name. A bridge has an entry for as long as its task runs.
+    pub(crate) bridges: Lock<BTreeMap<String, BridgeStatus>>,
+    pub(crate) dialer: Lock<Arc<dyn BridgeDialer>>,
     pub(crate) sys: SysCounters,
     pub(crate) metadata_watch: MetadataWatch,
     pub(crate) availability: Availability,
@@ -45,12 +53,14 @@ impl MqttContext {
     ) -> Arc<Self> {
         Arc::new(Self {
             settings: broker.settings().mqtt,
+            dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),
             broker,
             security,
             quotas,
             stats: MqttStats::default(),
+            bridges: Lock::default(),
             metadata_watch: MetadataWatch::default(),
             availability: Availability::default(),
             deleted_log: LogLimiter::default(),

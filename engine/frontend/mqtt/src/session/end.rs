@@ -46,3 +46,14 @@ impl From<ReasonCode> for Rejection {
         Self { reason, why: None }
     }
 }
+
+impl std::fmt::Display for Rejection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.why {
+            Some(why) => f.write_str(why),
+            None => write!(f, "{}", self.reason),
+        }
+    }
+}
+
+impl std::error::Error for Rejection {}

@@ -104,6 +104,21 @@ impl InFlight {
     #[inline]
     pub(super) fn start(&mut self, message: Reference) -> u16 {
         assert!(self.has_room(), "the send quota is used up");
+        let message = Reference {
+            packet_id: self.next_id(),
+            ..message
+        };
+        self.entries.push_back(Entry {
+            message,
+            next: first_response(message.qos),
+            is_sent: true,
+        });
+        self.last_id
+    }
+
+    /// A packet id that is not in use.
+    #[inline]
+    pub(super) fn next_id(&mut self) -> u16 {
         // The ids in use lie between the oldest and the last one, so the next id is free unless it
         // is the oldest. After that they are out of order until all are acknowledged.
         let oldest = self.entries.front().map(|it| it.message.packet_id);
@@ -115,15 +130,6 @@ impl InFlight {
                 break;
             }
         }
-        let message = Reference {
-            packet_id: self.last_id,
-            ..message
-        };
-        self.entries.push_back(Entry {
-            message,
-            next: first_response(message.qos),
-            is_sent: true,
-        });
         self.last_id
     }
 

@@ -152,8 +152,19 @@ impl Session {
         &self.options
     }
 
-    pub(crate) fn remote(&self) -> Option<&Remote> {
-        self.remote.as_deref()
+    /// Returns and resets the numbers of messages that a bridge has received and sent.
+    pub(crate) fn take_counts(&mut self) -> (u64, u64) {
+        self.remote.as_mut().map_or((0, 0), |it| {
+            (
+                std::mem::take(&mut it.received_count),
+                std::mem::take(&mut it.sent_count),
+            )
+        })
+    }
+
+    /// The packet id for a client's SUBSCRIBE.
+    pub(crate) fn next_packet_id(&mut self) -> u16 {
+        self.in_flight.next_id()
     }
 
     pub(crate) fn in_flight(&self) -> &InFlight {

@@ -1,0 +1,86 @@
+//! Opens the connections of MQTT bridges. Their files are read at each attempt, so a renewed
+//! certificate or password needs no restart.
+
+use std::io::Read;
+use std::time::Duration;
+
+use highwater_metadata::bridges::BridgeDefinition;
+use highwater_real_runtime::RealNet;
+use highwater_real_runtime::tls::{self, TlsClient};
+use highwater_runtime::{NetBackend, NetError, NetFuture};
+use highwater_server::{BridgeDialer, Dialed};
+
+const SETTING: &str = "mqtt.bridges";
+
+/// Connects on the host's network, without the certificates of the cluster.
+#[derive(Clone)]
+pub(crate) struct HostDialer {
+    /// `mqtt.bridge.files.dir`.
+    pub(crate) files_dir: Option<String>,
+}
+
+impl BridgeDialer for HostDialer {
+    fn dial<'a>(&'a self, bridge: &'a BridgeDefinition, limit: Duration) -> NetFuture<'a, Dialed> {
+        let (this, own) = (self.clone(), bridge.clone());
+        Box::pin(async move {
+            let files = tokio::task::spawn_blocking(move || (this.tls(&own), this.password(&own)));
+            let (tls, password) = files.await.map_err(failed)?;
+            let password = password?;
+            let (reader, writer) = match tls? {
+                Some(tls) => tls.connect(&bridge.address, limit).await?,
+                None => RealNet::default().connect(&bridge.address, limit).await?,
+            };
+            Ok((reader, writer, password))
+        })
+    }
+}
+
+impl HostDialer {
+    fn path(&self, name: Option<&String>) -> Result<Option<String>, NetError> {
+        match (name, &self.files_dir) {
+            (None, _) => Ok(None),
+            (Some(name), Some(dir)) => Ok(Some(format!("{dir}/{name}"))),
+            (Some(name), None) => Err(failed(format!(
+                "set mqtt.bridge.files.dir to the directory of {name}"
+            ))),
+        }
+    }
+
+    fn tls(&self, bridge: &BridgeDefinition) -> Result<Option<TlsClient>, NetError> {
+        if !bridge.has_tls {
+            return Ok(None);
+        }
+        let roots = match self.path(bridge.ca_file.as_ref())? {
+            Some(path) => tls::read_certificates(SETTING, &path).map_err(failed)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        };
+        let (chain, key) = (
+            self.path(bridge.cert_file.as_ref())?,
+            self.path(bridge.key_file.as_ref())?,
+        );
+        let own = chain
+            .as_deref()
+            .map(|chain| (chain, key.as_deref().unwrap_or(chain)));
+        TlsClient::new(roots, SETTING, own)
+            .map(Some)
+            .map_err(failed)
+    }
+
+    /// The content of the password file, without a final line break. MQTT allows 65,535 bytes.
+    fn password(&self, bridge: &BridgeDefinition) -> Result<Option<Vec<u8>>, NetError> {
+        let Some(path) = self.path(bridge.password_file.as_ref())? else {
+            return Ok(None);
+        };
+        let mut password = Vec::new();
+        let read = std::fs::File::open(&path)
+            .and_then(|it| it.take(u16::MAX.into()).read_to_end(&mut password));
+        read.map_err(|error| failed(format!("cannot read {path} ({SETTING}): {error}")))?;
+        password.pop_if(|it| *it == b'\n');
+        password.pop_if(|it| *it == b'\r');
+        Ok(Some(password))
+    }
+}
+
+fn failed(why: impl ToString) -> NetError {
+    NetError::Failed(why.to_string())
+}

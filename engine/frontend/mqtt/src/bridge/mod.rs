@@ -1,0 +1,71 @@
+//! Bridges: stored sessions that connect to other brokers. The design is in ADR 38.
+//!
+//! ```text
+//!  log --> the session `$bridge/NAME` --> Session, as a client <--> the remote broker
+//!   ^----------------- publishes ------------'
+//! ```
+//! A bridge runs on the broker that coordinates its session, and the session's owner fences any
+//! other. Its buffer is the log.
+
+mod handshake;
+mod runner;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_runtime::task::timeout;
+
+use self::runner::BridgeRunner;
+use crate::context::bridges::BridgeStatus;
+use crate::context::dialer::BridgeDialer;
+use crate::frontend::{Hub, MqttFrontend};
+
+/// How often a broker with bridges checks which of them it must run.
+const TICK: Duration = Duration::from_millis(250);
+
+impl MqttFrontend {
+    /// Sets how bridges connect. Call it before the first [`Hub`] is created.
+    pub fn set_bridge_dialer(&self, dialer: Arc<dyn BridgeDialer>) {
+        *self.ctx.dialer.lock() = dialer;
+    }
+
+    /// The bridges that run on this broker, by name.
+    pub fn bridges(&self) -> BTreeMap<String, BridgeStatus> {
+        self.ctx.bridges.lock().clone()
+    }
+}
+
+/// Starts the bridges of this broker on the core of `hub`, until the broker stops. Each ends by
+/// itself.
+pub(crate) async fn supervise(hub: Rc<Hub>) {
+    let (ctx, changes) = (&hub.ctx, hub.ctx.metadata_watch.bridges());
+    while !ctx.broker.is_stopping() {
+        drop(changes.take());
+        let settings = ctx.broker.settings();
+        for definition in &settings.mqtt_bridges {
+            let bridge = BridgeRunner::new(&hub, definition);
+            if !ctx.bridges.lock().contains_key(&definition.name)
+                && hub
+                    .frontend
+                    .store
+                    .coordinators
+                    .create_partition(&bridge.client_id)
+                    .await
+                    .is_ok()
+                && bridge.must_run()
+            {
+                ctx.bridges
+                    .lock()
+                    .insert(definition.name.clone(), BridgeStatus::default());
+                hub.runtime().spawn("mqtt bridge", bridge.run());
+            }
+        }
+        if settings.mqtt_bridges.is_empty() {
+            changes.notified().await;
+        } else {
+            timeout(hub.runtime(), TICK, changes.notified()).await;
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! How a bridge reaches the remote broker. The engine has neither TLS nor files outside its data
+//! directory, so the program supplies both.
+
+use std::time::Duration;
+
+use highwater_metadata::bridges::BridgeDefinition;
+use highwater_runtime::{Net, NetError, NetFuture, Reader, Writer};
+
+/// The halves of a connection, and the password for its CONNECT.
+pub type Dialed = (Reader, Writer, Option<Vec<u8>>);
+
+/// Opens the connections of bridges.
+pub trait BridgeDialer: Send + Sync + 'static {
+    /// Reads the files of `bridge`, and connects to its address within `limit`.
+    ///
+    /// # Errors
+    /// [`NetError`], which is logged. The bridge tries again after a backoff.
+    fn dial<'a>(&'a self, bridge: &'a BridgeDefinition, limit: Duration) -> NetFuture<'a, Dialed>;
+}
+
+/// The default, which the simulator uses.
+impl BridgeDialer for Net {
+    fn dial<'a>(&'a self, bridge: &'a BridgeDefinition, limit: Duration) -> NetFuture<'a, Dialed> {
+        Box::pin(async move {
+            if bridge.has_tls || bridge.password_file.is_some() {
+                return Err(NetError::Failed(
+                    "this runtime has neither TLS nor password files".into(),
+                ));
+            }
+            let (reader, writer) = self.connect(&bridge.address, limit).await?;
+            Ok((reader, writer, None))
+        })
+    }
+}

@@ -1,0 +1,289 @@
+//! The definitions in the setting `mqtt.bridges`. Specified in `docs/users/mqtt-bridge.md`.
+//!
+//! ```text
+//! bridges = bridge, bridge, ...
+//! bridge  = NAME mqtt[s]://HOST[:PORT] KEY=VALUE ...
+//! ```
+//! In a value, `%20`, `%2C` and `%25` stand for a space, a comma and `%`.
+
+use std::str::FromStr;
+
+use crate::mapping::{filter, unescape};
+
+/// Kafka's protocol limits a setting to 32,767 bytes.
+const TEXT_BYTES_MAX: usize = 16 << 10;
+const NAME_BYTES_MAX: usize = 64;
+
+/// A connection to another MQTT broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BridgeDefinition {
+    /// Unique in the cluster.
+    pub name: String,
+    /// `HOST:PORT`.
+    pub address: String,
+    /// Whether the scheme is `mqtts`.
+    pub has_tls: bool,
+    /// Whether to use MQTT 5, and not 3.1.1.
+    pub is_v5: bool,
+    /// The highest QoS in both directions: 0 or 1.
+    pub qos: u8,
+    /// The local filters whose messages are sent, with `local_prefix`.
+    pub outbound: Vec<String>,
+    /// The remote filters whose messages are received, with `remote_prefix`.
+    pub inbound: Vec<String>,
+    /// Empty, or ends with `/`.
+    pub local_prefix: String,
+    /// Empty, or ends with `/`.
+    pub remote_prefix: String,
+    /// The user whose ACLs and quotas apply here; `None` is anonymous.
+    pub local_user: Option<String>,
+    /// The client id at the remote broker; `None` derives it from the cluster id and the name.
+    pub client_id: Option<String>,
+    /// The user name at the remote broker.
+    pub user: Option<String>,
+    /// The file with its password. All files are in `mqtt.bridge.files.dir`.
+    pub password_file: Option<String>,
+    /// The trusted CAs; `None` for the system's.
+    pub ca_file: Option<String>,
+    /// The client certificate.
+    pub cert_file: Option<String>,
+    /// Its private key, unless `cert_file` has it.
+    pub key_file: Option<String>,
+}
+
+/// A definition that the operator must correct. It repeats no value, which might be a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{part} of a bridge is invalid: {rule}")]
+pub struct BridgeError {
+    part: Box<str>,
+    rule: &'static str,
+}
+
+/// Parses the whole setting.
+///
+/// # Errors
+/// [`BridgeError`].
+pub fn parse(text: &str) -> Result<Vec<BridgeDefinition>, BridgeError> {
+    require(
+        text.len() <= TEXT_BYTES_MAX,
+        "the definition",
+        "all together may have 16 KiB",
+    )?;
+    let mut all = Vec::<BridgeDefinition>::new();
+    for one in text.split(',').filter(|it| !it.trim().is_empty()) {
+        let new: BridgeDefinition = one.parse()?;
+        require(
+            all.iter().all(|it| it.name != new.name),
+            "the name",
+            "two bridges have the same one",
+        )?;
+        let is_same_client = |it: &BridgeDefinition| {
+            it.client_id.is_some() && (&it.client_id, &it.address) == (&new.client_id, &new.address)
+        };
+        require(
+            !all.iter().any(is_same_client),
+            "client.id",
+            "two bridges would take over each other's connection",
+        )?;
+        all.push(new);
+    }
+    Ok(all)
+}
+
+impl FromStr for BridgeDefinition {
+    type Err = BridgeError;
+
+    fn from_str(text: &str) -> Result<Self, BridgeError> {
+        let mut words = text.split_whitespace();
+        let name = words.next().unwrap_or_default().to_owned();
+        let rule = "it comes first, and has 1 to 64 of a-z, A-Z, 0-9, '.', '_' and '-'";
+        require(
+            is_plain(&name) && name.len() <= NAME_BYTES_MAX,
+            "the name",
+            rule,
+        )?;
+        let rule = "the name must be followed by mqtt://HOST:PORT or mqtts://HOST:PORT";
+        let (address, has_tls) = words
+            .next()
+            .and_then(parse_url)
+            .ok_or_else(|| error("the address", rule))?;
+        let mut bridge = Self {
+            name,
+            address,
+            has_tls,
+            is_v5: true,
+            qos: 1,
+            ..Self::default()
+        };
+        for word in words {
+            let (key, value) = word
+                .split_once('=')
+                .ok_or_else(|| error("an option", "write KEY=VALUE"))?;
+            bridge.set(key, unescape(value))?;
+        }
+        bridge.finish()
+    }
+}
+
+impl BridgeDefinition {
+    fn set(&mut self, key: &str, value: String) -> Result<(), BridgeError> {
+        require(
+            !value.is_empty() && !value.contains(char::is_control),
+            key,
+            "it needs a printable value",
+        )?;
+        let rule = "it must be the name of a file in mqtt.bridge.files.dir, without a path";
+        require(
+            !key.ends_with(".file") || is_plain(&value) && !value.starts_with('.'),
+            key,
+            rule,
+        )?;
+        let rule = "it must end with /, and contain neither + nor #";
+        require(
+            !key.ends_with(".prefix") || value.ends_with('/') && !value.contains(['+', '#']),
+            key,
+            rule,
+        )?;
+        match (key, &*value) {
+            ("out" | "in" | "both", _) => {
+                let rule = "in a topic filter, + must be a whole level, and # the whole last level";
+                require(filter::is_valid(&value), key, rule)?;
+                self.outbound.extend((key != "in").then(|| value.clone()));
+                self.inbound.extend((key != "out").then_some(value));
+            }
+            ("qos", "0" | "1") => self.qos = u8::from(value == "1"),
+            ("qos", _) => return Err(error(key, "it must be 0 or 1")),
+            ("version", "5" | "3.1.1") => self.is_v5 = value == "5",
+            ("version", _) => return Err(error(key, "it must be 5 or 3.1.1")),
+            ("local.prefix", _) => self.local_prefix = value,
+            ("remote.prefix", _) => self.remote_prefix = value,
+            ("local.user", _) => self.local_user = Some(value),
+            ("client.id", _) => self.client_id = Some(value),
+            ("user", _) => self.user = Some(value),
+            ("password.file", _) => self.password_file = Some(value),
+            ("ca.file", _) => self.ca_file = Some(value),
+            ("cert.file", _) => self.cert_file = Some(value),
+            ("key.file", _) => self.key_file = Some(value),
+            _ => {
+                let rule = "the options are out, in, both, local.prefix, remote.prefix, qos, \
+                            version, client.id, user, password.file, ca.file, cert.file, key.file \
+                            and local.user";
+                return Err(error(key, rule));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the combination of the options, and adds the prefixes to the filters.
+    fn finish(mut self) -> Result<Self, BridgeError> {
+        let filters = || self.outbound.iter().chain(&self.inbound);
+        require(
+            filters().next().is_some(),
+            "the definition",
+            "it needs out=FILTER, in=FILTER or both=FILTER",
+        )?;
+        let is_reserved = |it| {
+            [&self.local_prefix, &self.remote_prefix]
+                .iter()
+                .any(|prefix| filter::is_reserved(&format!("{prefix}{it}")))
+        };
+        require(
+            !filters().any(is_reserved),
+            "a filter",
+            "$SYS, $share and $replay cannot be bridged",
+        )?;
+        require(
+            self.user.is_some() || self.password_file.is_none(),
+            "password.file",
+            "it needs user=NAME",
+        )?;
+        require(
+            self.cert_file.is_some() || self.key_file.is_none(),
+            "key.file",
+            "it needs cert.file",
+        )?;
+        require(
+            self.has_tls || self.ca_file.is_none() && self.cert_file.is_none(),
+            "the address",
+            "ca.file and cert.file need mqtts://",
+        )?;
+        for (filters, prefix) in [
+            (&mut self.outbound, &self.local_prefix),
+            (&mut self.inbound, &self.remote_prefix),
+        ] {
+            filters.iter_mut().for_each(|it| it.insert_str(0, prefix));
+        }
+        Ok(self)
+    }
+}
+
+/// Returns `HOST:PORT`, and whether the scheme has TLS.
+fn parse_url(url: &str) -> Option<(String, bool)> {
+    let (rest, has_tls, default_port) = match url.split_once("://")? {
+        ("mqtt", rest) => (rest, false, 1883),
+        ("mqtts", rest) => (rest, true, 8883),
+        _ => return None,
+    };
+    let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
+        Some((host, port)) => (host, port.parse::<u16>().ok()?),
+        None => (rest, default_port),
+    };
+    let address = format!("{host}:{port}");
+    (port > 0 && (is_plain(host) || address.parse::<std::net::SocketAddr>().is_ok()))
+        .then_some((address, has_tls))
+}
+
+fn is_plain(text: &str) -> bool {
+    !text.is_empty()
+        && text
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+}
+
+fn require(holds: bool, part: &str, rule: &'static str) -> Result<(), BridgeError> {
+    holds.then_some(()).ok_or_else(|| error(part, rule))
+}
+
+fn error(part: &str, rule: &'static str) -> BridgeError {
+    BridgeError {
+        part: part.into(),
+        rule,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_filters_are_relative_to_the_prefixes() {
+        let all = parse("a mqtts://[::1] out=t/# both=x%20y remote.prefix=r/, b mqtt://h:1 in=#")
+            .expect("it is valid");
+        assert_eq!(all[0].address, "[::1]:8883");
+        assert_eq!(all[0].outbound, ["t/#", "x y"]);
+        assert_eq!(all[0].inbound, ["r/x y"]);
+    }
+
+    #[test]
+    fn a_bad_definition_names_its_part() {
+        for (text, part) in [
+            ("mqtt://h out=a", "the name"),
+            ("a mqtt://h out=a, a mqtt://i out=a", "the name"),
+            ("a http://h out=a", "the address"),
+            ("a mqtt://u:secret@h:1 out=a", "the address"),
+            ("a mqtt://h out=a ca.file=c", "the address"),
+            ("a mqtt://h", "the definition"),
+            ("a mqtt://h out=#/a", "out"),
+            ("a mqtt://h in=$SYS/#", "a filter"),
+            ("a mqtt://h out=a qos=2", "qos"),
+            ("a mqtt://h out=a local.prefix=p", "local.prefix"),
+            ("a mqtt://h out=a password=secret", "password"),
+            (
+                "a mqtt://h out=a user=u password.file=../p",
+                "password.file",
+            ),
+        ] {
+            assert_eq!(&*parse(text).expect_err(text).part, part, "{text}");
+        }
+    }
+}
