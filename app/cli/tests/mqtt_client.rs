@@ -183,6 +183,8 @@ fn invalid_arguments_and_an_unreachable_broker_are_explained() {
         (&["pub", "a", "--content-type", &long], 2, "longer than"),
         (&["pub", "a", "--correlation-data", &long], 2, "longer than"),
         (&["sub", "a/#/b"], 2, "not a topic filter"),
+        (&["sub", "a", "--since", "60"], 2, "an age such as 15m"),
+        (&["sub", "$share/g/a", "--since", "1h"], 2, "cannot replay"),
         (
             &["sub", "a", "--mqtt", "127.0.0.1:1"],
             3,

@@ -1,4 +1,5 @@
-//! Parsing of positions in a partition: `start`, `end`, `OFFSET`, `-COUNT` or `@TIME`.
+//! Parsing of positions in a partition: `start`, `end`, `OFFSET`, `-COUNT` or `@TIME`, and of the
+//! start of an MQTT replay.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,6 +14,9 @@ const MS_DIGITS_MIN: usize = 10;
 
 const TIME_HINT: &str = "expected a time such as @2026-11-30T10:00 (UTC), @-1h (an hour ago; s, m, \
     h, d) or @1796069847123 (milliseconds since 1970, at least 10 digits)";
+
+const REPLAY_HINT: &str = "expected earliest, an age such as 15m (s, m, h, d), a time such as \
+    2026-11-30T10:00 (UTC) or 2026-11-30T12:00+02:00, or milliseconds since 1970 (at least 10 digits)";
 
 /// A position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +54,23 @@ pub fn parse(text: &str) -> Result<StartPosition, String> {
     })
 }
 
+/// Converts `text` to the level FROM of `$replay/FROM/FILTER`. An age remains an age, so that the
+/// broker's clock applies. A time is converted to UTC, because a level cannot contain `+`.
+///
+/// # Errors
+/// A message that describes the accepted syntax.
+pub fn replay_start(text: &str) -> Result<String, &'static str> {
+    if parse(text) == Ok(StartPosition::Named(OffsetSpec::Start)) {
+        return Ok("earliest".to_owned());
+    }
+    if let Ok(age_ms) = units::duration_ms(text) {
+        return Ok(format!("{}s", age_ms.unsigned_abs().div_ceil(1_000)));
+    }
+    let with_offset = || Some(text.parse::<jiff::Timestamp>().ok()?.as_millisecond());
+    let ms = parse_time(text, now_ms()).or_else(with_offset);
+    Ok(time::rfc3339(ms.filter(|ms| *ms >= 0).ok_or(REPLAY_HINT)?))
+}
+
 /// Parses `text` into milliseconds since 1970. Accepts a date, such a number, or a duration before
 /// `now_ms`.
 fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
@@ -83,6 +104,28 @@ mod tests {
         let at = parse("@1970-01-01T00:01");
         assert_eq!(at, Ok(StartPosition::Named(OffsetSpec::AtTime(60_000))));
         assert!(parse("yesterday").is_err());
+    }
+
+    #[test]
+    fn a_replay_starts_at_the_earliest_message_an_age_or_a_time_in_any_offset() {
+        for (text, from) in [
+            ("earliest", Some("earliest")),
+            ("1h", Some("3600s")),
+            ("1500ms", Some("2s")),
+            ("1767323045000", Some("2026-01-02T03:04:05.000Z")),
+            ("2026-01-02T03:04:05Z", Some("2026-01-02T03:04:05.000Z")),
+            (
+                "2026-01-02T05:04:05+02:00",
+                Some("2026-01-02T03:04:05.000Z"),
+            ),
+            ("2026-01-01T22:04-05:00", Some("2026-01-02T03:04:00.000Z")),
+            ("1969-01-01T00:00:00Z", None),
+            ("60", None),
+            ("latest", None),
+            ("", None),
+        ] {
+            assert_eq!(replay_start(text).ok().as_deref(), from, "{text}");
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::failure::{Failure, exit};
 use super::mqtt_args::{self, MqttArgs};
-use super::{jsonl, output};
+use super::{jsonl, output, place};
 use crate::units;
 
 const EXAMPLES: &str = "\
@@ -23,10 +23,11 @@ Examples:
   highwater sub 'sensors/+/temperature' alerts     two filters; + matches one level
   highwater sub sensors/a -n 1 -o payload          the retained or the next payload, then stop
   highwater sub '#' --idle-timeout 2s -o jsonl     with all properties; stop after 2 idle seconds
+  highwater sub 'sensors/#' --since 1h             the last hour's messages, then the new ones
 
-A subscription receives the retained messages, then every new message. To read older messages, use
-`highwater consume mqtt.messages --offset start`. Kafka records produced to that topic are delivered
-too, with their key as the MQTT topic:
+A subscription receives the retained messages, then every new message. With --since, it receives
+the stored messages in place of the retained ones, by subscribing to $replay/TIME/FILTER. Kafka
+records produced to mqtt.messages are delivered too, with their key as the MQTT topic:
   echo 21.5 | highwater produce mqtt.messages -k sensors/a
 
 A line on standard error reports when the subscription is active. The command does not reconnect.
@@ -44,6 +45,10 @@ pub struct SubscribeArgs {
     /// Topic filters: + matches one level, and # all remaining levels.
     #[arg(required = true, value_name = "FILTER", value_parser = mqtt_args::topic_filter)]
     filters: Vec<String>,
+    /// Replay the stored messages from: earliest, an age such as 15m, a time such as
+    /// 2026-11-30T10:00 (UTC unless it has an offset), or milliseconds since 1970.
+    #[arg(long, value_name = "TIME", value_parser = place::replay_start)]
+    since: Option<String>,
     /// Maximum quality of service: 0, 1 or 2.
     #[arg(short, long, default_value = "1", value_parser = mqtt_args::qos)]
     qos: QoS,
@@ -57,6 +62,24 @@ pub struct SubscribeArgs {
     /// Output format.
     #[arg(short, long, value_enum, default_value = "lines")]
     output: Style,
+}
+
+impl SubscribeArgs {
+    /// Returns `filter` as SUBSCRIBE carries it.
+    fn subscription(&self, filter: &str) -> Result<String, Failure> {
+        let Some(since) = &self.since else {
+            return Ok(filter.to_owned());
+        };
+        let replay = match filter.split_once('/') {
+            Some(("$share" | "$replay", _)) => Err("remove its $share or $replay prefix"),
+            _ => mqtt_args::topic_filter(&format!("$replay/{since}/{filter}")),
+        };
+        replay.map_err(|reason| {
+            Failure::usage(format!(
+                "--since cannot replay the filter {filter}: {reason}."
+            ))
+        })
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -75,6 +98,8 @@ enum Style {
 /// # Errors
 /// See [`Failure`].
 pub fn run(args: &SubscribeArgs) -> Result<(), Failure> {
+    let filters = args.filters.iter().map(|filter| args.subscription(filter));
+    let filters = filters.collect::<Result<Vec<_>, _>>()?;
     let mut subscriber = Subscriber {
         args,
         connection: args.mqtt.connect()?,
@@ -82,7 +107,7 @@ pub fn run(args: &SubscribeArgs) -> Result<(), Failure> {
         received_count: 0,
         idle_since: None,
     };
-    subscriber.subscribe()?;
+    subscriber.subscribe(&filters)?;
     let received = subscriber.receive_all();
     subscriber.out.flush()?;
     subscriber.connection.close();
@@ -100,9 +125,9 @@ struct Subscriber<'a> {
 }
 
 impl Subscriber<'_> {
-    fn subscribe(&mut self) -> Result<(), MqttError> {
+    fn subscribe(&mut self, subscriptions: &[String]) -> Result<(), MqttError> {
         let mut filters = BytesMut::new();
-        for filter in &self.args.filters {
+        for filter in subscriptions {
             let options = SubscriptionOptions::new(self.args.qos);
             SubscribeFilters::put(filter, options, &mut filters);
         }
