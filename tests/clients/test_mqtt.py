@@ -3,6 +3,7 @@
 # These modules register the cases.
 from .cases import consume_command  # noqa: F401
 from .cases.model import parametrize
+from .cases.mqtt import bridge, replay  # noqa: F401
 from .cases.mqtt import containment, cross, external, failures, features, hostile, limits, mapping, mosquitto, packets  # noqa: F401
 from .cases.mqtt import protocol, qos2, reconnecting, scale, session_command, sessions, shared, sys_topics, websocket, wills  # noqa: F401
 from .cases.mqtt.world import CASES

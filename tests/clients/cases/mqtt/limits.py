@@ -90,3 +90,44 @@ def the_oldest_slow_reader_of_a_large_message_outlasts_a_lack_of_memory(world):
     slow = [world.subscriber("firmware", will=Message("closed")) for _ in range(12)]
     watcher.take(4)
     assert slow[0].next() == firmware, "the oldest reader got another message"
+
+
+@case("limits", nodes=(1,), settings=("mqtt.max.keep.alive.seconds=2",))
+def the_server_keep_alive_replaces_a_longer_one_in_mqtt_5_only(world):
+    older = [world.connect(version=version, keep_alive=asked) for version in (3, 4) for asked in (0, 600)]
+    for asked in (1, 2):
+        equal(world.connect(keep_alive=asked).connack.properties.get("server_keep_alive", asked), asked, "the keep alive")
+    limited = [(time.monotonic(), world.connect(keep_alive=asked)) for asked in (600, 0, 3)]
+    for begun, client in limited:
+        equal(client.connack.properties.get("server_keep_alive"), 2, "Server Keep Alive")
+        equal(client.closed_with(), 0x8D, "DISCONNECT")
+        assert 2.99 < time.monotonic() - begun < 15, "not closed after 1.5 times the Server Keep Alive"
+    for client in older:
+        client.ping()
+
+
+@case("limits", nodes=(1,))
+def there_is_no_server_keep_alive_by_default(world):
+    for asked in (0, 65_535):
+        equal(world.connect(keep_alive=asked).connack.properties.get("server_keep_alive"), None, "Server Keep Alive")
+
+
+@case("limits", nodes=(1,), settings=("connection.authentication.timeout.ms=120000",))
+def silent_and_half_sent_connections_do_not_delay_a_connect(world):
+    world.connect()
+    # Nothing, a part of the fixed header, and all but the last byte.
+    for sent_len in (0, 1, -1):
+        stalled = [(world.socket(), wire.connect(world.name())) for _ in range(1_000)]
+        for client, packet in stalled:
+            client.send(packet[:sent_len])
+        begun = time.monotonic()
+        # Enough to reach every core.
+        for _ in range(8):
+            world.connect()
+        assert time.monotonic() - begun < 5, f"CONNECT waited for connections that sent packet[:{sent_len}]"
+        # The slow clients were not closed to make room.
+        for client, packet in stalled[::100]:
+            client.send(packet[sent_len:])
+            equal(client.response("CONNACK").reasons, [0], "CONNACK of a slow client")
+        for client, _ in stalled:
+            client.drop()

@@ -5,6 +5,8 @@ import itertools
 import os
 import random
 import resource
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
 from harness.apache_kafka import parse_settings
 from harness.checks import equal
@@ -64,6 +66,21 @@ class World:
     def resume(self, client_id, *filters, **options):
         return self.session(client_id, *filters, present=True, **options)
 
+    def get(self, path, node=1):
+        """The body of an HTTP response with any status. Needs `http=True`, and `processes=True` for three nodes."""
+        try:
+            response = urlopen(f"http://{self.brokers[node - 1].addresses['http']}{path}", timeout=30)
+        except HTTPError as error:
+            response = error
+        with response:
+            return response.read().decode()
+
+    def metric(self, name, node=1, **labels):
+        """The sum of the series that have these labels."""
+        samples = [line.rsplit(" ", 1) for line in self.get("/metrics", node).splitlines()
+                   if line.startswith((name + "{", name + " "))]
+        return sum(float(value) for series, value in samples if all(f'{key}="{text}"' in series for key, text in labels.items()))
+
     def kafka(self):
         """A Kafka client for the brokers that run now."""
         return Kafka(",".join(broker.bootstrap for broker in self.brokers if broker.is_alive()))
@@ -74,16 +91,18 @@ def run(function, count, settings, options, launcher):
     cores = sorted(os.sched_getaffinity(0))
     os.sched_setaffinity(0, random.sample(cores, min(2, len(cores))))
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    cluster = launcher.cluster(count, parse_settings(settings), listeners=("kafka", "mqtt"), **options)
+    settings = parse_settings(one.replace("{directory}", str(launcher.directory)) for one in settings)
+    cluster = launcher.cluster(count, settings, **options)
     function(World(launcher, count, cluster.start()))
 
 
-def case(client, nodes=(1, 3), settings=(), faults=False, processes=False, name=None, slow=False, alone=False):
+def case(client, nodes=(1, 3), settings=(), faults=False, processes=False, name=None, slow=False, alone=False, http=False):
     """Registers the decorated function, which takes a `World`, once for each cluster size in `nodes`.
 
     Three nodes share a process (`--nodes 3`). With `processes`, which implies `faults`, each can be killed, paused and isolated.
+    `{directory}` in a setting stands for `World.directory`.
     """
-    options = {"faults": faults or processes, "one_process": not processes}
+    options = {"faults": faults or processes, "one_process": not processes, "listeners": ("kafka", "mqtt", *["http"] * http)}
 
     def register(function):
         for count in nodes:
