@@ -260,7 +260,7 @@ def an_outbound_bridge_with_an_invalid_definition_is_rejected(world):
     options = ("out=a/#/b", "in=", "qos=2", "version=4", "colour=red", "word", "local.prefix=+/", "remote.prefix=#/",
                "user=u password.file=/etc/passwd", "user=u password.file=../secret")
     for definition in ("a", "a out=t", "a mqtt://127.0.0.1:1", "a http://127.0.0.1:1 out=t", "a mqtt://127.0.0.1:70000 out=t",
-                       f"{valid},{valid}", "a mqtts://127.0.0.1:1 out=t cert.file=without-key.pem",
+                       f"{valid},{valid}", "a mqtts://127.0.0.1:1 out=t key.file=without-certificate.pem",
                        *(f"{valid} {option}" for option in options)):
         error = highwater(world, "config", "set", f"mqtt.bridges={definition}", code=1)
         assert "mqtt.bridges" in error, f"the error for {definition!r} does not name the setting: {error}"
