@@ -27,6 +27,10 @@ pub struct BridgeDefinition {
     pub is_v5: bool,
     /// The highest QoS in both directions: 0 or 1.
     pub qos: u8,
+    /// The keep alive in seconds, at least 1.
+    pub keep_alive_s: u16,
+    /// How many sent messages may be unacknowledged, at least 1.
+    pub in_flight_max: u16,
     /// The local filters whose messages are sent, with `local_prefix`.
     pub outbound: Vec<String>,
     /// The remote filters whose messages are received, with `remote_prefix`.
@@ -113,6 +117,8 @@ impl FromStr for BridgeDefinition {
             has_tls,
             is_v5: true,
             qos: 1,
+            keep_alive_s: 30,
+            in_flight_max: u16::MAX,
             ..Self::default()
         };
         for word in words {
@@ -144,7 +150,16 @@ impl BridgeDefinition {
             key,
             rule,
         )?;
+        let number = || {
+            value
+                .parse()
+                .ok()
+                .filter(|it| *it > 0)
+                .ok_or_else(|| error(key, "it must be from 1 to 65535"))
+        };
         match (key, &*value) {
+            ("keep.alive.seconds", _) => self.keep_alive_s = number()?,
+            ("max.inflight.messages", _) => self.in_flight_max = number()?,
             ("out" | "in" | "both", _) => {
                 let rule = "in a topic filter, + must be a whole level, and # the whole last level";
                 require(filter::is_valid(&value), key, rule)?;
@@ -166,8 +181,8 @@ impl BridgeDefinition {
             ("key.file", _) => self.key_file = Some(value),
             _ => {
                 let rule = "the options are out, in, both, local.prefix, remote.prefix, qos, \
-                            version, client.id, user, password.file, ca.file, cert.file, key.file \
-                            and local.user";
+                            version, client.id, user, password.file, ca.file, cert.file, key.file, \
+                            local.user, keep.alive.seconds and max.inflight.messages";
                 return Err(error(key, rule));
             }
         }

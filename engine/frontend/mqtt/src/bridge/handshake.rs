@@ -20,7 +20,6 @@ use crate::session::{ClientOptions, Rejection, Remote};
 
 /// How long connecting may take, and then the CONNACK.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const KEEP_ALIVE_S: u16 = 30;
 const CONNACK_BYTES_MAX: usize = 64 << 10;
 /// How long both sessions of a bridge outlive it: the default retention of the log.
 pub(super) const SESSION_EXPIRY_S: u32 = 7 * 86_400;
@@ -52,7 +51,7 @@ pub(super) fn resuming(client_id: &str, version: Version) -> Connect<'_> {
         version,
         is_bridge: true,
         clean_start: false,
-        keep_alive_s: KEEP_ALIVE_S,
+        keep_alive_s: 0,
         properties: Properties::EMPTY,
         client_id,
         will: None,
@@ -106,6 +105,7 @@ pub(super) async fn connect(
         clean_start,
         is_bridge: !bridge.inbound.is_empty(),
         properties: Properties::from_encoded(&properties),
+        keep_alive_s: bridge.keep_alive_s,
         username: bridge.user.as_deref(),
         password: password.as_deref(),
         ..resuming(&client_id, version)
@@ -157,7 +157,9 @@ fn read_connack(
         return Err(BridgeFailure::Qos);
     }
     let mut options = ClientOptions::of(&resuming("", version));
+    options.keep_alive_s = bridge.keep_alive_s;
     options.apply(connack.properties);
+    options.receive_maximum = options.receive_maximum.min(bridge.in_flight_max);
     // That of the local session, whatever the remote broker grants.
     options.expiry_s = SESSION_EXPIRY_S;
     let remote = Remote {

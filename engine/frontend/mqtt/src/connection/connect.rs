@@ -31,6 +31,8 @@ const WILL_PROPERTIES_BYTES_MAX: usize = 256 << 10;
 
 /// The packet type of CONNECT, in the upper half of the first byte.
 const CONNECT_TYPE: u8 = 1;
+/// A CONNECT that has waited this long for admission is dropped if its connection is closed.
+const ABANDONED_AFTER: Duration = Duration::from_millis(500);
 
 /// The start of a TLS handshake record. Its first byte alone could be an MQTT 3.1 CONNECT.
 const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
@@ -109,17 +111,25 @@ async fn handshake(
                 Err(None)
             })
     };
-    let exchanged = match exchange_limit {
-        Some(limit) => Some(Box::new(log_in(input, limit).await?)),
-        None => None,
+    let (runtime, arrived_at) = (hub.runtime(), hub.runtime().mono());
+    let login = match exchange_limit {
+        None if client.listener.security.has_sasl() => {
+            hub.logins
+                .run(runtime, async || log_in(input, connect_timeout(hub)).await)
+                .await
+        }
+        limit => log_in(input, limit.unwrap_or_else(|| connect_timeout(hub))).await,
     };
-    let admitted = || async move {
-        let login = match exchanged {
-            Some(login) => *login,
-            None => log_in(input, connect_timeout(hub)).await?,
-        };
+    let login = Box::new(login?);
+    let admitted = async move || {
+        // The client may have given up and connected again, and must not be displaced by this CONNECT.
+        if runtime.mono() >= arrived_at + ABANDONED_AFTER
+            && input.ends_after(len + login.auth_len, hub).await
+        {
+            return Err(None);
+        }
         let (packet, end) = (&input.buffered()[..len], len + login.auth_len);
-        let driver = admit(hub, &decode_connect(packet), (login, client.peer)).await?;
+        let driver = admit(hub, &decode_connect(packet), (*login, client.peer)).await?;
         hub.delivery.counters.received.add(packet);
         input.consume(end);
         Ok(driver)

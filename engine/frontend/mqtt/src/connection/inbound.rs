@@ -172,7 +172,8 @@ impl Inbound {
                         Job::Input,
                         handle(Rc::clone(connection), request, input.take(len)),
                     )?;
-                    continue;
+                    // A small request can be much work, so it ends the turn.
+                    break;
                 }
                 Received::End(end) => return Poll::Ready(Ok(end)),
             };

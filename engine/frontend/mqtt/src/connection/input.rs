@@ -1,6 +1,7 @@
 //! Reads whole packets from a socket. Memory grows with the bytes received, never with a packet's
 //! declared length, and an idle connection has no buffer.
 
+use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -95,6 +96,18 @@ impl Input {
         };
         self.consume(len);
         packet
+    }
+
+    /// Whether the client has closed the connection after the first `len` bytes. Does not wait.
+    pub(super) async fn ends_after(&mut self, len: usize, hub: &Hub) -> bool {
+        self.bytes.len() == len
+            && poll_fn(|context| {
+                Poll::Ready(matches!(
+                    self.poll_read(context, hub, 0),
+                    Poll::Ready(Err(_))
+                ))
+            })
+            .await
     }
 
     /// Reads once, within the broker's limits on memory and time. Call it only while no whole packet

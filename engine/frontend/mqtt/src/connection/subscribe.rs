@@ -11,6 +11,7 @@ use highwater_protocol_mqtt::{
 use highwater_runtime::task::{timeout, yield_now};
 
 use super::Connection;
+use crate::context::stats;
 use crate::delivery::queue::RetainedScan;
 use crate::delivery::replay;
 use crate::filter::{filter_cost, is_replay, topic_filter};
@@ -24,7 +25,7 @@ const SMALL_SESSION_COST: usize = 64;
 
 /// Limit on the text of the pending scans of a stored session.
 const SCAN_BYTES_MAX: usize = 1 << 20;
-/// Limit on the new replays in one packet, each of which visits all subscriptions of the session.
+/// Limit on the new replays in one packet, each of which asks all leaders.
 const PACKET_REPLAYS_MAX: usize = 32;
 /// How long a replay waits for the partitions' leaders.
 const SEEK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -108,6 +109,7 @@ impl Connection {
             it.reason = Some(Box::pin(self.join(it.filter, (it.options, id), &starts)).await?);
         }
         let starts = hub.start_tailing(starts, &filters);
+        self.rewind(&mut requested, &starts);
         let offset_count = starts
             .above(&self.subscriber.positions(&hub.tailer))
             .count();
@@ -162,6 +164,27 @@ impl Connection {
             it.replay = Some(found.await.ok_or_else(unavailable)?);
         }
         Ok(())
+    }
+
+    /// Moves the session back to the earliest of the new replays, none of which starts after `ends`.
+    fn rewind(&self, requested: &mut [Requested<'_>], ends: &StartOffsets) {
+        let added_offsets = self
+            .subscriber
+            .subscriptions()
+            .offsets_added_by_rewind(ends.iter().count());
+        let mut earliest: Option<StartOffsets> = None;
+        for it in pending(requested) {
+            match &it.replay {
+                Some(found) if self.has_room(it.filter, added_offsets) => {
+                    earliest = Some(earliest.as_ref().unwrap_or(ends).lowered(found))
+                }
+                Some(_) => it.reason = Some(ReasonCode::QUOTA_EXCEEDED),
+                None => {}
+            }
+        }
+        if let Some(earliest) = earliest {
+            replay::rewind(&self.hub.delivery, &self.subscriber, &earliest);
+        }
     }
 
     /// Devices repeat their subscriptions at every connect. A pending scan for retained messages is
@@ -235,11 +258,8 @@ impl Connection {
             ..
         } = *requested;
         let old = subscriber.subscriptions().get(filter).cloned();
-        let added_offsets = match requested.replay {
-            Some(_) => (subscriber.subscriptions().len() + 1) * starts.iter().count(),
-            None => offset_count,
-        };
-        if !self.can_scan(filter) || old.is_none() && !self.has_room(filter, added_offsets) {
+
+        if !self.can_scan(filter) || old.is_none() && !self.has_room(filter, offset_count) {
             return ReasonCode::QUOTA_EXCEEDED;
         }
         if self.options().is_bridge {
@@ -257,9 +277,8 @@ impl Connection {
                 ..Subscription::clone(old)
             },
             (None, Some(found)) => {
-                let starts = starts.lowered(found);
-                replay::rewind(hub, subscriber, &starts);
-                new(Rc::new(starts))
+                stats::add(&hub.ctx.stats.replays, 1);
+                new(Rc::new(starts.lowered(found)))
             }
             (None, None) => new(Rc::clone(starts)),
         };

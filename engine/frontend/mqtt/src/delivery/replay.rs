@@ -12,7 +12,6 @@ use highwater_protocol_peer::{SeekQuery, SeekTarget};
 use highwater_types::Offset;
 
 use super::{DeliveryHub, Subscriber};
-use crate::context::stats;
 use crate::filter::{is_replay, topic_filter};
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::topics::{self, RETRY_BACKOFF};
@@ -22,6 +21,8 @@ use crate::session::Subscription;
 const SEEK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A smaller number is more likely in seconds, or an age without its unit, than a time before 1973.
 const EPOCH_MS_MIN: i64 = 100_000_000_000;
+/// The limits on the memory of a core count only the filter after it.
+const FROM_BYTES_MAX: usize = 40;
 
 /// For the log, if [`start_of`] fails.
 pub(crate) const SYNTAX: &str = "a replay must be $replay/FROM/FILTER, where FROM is earliest, an age \
@@ -31,7 +32,11 @@ pub(crate) const SYNTAX: &str = "a replay must be $replay/FROM/FILTER, where FRO
 /// Where the replay `filter` starts at the wall-clock time `now_ms`; `None` if it is invalid.
 pub(crate) fn start_of(filter: &str, now_ms: i64) -> Option<SeekTarget> {
     let (from, inner) = filter.strip_prefix("$replay/")?.split_once('/')?;
-    if !topic::is_valid_filter(inner) || topic::is_shared(inner) || is_replay(inner) {
+    if from.len() > FROM_BYTES_MAX
+        || !topic::is_valid_filter(inner)
+        || topic::is_shared(inner)
+        || is_replay(inner)
+    {
         return None;
     }
     let (number, unit) = from.split_at(
@@ -84,7 +89,7 @@ pub(crate) async fn seek(hub: &DeliveryHub, filter: &str, target: SeekTarget) ->
 /// nothing twice. One snapshot saves both changes.
 pub(crate) fn rewind(hub: &DeliveryHub, subscriber: &Rc<Subscriber>, starts: &StartOffsets) {
     hub.runtime().mark("mqtt.replay");
-    stats::add(&hub.ctx.stats.replays, 1);
+
     let (positions, mut session) = (
         subscriber.positions(&hub.tailer),
         subscriber.session.borrow_mut(),

@@ -24,11 +24,7 @@ impl Default for Admission {
 impl Admission {
     /// Runs the future of `start`, which is created only when the request is admitted. It must not
     /// wait for the client.
-    pub(crate) async fn run<F: Future>(
-        &self,
-        runtime: &Runtime,
-        start: impl FnOnce() -> F,
-    ) -> F::Output {
+    pub(crate) async fn run<T>(&self, runtime: &Runtime, start: impl AsyncFnOnce() -> T) -> T {
         let permit = self.0.acquire().await;
         let mut request = Box::pin(start());
         if let Some(output) = timeout(runtime, COUNTED_MAX, &mut request).await {

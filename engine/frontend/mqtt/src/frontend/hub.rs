@@ -24,6 +24,8 @@ pub struct Hub {
     pub(crate) frontend: Arc<MqttFrontend>,
     pub(crate) router: Rc<Router>,
     pub(crate) delivery: Rc<DeliveryHub>,
+    /// Separate, so that wrong passwords delay no client of another kind of listener.
+    pub(crate) logins: Admission,
     pub(crate) connects: Admission,
     pub(crate) subscribes: Admission,
     /// Separate, because a CONNECT may wait for the client's previous connection.
@@ -40,6 +42,7 @@ impl Hub {
         Rc::new(Self {
             delivery: DeliveryHub::new(&ctx, Rc::clone(&router), frontend.mailboxes.add()),
             ctx,
+            logins: Admission::default(),
             frontend: Arc::clone(frontend),
             router,
             connects: Admission::default(),

@@ -156,6 +156,11 @@ impl Subscriptions {
             && (self.replay_count < u8::MAX || !is_replay(filter))
     }
 
+    /// After a replay has moved the session back, each subscription stores all its offsets.
+    pub(crate) fn offsets_added_by_rewind(&self, partition_count: usize) -> usize {
+        ((self.len() + 1) * partition_count).saturating_sub(self.offset_count)
+    }
+
     pub(super) fn insert(&mut self, filter: &str, mut new: Subscription) -> Rc<Subscription> {
         self.last_serial += 1;
         (new.serial, new.slot) = match self.remove(filter) {
