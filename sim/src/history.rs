@@ -22,6 +22,10 @@ pub const MQTT_TOPIC: u16 = u16::MAX - 1;
 /// The index of `jobs`, the topic of the consumer protocol group. The plan does not list it.
 pub const CONSUMER_GROUP_TOPIC: u16 = u16::MAX - 2;
 
+/// The index of `mqtt.mapped`, to which mapping rules move some MQTT topics. The plan does not list it.
+pub const MAPPED_TOPIC: u16 = u16::MAX - 9;
+pub(crate) const MAPPED_TOPIC_NAME: &str = "mqtt.mapped";
+
 /// The index of `k0`, the first topic of the keyed workload.
 pub const KEYED_TOPIC: u16 = 1_000;
 
@@ -86,6 +90,7 @@ impl std::fmt::Display for TopicPartition {
 pub fn topic_name(topic: u16) -> String {
     match topic {
         MQTT_TOPIC => MQTT_TOPIC_NAME.to_owned(),
+        MAPPED_TOPIC => MAPPED_TOPIC_NAME.to_owned(),
         CONSUMER_GROUP_TOPIC => "jobs".to_owned(),
         _ if topic == TopicPartition::RECREATED.topic => "again".to_owned(),
         KEYED_TOPIC.. => format!("k{}", topic - KEYED_TOPIC),

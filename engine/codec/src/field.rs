@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, SegmentNo, TopicId,
+    BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo, TopicId,
 };
 
 use crate::{BadReason, Input, Output};
@@ -67,6 +67,7 @@ wrapped! {
     BrokerId(u32) in 0..=i32::MAX as u32;
     LeaderEpoch(u32) in 0..=i32::MAX as u32;
     Offset(u64) in 0..=Offset::MAX.0;
+    RoutingEpoch(u32) in 0..=u32::MAX;
     SegmentNo(u64) in 0..=u64::MAX;
     ProducerId(i64) in 0..=i64::MAX;
     ProducerEpoch(i16) in i16::MIN..=i16::MAX;

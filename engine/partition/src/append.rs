@@ -70,8 +70,27 @@ impl Partition {
         acks: Acks,
         now_ms: i64,
     ) -> Result<Appended, ProduceError> {
+        self.append_if(batch, original, acks, now_ms, &|| true)
+    }
+
+    /// Like [`Partition::append`], if `is_admitted` holds under the partition lock. Once it has become
+    /// false, the log end offset is therefore above every batch that it has admitted.
+    ///
+    /// # Errors
+    /// Also [`ProduceError::NotLeader`] if the batch is not admitted.
+    pub fn append_if(
+        self: &Arc<Self>,
+        batch: &mut StagedBatch,
+        original: Option<Bytes>,
+        acks: Acks,
+        now_ms: i64,
+        is_admitted: &dyn Fn() -> bool,
+    ) -> Result<Appended, ProduceError> {
         let mut state = self.lock();
         state.may_append(acks)?;
+        if !is_admitted() {
+            return Err(ProduceError::NotLeader);
+        }
         self.check_verified(&state, batch.facts())?;
         plant!(ProducerEpochIgnored => if batch.facts().transactional_producer().is_none()
             && let Some(producer) = batch.facts().producer

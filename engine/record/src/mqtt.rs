@@ -6,11 +6,14 @@
 //!   | expiry_ms i64          (if bit 1)
 //!   | (len u16 | bytes)*     client id (bit 2), content type (3), response topic (4),
 //!                            correlation data (5)
+//!   | routing_epoch u32      (if bit 6)
 //! ```
 //!
 //! Specified in `docs/format/record.md`; the headers in `docs/users/mqtt.md`.
 
 use std::io::Write;
+
+use highwater_types::RoutingEpoch;
 
 use crate::{Flags, FrameView, Headers, HeadersBuilder, facts, headers, wire_len};
 
@@ -45,6 +48,9 @@ pub struct MqttFields<'a> {
     pub payload_format: Option<u8>,
     /// When the message expires, in ms since the Unix epoch.
     pub expiry_ms: Option<i64>,
+    /// The epoch in which the record's partition was chosen. It is the same in all records of a
+    /// batch, and has no Kafka header.
+    pub routing_epoch: RoutingEpoch,
 }
 
 impl<'a> FrameView<'a> {
@@ -164,7 +170,8 @@ impl<'a> MqttFields<'a> {
         let numbers = [self.payload_format.is_some(), self.expiry_ms.is_some()];
         let present = numbers.into_iter().chain(strings.map(|it| it.is_some()));
         let present = present.rfold(0, |bits, is_present| bits << 1 | u8::from(is_present));
-        out.extend([flags, present]);
+        let has_epoch = self.routing_epoch != RoutingEpoch::default();
+        out.extend([flags, present | u8::from(has_epoch) << 6]);
         out.extend(self.payload_format);
         if let Some(expiry_ms) = self.expiry_ms {
             out.extend(expiry_ms.to_be_bytes());
@@ -173,6 +180,9 @@ impl<'a> MqttFields<'a> {
             let len = u16::try_from(string.len()).expect("MQTT limits a field to 65,535 bytes");
             out.extend(len.to_be_bytes());
             out.extend_from_slice(string);
+        }
+        if has_epoch {
+            out.extend(self.routing_epoch.0.to_be_bytes());
         }
     }
 
@@ -203,6 +213,9 @@ impl<'a> MqttFields<'a> {
                 *string = Some(rest.split_off(..usize::from(len))?);
             }
         }
+        if present & 1 << 6 != 0 {
+            fields.routing_epoch.0 = u32::from_be_bytes(*rest.split_off(..4)?.as_array()?);
+        }
         let is_valid = rest.is_empty() && fields.qos <= 2 && fields.payload_format <= Some(1);
         is_valid.then_some(fields)
     }
@@ -222,11 +235,12 @@ mod tests {
         correlation_data: Some(b"\0\xff"),
         payload_format: Some(1),
         expiry_ms: Some(258),
+        routing_epoch: RoutingEpoch(7),
     };
 
     #[test]
     fn the_stored_form_has_only_present_fields_and_every_prefix_is_rejected() {
-        let all = b"\x06\x3f\x01\0\0\0\0\0\0\x01\x02\0\x02id\0\0\0\x03r/t\0\x02\0\xff";
+        let all = b"\x06\x7f\x01\0\0\0\0\0\0\x01\x02\0\x02id\0\0\0\x03r/t\0\x02\0\xff\0\0\0\x07";
         for (fields, golden) in [(ALL, &all[..]), (MqttFields::default(), b"\0\0")] {
             let mut bytes = Vec::new();
             fields.encode(&mut bytes);
@@ -250,7 +264,11 @@ mod tests {
         );
         assert_eq!(ALL.headers_len(stored), block.len());
         let client_id = None;
-        let expected = MqttFields { client_id, ..ALL };
+        let expected = MqttFields {
+            client_id,
+            routing_epoch: RoutingEpoch(0),
+            ..ALL
+        };
         assert_eq!(MqttFields::from_headers(block), expected);
     }
 

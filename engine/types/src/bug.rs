@@ -60,6 +60,10 @@ bugs! {
     AssignsBeforeRevoked = "assigns-before-revoked",
     /// A resumed session waits to resend a lost record at the log end offset.
     AwaitsLostRecord = "awaits-lost-record",
+    /// A lagging MQTT session reads past a routing boundary.
+    BoundaryIgnoredByCatchUp = "boundary-ignored-by-catch-up",
+    /// The copier of retained messages reads past a routing boundary.
+    BoundaryIgnoredByCopier = "boundary-ignored-by-copier",
     /// A lagging subscriber resumes one offset too late.
     CatchUpSkipsRecord = "catch-up-skips-record",
     /// KAFKA-10471, KAFKA-15375: the clean-shutdown marker survives the next startup.
@@ -101,6 +105,8 @@ bugs! {
     ExpiredMessageSent = "expired-message-sent",
     /// A new session coordinator continues the timers by its wall clock.
     ExpiryByWallClock = "expiry-by-wall-clock",
+    /// A fenced batch is routed again although its old partition has it.
+    FencedBatchRepeated = "fenced-batch-repeated",
     /// Other brokers are advertised with their first listener.
     FirstListenerAdvertised = "first-listener-advertised",
     /// The controller does not authorize a forwarded request.
@@ -216,6 +222,8 @@ bugs! {
     RespondsBeforeDurable = "responds-before-durable",
     /// KAFKA-9491: the high watermark stays behind after a full truncation.
     RestartKeepsWatermark = "restart-keeps-watermark",
+    /// A retained message is deleted before it expires.
+    RetainedExpiresEarly = "retained-expires-early",
     /// Retained messages are read before their copy has caught up.
     RetainedReadEarly = "retained-read-early",
     /// `retention.bytes` deletes one segment too many.

@@ -3,6 +3,18 @@
 use std::fmt;
 use std::sync::Arc;
 
+/// Counts the changes of the routing of MQTT topic names to partitions, for the whole cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct RoutingEpoch(pub u32);
+
+impl RoutingEpoch {
+    /// The epoch after this one.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+}
+
 /// A partition's leader epoch. Only the metadata quorum assigns it, and it never decreases.
 ///
 /// Kafka encodes it as a signed 32-bit integer; "no epoch" (-1) is `Option::None` here.

@@ -24,7 +24,8 @@ pub use compaction::{CleanOffsets, CompactionState};
 pub use endpoint::Endpoint;
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
 pub use ids::{
-    BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, SegmentNo, TopicId, TopicPartition,
+    BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo, TopicId,
+    TopicPartition,
 };
 pub use isr_change::IsrChange;
 pub use log_end::LogEndReport;

@@ -4,6 +4,7 @@
 mod cross_protocol;
 mod delivery;
 pub mod expiry;
+mod order;
 pub mod presence;
 mod resends;
 mod retained;
@@ -28,6 +29,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
         // A lost message is not resent.
         if is_all_exact(history) {
             resends::check(history, evidence.exemptions, session)?;
+            order::check(&history.mqtt, session)?;
         }
         let first_live = delivery::check(history, session)?;
         retained::check(history, evidence.exemptions, session, &first_live)?;
@@ -74,6 +76,10 @@ fn is_all_exact(history: &History) -> bool {
 /// Whether the recorded log of `place` is all that was ever committed in it, and no fault may
 /// legitimately have lost any of that.
 fn is_exact(history: &History, place: TopicPartition) -> bool {
-    let log = history.mqtt.logs.get(&place);
-    !history.losses.any(place) && log.is_none_or(|log| !log.has_gap)
+    let logs = &history.mqtt.logs;
+    let is_whole = |place: &TopicPartition| {
+        !history.losses.any(*place) && logs.get(place).is_none_or(|log| !log.has_gap)
+    };
+    // With routing changes, a message that was not recorded may have been in any partition.
+    is_whole(&place) && (!history.mqtt.has_routing_changes || logs.keys().all(is_whole))
 }

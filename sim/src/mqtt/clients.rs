@@ -4,6 +4,7 @@ mod client;
 mod connection;
 mod message;
 mod publisher;
+mod routing;
 mod session_list;
 mod subscriber;
 mod traps;
@@ -41,7 +42,14 @@ pub(crate) fn start(workload: &Rc<Workload>) {
         let (behind_ms, ahead_ms) = workload.plan.clock_errors_ms();
         history.clock_error = Duration::from_millis((behind_ms.max(0) + ahead_ms.max(0)) as u64);
         history.message_expiry_s = plan.message_expiry_s;
+        history.has_routing_changes = plan.routing_pause_max.is_some();
         history.is_single_node = workload.cluster.is_single_node();
+    }
+    if let Some(pause_max) = plan.routing_pause_max {
+        workload.spawn(
+            routing::NAME.to_owned(),
+            routing::run(Rc::clone(workload), pause_max),
+        );
     }
     for (number, client) in plan.clients.iter().enumerate() {
         MqttClient::spawn(workload, format!("mqtt{number}"), client.clone());

@@ -37,6 +37,8 @@ pub struct MqttHistory {
     pub clock_error: Duration,
     /// Whether the run has a single broker.
     pub is_single_node: bool,
+    /// Whether topics move between partitions during the run.
+    pub has_routing_changes: bool,
     /// The committed messages of each partition.
     pub logs: BTreeMap<TopicPartition, CommittedLog>,
     by_identity: BTreeMap<Bytes, usize>,
@@ -57,7 +59,8 @@ pub struct Message {
     pub properties: MessageProperties,
     /// The sender.
     pub origin: Origin,
-    /// The partition that must store the message.
+    /// The partition that must store the message. With routing changes, it is known only once the
+    /// message is committed.
     pub place: TopicPartition,
     /// When the message was created. No broker had it earlier.
     pub sent: Duration,

@@ -41,6 +41,8 @@ pub struct MqttPlan {
     pub hubs: u16,
     /// The expiry interval of the messages that have one, in seconds.
     pub message_expiry_s: u32,
+    /// Maximum pause between changes of the mapping rules and partition counts, if there are any.
+    pub routing_pause_max: Option<Duration>,
     /// The clients.
     pub clients: Vec<MqttClientPlan>,
 }
@@ -135,7 +137,9 @@ impl Plan {
                 });
             }
         }
+        let routing = &mut stream(self.seed, "plan.mqtt.routing");
         self.mqtt = Some(MqttPlan {
+            routing_pause_max: chance(routing, 400).then(|| pick_ms(routing, 500, 5_000)),
             topic,
             hubs: pick(rng, 1, 3) as u16,
             message_expiry_s: MqttPlan::LONG_MESSAGE_EXPIRY_S,

@@ -38,6 +38,7 @@ pub(crate) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
     let mqtt = plan.mqtt.get_or_insert_with(|| MqttPlan {
         topic: plan.topics[0].clone(),
         hubs: HUBS,
+        routing_pause_max: None,
         message_expiry_s: MqttPlan::LONG_MESSAGE_EXPIRY_S,
         clients: Vec::new(),
     });
@@ -78,6 +79,7 @@ pub(crate) fn configure(
         None => return Err("with t1, MQTT clients need a [[topic]] named mqtt.messages".to_owned()),
     };
     let Some(fields) = fields else { return Ok(()) };
+    mqtt.routing_pause_max = fields.time("routing_changes")?;
     if let Some(hubs) = fields.number_in("hubs", 1..=8)? {
         mqtt.hubs = hubs as u16;
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use highwater_partition::Partition;
 
 use crate::exec;
-use crate::history::{MQTT_TOPIC, TopicPartition, topic_name};
+use crate::history::{MAPPED_TOPIC, MQTT_TOPIC, TopicPartition, topic_name};
 use crate::mqtt::history::MqttHistory;
 use crate::node::Node;
 use crate::watch::{Cursor, read_batches};
@@ -20,14 +20,21 @@ pub struct Cursors(BTreeMap<(u8, TopicPartition), (u64, Cursor)>);
 pub fn observe(workload: &Workload) {
     let history = &mut workload.history.borrow_mut().mqtt;
     let mut cursors = workload.mqtt_cursors.borrow_mut();
-    let name = topic_name(MQTT_TOPIC);
+    let topics = [MQTT_TOPIC, MAPPED_TOPIC].map(|it| (it, topic_name(it)));
     // The lowest offset that a replica which is ahead of the recorded log still has.
     let mut resumes = BTreeMap::<TopicPartition, i64>::new();
     for (node, broker) in workload.cluster.brokers() {
         let catalog = broker.catalog();
-        let topic = catalog.named(&name).into_iter();
-        for partition in topic.flat_map(|topic| topic.online_partitions()) {
-            let place = TopicPartition::mqtt(partition.key().partition as i32);
+        let existing = topics
+            .iter()
+            .filter_map(|(index, name)| Some((*index, catalog.named(name)?)));
+        for (topic, partition) in
+            existing.flat_map(|(index, it)| it.online_partitions().map(move |it| (index, it)))
+        {
+            let place = TopicPartition {
+                topic,
+                partition: partition.key().partition as i32,
+            };
             let offsets = partition.offsets();
             let log = history.logs.entry(place).or_default();
             if offsets.start.wire() > log.start_at(exec::now()) {
@@ -43,7 +50,7 @@ pub fn observe(workload: &Workload) {
                 // The broker may have rewritten its files after a restart.
                 *cursor = (incarnation, Cursor::default());
             }
-            read(node, partition, &mut cursor.1, history);
+            read(node, (place, partition), &mut cursor.1, history);
             if history.logs[&place].end == before {
                 cursor.1 = Cursor::default();
                 let resume = resumes.entry(place).or_insert(i64::MAX);
@@ -61,8 +68,12 @@ pub fn observe(workload: &Workload) {
 }
 
 /// Appends the records that `partition` has committed beyond the recorded log.
-fn read(node: &Node, partition: &Partition, cursor: &mut Cursor, history: &mut MqttHistory) {
-    let place = TopicPartition::mqtt(partition.key().partition as i32);
+fn read(
+    node: &Node,
+    (place, partition): (TopicPartition, &Partition),
+    cursor: &mut Cursor,
+    history: &mut MqttHistory,
+) {
     cursor.offset = history.logs[&place].end as u64;
     let (segments, seed): (Vec<_>, _) =
         partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
@@ -78,8 +89,11 @@ fn read(node: &Node, partition: &Partition, cursor: &mut Cursor, history: &mut M
     let log = history.logs.get_mut(&place).expect("the caller added it");
     for (offset, message) in found.into_iter().filter(|(offset, _)| *offset >= log.end) {
         log.messages.push((offset, message));
-        let committed = &mut history.messages[message].committed;
-        committed.get_or_insert((offset, exec::now()));
+        let message = &mut history.messages[message];
+        if history.has_routing_changes && message.committed.is_none() {
+            message.place = place;
+        }
+        message.committed.get_or_insert((offset, exec::now()));
     }
     log.end = cursor.offset as i64;
 }

@@ -35,6 +35,7 @@ impl Document {
             tables.push(
                 Table::new("[mqtt]")
                     .plain("hubs", mqtt.hubs)
+                    .optional("routing_changes", mqtt.routing_pause_max, Table::time)
                     .plain("message_expiry_s", mqtt.message_expiry_s),
             );
         }

@@ -34,7 +34,7 @@ const ADDED_PARTITIONS_MAX: usize = 3;
 /// clients write.
 const LOW_THROTTLE: u64 = 200_000;
 
-struct Reconfigurer {
+pub(crate) struct Reconfigurer {
     workload: Rc<Workload>,
     route: Router,
     rng: ChaCha8Rng,
@@ -43,12 +43,7 @@ struct Reconfigurer {
 
 /// Makes random changes until the faults end.
 pub(crate) async fn run(workload: Rc<Workload>) {
-    let mut client = Reconfigurer {
-        route: Router::new(&workload, NAME),
-        rng: stream(workload.plan.seed, NAME),
-        workload,
-        added_partition_count: 0,
-    };
+    let mut client = Reconfigurer::new(workload, NAME);
     while client.workload.phase.get() == Phase::Faults {
         let result = match client.rng.next_u64() % 6 {
             0 => client.add_partition().await,
@@ -88,6 +83,15 @@ pub(crate) async fn raise_low_throttles(workload: &Rc<Workload>) -> bool {
 }
 
 impl Reconfigurer {
+    pub(crate) fn new(workload: Rc<Workload>, name: &'static str) -> Self {
+        Self {
+            route: Router::new(&workload, name),
+            rng: stream(workload.plan.seed, name),
+            workload,
+            added_partition_count: 0,
+        }
+    }
+
     async fn alter_broker(&mut self) -> Result<(), ClientError> {
         let is_dynamic = |name| broker_key(name).is_ok_and(|key| key.update == Update::Dynamic);
         let settings = settings_of(BROKER_SETTINGS).filter_map(|(name, draw)| match draw {
@@ -137,6 +141,10 @@ impl Reconfigurer {
             return Ok(());
         }
         let rules = crate::process::mapping_rules(plan, one_of(&mut self.rng, &repeater::RULES));
+        self.set_rules(rules).await
+    }
+
+    pub(crate) async fn set_rules(&mut self, rules: String) -> Result<(), ClientError> {
         self.alter(
             (BROKER, ""),
             ("mqtt.mapping.rules", Some(rules)),
@@ -148,12 +156,19 @@ impl Reconfigurer {
     async fn add_partition(&mut self) -> Result<(), ClientError> {
         let group = self.workload.plan.clients.consumer_group.iter();
         let topic = self.draw_topic(group.map(|_| topic_name(CONSUMER_GROUP_TOPIC)).collect());
-        let Some(name) = topic.filter(|_| self.added_partition_count < ADDED_PARTITIONS_MAX) else {
+        match topic {
+            Some(name) => self.add_partition_to(&name).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) async fn add_partition_to(&mut self, name: &str) -> Result<(), ClientError> {
+        if self.added_partition_count >= ADDED_PARTITIONS_MAX {
             return Ok(());
-        };
-        let count = super::direct::partition_count(&self.workload, &name) + 1;
+        }
+        let count = super::direct::partition_count(&self.workload, name) + 1;
         let topic = CreatePartitionsTopic::default()
-            .with_name(wire::topic(&name))
+            .with_name(wire::topic(name))
             .with_count(count)
             .with_assignments(None);
         let request = CreatePartitionsRequest::default()

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use highwater_client::kafka::{Client, ConfigResource, TIMEOUT};
-use highwater_metadata::mapping::{MESSAGES_TOPIC, RULES_SETTING, Rule, RuleError, Rules};
+use highwater_metadata::mapping::{
+    MESSAGES_TOPIC, RULES_SETTING, Rule, RuleError, Rules, partition_key,
+};
 use highwater_protocol_mqtt::topic;
 use highwater_record::partition_for_key;
 use serde_json::{Value, json};
@@ -303,7 +305,7 @@ fn test(TestArgs { list, name }: &TestArgs) -> Result<(), Failure> {
     let exposed_as = rule.and_then(Rule::exposed_as);
     let key = exposed_as.map_or(Some(&name[..]), |prefix| name.get(prefix.len() + 1..));
     let mut buffer = Vec::new();
-    let hashed = rule.map_or(name.as_bytes(), |it| it.partition_key(name, &mut buffer));
+    let hashed = partition_key(rule, name, &mut buffer);
     // Kafka producers choose the partitions of an exposed topic.
     let topic = client.cluster()?.topics.remove(rules.topic_of(name));
     let topic = topic.filter(|_| exposed_as.is_none());

@@ -12,6 +12,7 @@ use highwater_protocol_peer::{
 use highwater_record::{CrcSeed, StagedBatch};
 use highwater_types::TopicIdPartition;
 
+use super::routing_epoch;
 use crate::Broker;
 
 /// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
@@ -64,7 +65,9 @@ pub fn append_to_leader(
     if settings.timestamp_type == TimestampType::LogAppendTime {
         batch.stamp_append_time(now_ms);
     }
-    match partition.append(batch, original, acks, now_ms) {
+    let routed_in = routing_epoch::of_batch(batch.bytes());
+    let is_admitted = || routed_in.is_none_or(|it| it == routing_epoch::current(broker));
+    match partition.append_if(batch, original, acks, now_ms, &is_admitted) {
         Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {
             broker.runtime().mark("produce.lease-expired");
             Err(AppendRejection::LeaseExpired)
@@ -105,8 +108,16 @@ pub(super) fn append_and_commit(
         }
         appended.map(|appended| appended.ack)
     });
+    let fenced = batch.facts().producer.filter(|_| {
+        matches!(appended, Some(Err(_)))
+            && routing_epoch::of_batch(batch.bytes())
+                .is_some_and(|it| it < routing_epoch::current(broker))
+    });
     let broker = Arc::clone(broker);
     async move {
+        if let Some(producer) = fenced {
+            return Box::pin(routing_epoch::reject(&broker, key, producer)).await;
+        }
         match appended {
             None => Err(PeerRejection::unavailable(
                 "this broker has no open replica of the partition",

@@ -22,6 +22,7 @@ use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::{BrokerId, Offset, Position, TopicIdPartition};
 
 use super::read::NO_REPLICA;
+use super::routing_epoch::{self, await_routing_epoch};
 use super::{AppendRejection, Router, append_to_leader};
 use crate::{Broker, ClientQuotas, QuotaClient, Throttle};
 
@@ -176,6 +177,8 @@ pub(crate) async fn handle_append_once(
     key: TopicIdPartition,
     bytes: Bytes,
 ) -> Response<AppendOnce> {
+    // The sender does not retry, and its metadata may be newer.
+    await_routing_epoch(broker, routing_epoch::of_batch(&bytes).unwrap_or_default()).await;
     let impossible = |why: String| Err(PeerRejection::Impossible(why));
     let appended = {
         let mut batch =

@@ -14,6 +14,7 @@ mod browse;
 mod controller;
 mod read;
 mod router;
+mod routing_epoch;
 mod sequence;
 mod writer;
 
@@ -34,9 +35,10 @@ pub use controller::{ProducerIdError, create_topics, next_producer_id};
 pub use read::{ReadFailure, Records, read_local};
 use read::{handle_committed_end, handle_read};
 pub use router::Router;
+pub use routing_epoch::{await_routing_epoch, fenced_end};
 pub use sequence::encode_batch;
 use sequence::handle_next_sequence;
-pub use writer::{Completer, DeliveryFailed, PartitionWriter, Receipt};
+pub use writer::{Completer, DeliveryFailed, PartitionWriter, Receipt, Reroute};
 
 use crate::Broker;
 

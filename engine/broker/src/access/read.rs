@@ -14,10 +14,11 @@ use highwater_partition::{
 use highwater_protocol_peer::{CommittedEnd, PeerRejection, Read, ReadOutcome, Response};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
 use highwater_runtime::task::timeout;
-use highwater_types::{Offset, Position, TopicIdPartition};
+use highwater_types::{Offset, Position, RoutingEpoch, TopicIdPartition};
 
 use super::Router;
 use super::router::LEADER_CHECK_INTERVAL;
+use super::routing_epoch::{self, await_routing_epoch};
 use crate::Broker;
 
 /// How long the leader may take to respond, on top of the time that it may wait for records.
@@ -35,6 +36,8 @@ pub struct Records {
     bytes: Bytes,
     from: Offset,
     end: Offset,
+    /// The highest routing epoch of the batches.
+    routing_epoch: RoutingEpoch,
 }
 
 /// Why a read returned no records.
@@ -59,24 +62,39 @@ impl Records {
     /// [`Corrupt`] if that is the first batch.
     fn verify(bytes: &Bytes, seed: CrcSeed, from: Offset) -> Result<Self, Corrupt> {
         let (mut len, mut end) = (0, from);
+        let mut routing_epoch = RoutingEpoch::default();
         loop {
             let batch = StoredBatch::parse(&bytes[len..], Position(len as u64), seed);
             let verify = |batch: StoredBatch<'_>| batch.verify().map(|()| batch.head);
             match batch.and_then(|batch| batch.map(verify).transpose()) {
-                Ok(Some(head)) => (len, end) = (len + head.len(), end.max(head.end_offset())),
+                Ok(Some(head)) => {
+                    let routed_in = routing_epoch::of_batch(&bytes[len..]);
+                    routing_epoch = routing_epoch.max(routed_in.unwrap_or_default());
+                    (len, end) = (len + head.len(), end.max(head.end_offset()));
+                }
                 Err(corrupt) if len == 0 => return Err(corrupt),
                 Ok(None) | Err(_) => break,
             }
         }
         let bytes = bytes.slice(..len);
-        Ok(Self { bytes, from, end })
+        Ok(Self {
+            bytes,
+            from,
+            end,
+            routing_epoch,
+        })
     }
 
     /// No records, from a read that continues at `end`.
     #[must_use]
     pub fn none_before(end: Offset) -> Self {
         let (bytes, from) = (Bytes::new(), end);
-        Self { bytes, from, end }
+        Self {
+            bytes,
+            from,
+            end,
+            routing_epoch: RoutingEpoch::default(),
+        }
     }
 
     /// The offset at which the next read continues.
@@ -118,7 +136,8 @@ impl Records {
 
 impl Router {
     /// Reads about `bytes_max` bytes of committed records at `from`, at least one batch. If there
-    /// is none, waits up to `wait` and may return no records.
+    /// is none, waits up to `wait` and may return no records. The local metadata has reached the
+    /// routing epochs of the records, so the caller can order them.
     ///
     /// # Errors
     /// [`ReadFailure`].
@@ -134,11 +153,24 @@ impl Router {
         if let Some(replica) = replica
             && let Some(records) = read_local(broker, &replica, from, bytes_max, wait).await
         {
-            return Ok(records);
+            return self.check_routing_epoch(records).await;
         }
         broker.runtime().mark("access.read-from-leader");
-        self.read_from_leader(partition, from, bytes_max, wait)
-            .await
+        let records = self
+            .read_from_leader(partition, from, bytes_max, wait)
+            .await?;
+        self.check_routing_epoch(records).await
+    }
+
+    /// Returns `records` once the local metadata has reached their routing epochs.
+    async fn check_routing_epoch(&self, mut records: Records) -> Result<Records, ReadFailure> {
+        if records.routing_epoch > routing_epoch::current(&self.broker) {
+            records.bytes = Bytes::copy_from_slice(&records.bytes);
+            if !await_routing_epoch(&self.broker, records.routing_epoch).await {
+                return Err(ReadFailure::Unavailable);
+            }
+        }
+        Ok(records)
     }
 
     /// Like [`Router::read`], but never from a follower, whose high watermark may be behind.
@@ -175,9 +207,13 @@ impl Router {
     /// instead, because [`Router::read`] stops there. After `None`, retry with a backoff.
     pub async fn committed_end(&self, partition: TopicIdPartition) -> Option<Offset> {
         let call = CommittedEnd(partition);
-        self.call_leader(partition, call, RESPONSE_TIMEOUT)
+        let (end, epoch) = self
+            .call_leader(partition, call, RESPONSE_TIMEOUT)
             .await
-            .ok()
+            .ok()?;
+        await_routing_epoch(&self.broker, epoch)
+            .await
+            .then_some(end)
     }
 }
 
@@ -313,16 +349,17 @@ pub(crate) async fn handle_committed_end(
             "another broker may lead the partition",
         ));
     }
-    await_committed_end(broker, &replica, None).await
+    let (end, last_stable) = await_committed_end(broker, &replica, None).await?;
+    Ok((end.min(last_stable), routing_epoch::current(broker)))
 }
 
 /// Waits until the current log end offset of `replica`, a leader in the epoch `fence`, is
-/// committed. Returns that offset, or the last stable offset if that is lower.
+/// committed. Returns that offset and the last stable offset.
 pub(super) async fn await_committed_end(
     broker: &Broker,
     replica: &Arc<Partition>,
     mut fence: EpochFence,
-) -> Result<Offset, PeerRejection> {
+) -> Result<(Offset, Offset), PeerRejection> {
     let deadline = broker.runtime().mono() + COMMIT_TIMEOUT;
     let mut first = None;
     while broker.runtime().mono() < deadline {
@@ -333,7 +370,7 @@ pub(super) async fn await_committed_end(
         fence = Some(epoch);
         let end = *first.get_or_insert(offsets.end);
         if offsets.high_watermark >= end {
-            return Ok(end.min(offsets.last_stable));
+            return Ok((end, offsets.last_stable));
         }
         let fetch = DelayedFetch::new(0);
         let _parked = replica.park(&fetch, Isolation::ReadUncommitted, offsets.high_watermark);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_partition::Partition;
 use highwater_protocol_peer::{Append, NextSequence, PeerRejection, Response};
 use highwater_record::{CrcSeed, StagedBatch};
 use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch, TopicIdPartition};
@@ -59,19 +60,25 @@ pub(crate) async fn handle_next_sequence(
         Ok((_, epoch)) => epoch,
         Err(error) => return Err(PeerRejection::unavailable(error)),
     };
+    let next = next_sequence_in(&replica, producer);
+    await_committed_end(broker, &replica, Some(epoch)).await?;
+    // A deposed leader lacks the batches that its successor has appended.
+    if broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
+        Ok(next)
+    } else {
+        Err(PeerRejection::unavailable(
+            "another broker may lead the partition",
+        ))
+    }
+}
+
+/// The sequence number that follows the batches of `producer` in `replica`, committed or not.
+pub(super) fn next_sequence_in(replica: &Partition, producer: ProducerIdAndEpoch) -> i32 {
     let last = replica.with_log(|log| {
         let entry = log
             .producer(producer.id)
             .filter(|it| it.epoch == producer.epoch)?;
         Some(entry.batches().last()?.last_sequence)
     });
-    await_committed_end(broker, &replica, Some(epoch)).await?;
-    // A deposed leader lacks the batches that its successor has appended.
-    if broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
-        Ok(last.map_or(0, |last| last.wrapping_add(1) & i32::MAX))
-    } else {
-        Err(PeerRejection::unavailable(
-            "another broker may lead the partition",
-        ))
-    }
+    last.map_or(0, |last| last.wrapping_add(1) & i32::MAX)
 }

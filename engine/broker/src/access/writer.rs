@@ -5,6 +5,7 @@
 //! once and in push order. There is no linger time: a batch is sent when the writer's task runs,
 //! which is after the other ready tasks of the core have pushed their records.
 
+mod fenced;
 mod receipt;
 
 use std::cell::RefCell;
@@ -24,6 +25,7 @@ use highwater_types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdP
 use super::append::append_and_commit;
 use super::router::LEADER_CHECK_INTERVAL;
 use super::{Router, encode_batch, next_producer_id};
+pub use fenced::Reroute;
 use receipt::Outcome;
 pub use receipt::{Completer, DeliveryFailed, Receipt};
 
@@ -74,6 +76,17 @@ struct Queue {
 impl PartitionWriter {
     /// Starts a writer on the calling core. Its batches have the batch-level `flags`.
     pub fn new(router: &Rc<Router>, partition: TopicIdPartition, flags: Flags) -> Self {
+        Self::with_reroute(router, partition, flags, None)
+    }
+
+    /// Like [`PartitionWriter::new`], for records of one routing epoch. Once the leader has fenced
+    /// that epoch, `reroute` gets the batches that are not stored.
+    pub fn with_reroute(
+        router: &Rc<Router>,
+        partition: TopicIdPartition,
+        flags: Flags,
+        reroute: Option<Reroute>,
+    ) -> Self {
         let queue = Rc::default();
         let task = WriterTask {
             router: Rc::clone(router),
@@ -88,7 +101,7 @@ impl PartitionWriter {
         router
             .broker
             .runtime()
-            .spawn("partition writer", task.run());
+            .spawn("partition writer", task.run(reroute));
         Self { queue, flags }
     }
 
@@ -101,6 +114,12 @@ impl PartitionWriter {
         oldest
             .filter(|_| queue.bytes >= QUEUED_BYTES_MAX)
             .map(Receipt::new)
+    }
+
+    /// The receipt of the last batch, unless all are committed or have failed.
+    #[must_use]
+    pub fn uncommitted(&self) -> Option<Receipt> {
+        self.queue.borrow().outcomes.back().map(Receipt::new)
     }
 
     /// Lets `push` add at least one record to the open batch, and returns that batch's receipt.
@@ -158,7 +177,7 @@ struct WriterTask {
 }
 
 impl WriterTask {
-    async fn run(mut self) {
+    async fn run(mut self, reroute: Option<Reroute>) {
         let broker = std::sync::Arc::clone(&self.router.broker);
         let runtime = broker.runtime();
         while !self.batches.is_empty() || self.await_records().await {
@@ -173,6 +192,9 @@ impl WriterTask {
                     Some(None) | None => continue,
                 },
             };
+            if let Ok(AppendOutcome::Fenced(next_sequence)) = reply {
+                return self.run_fenced(next_sequence, reroute).await;
+            }
             if !self.handle_response(reply) {
                 runtime.sleep(RETRY_BACKOFF).await;
             }
@@ -271,13 +293,8 @@ impl WriterTask {
         let was_first = self.in_flight.pop_front().is_some_and(|it| it.was_first);
         match reply {
             Ok(AppendOutcome::Committed) => {
-                let (batch, _) = self.batches.pop_front().expect("it was in flight");
-                self.producer = self.producer.map(|producer| after(producer, &batch));
+                self.complete_oldest();
                 self.is_accepted = true;
-                let mut queue = self.queue.borrow_mut();
-                queue.bytes -= batch.len();
-                let outcome = queue.outcomes.pop_front().expect("one for each batch");
-                outcome.complete(Ok(()));
                 return true;
             }
             // The partition lost committed batches, in an unclean election for example. It has none
@@ -306,6 +323,16 @@ impl WriterTask {
         }
         self.abandon_attempts();
         false
+    }
+
+    /// Reports that the oldest batch is committed.
+    fn complete_oldest(&mut self) {
+        let (batch, _) = self.batches.pop_front().expect("a batch is closed");
+        self.producer = self.producer.map(|producer| after(producer, &batch));
+        let mut queue = self.queue.borrow_mut();
+        queue.bytes -= batch.len();
+        let outcome = queue.outcomes.pop_front().expect("one for each batch");
+        outcome.complete(Ok(()));
     }
 
     /// Stops waiting for responses, so that all closed batches are sent again.

@@ -58,7 +58,15 @@ impl MetadataPublisher {
             }
             MetadataRecord::MappingChanged { mapping } => {
                 let rules = mapping.rules();
-                info!(ctx.runtime, "active MQTT mapping rules: [{rules}]");
+                let routing = mapping.routing();
+                let note = routing
+                    .previous()
+                    .map_or("", |_| "; topic names are moving to other partitions");
+                info!(
+                    ctx.runtime,
+                    routing_epoch = routing.epoch().0,
+                    "active MQTT mapping rules: [{rules}]{note}"
+                );
             }
             MetadataRecord::AclChanged { acl, is_present } => {
                 let what = if *is_present { "created" } else { "deleted" };

@@ -68,6 +68,7 @@ impl Machine for SessionCoordinator {
             }
             Event::WillsPrepared(prepared) => self.wills.prepared(now.mono_ms, prepared, writer),
             Event::WillsPublished(target) => self.wills.published(target, writer),
+            Event::WillsFenced(target) => self.wills.fenced(target, writer),
             Event::Signal(Signal::Durable(id)) => writer.durable(id, effects),
             Event::Signal(Signal::AppendFailed(id, _)) => writer.failed(now.mono_ms, id, effects),
             Event::Signal(Signal::Tick | Signal::Reachable) => self.tick(now),

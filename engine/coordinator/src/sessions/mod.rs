@@ -53,6 +53,8 @@ pub enum Event {
     WillsPrepared(Vec<PreparedWills>),
     /// The result of [`Call::PublishWills`]: the wills are committed.
     WillsPublished(TopicIdPartition),
+    /// The result of [`Call::PublishWills`]: the routing has changed, and the batch will never be stored.
+    WillsFenced(TopicIdPartition),
     /// A signal from the runtime.
     Signal(Signal),
 }

@@ -367,6 +367,21 @@ fn a_new_coordinator_repeats_the_same_round_before_the_client_may_connect() {
 }
 
 #[test]
+fn the_wills_of_a_fenced_round_are_prepared_again_also_by_a_new_coordinator() {
+    let mut harness = Harness {
+        is_partition_down: true,
+        ..Harness::default()
+    };
+    harness.connect(1, true, 0, Some(0));
+    harness.save(1, 1, 0, Some(ConnectionEnd::WithWill));
+    harness.restart();
+    harness.is_partition_down = false;
+    harness.handle(Event::WillsFenced(FIRST));
+    harness.restart();
+    assert_eq!(harness.published, ["1 will1", "1 will1", "2 will1"]);
+}
+
+#[test]
 fn a_will_whose_partition_is_unavailable_or_missing_delays_no_will_for_another_partition() {
     let mut harness = Harness {
         is_partition_down: true,

@@ -1,7 +1,7 @@
 //! The stored wills, and the rounds in which those that are due are published.
 //!
-//! A round is stored with its producer ids and sequence numbers before it is appended, in the same
-//! batch that deletes its wills. A later coordinator therefore appends the same batches, which the
+//! A round is stored with its producer ids and sequence numbers before it is appended, and is deleted
+//! together with its wills. A later coordinator therefore appends the same batches, which the
 //! partitions recognize as duplicates. Each target partition has its own round, so one that is
 //! unavailable delays only its own wills.
 
@@ -169,10 +169,6 @@ impl Wills {
         batch: Bytes,
         writer: &mut SessionWriter,
     ) {
-        for client_id in &client_ids {
-            self.stored.remove(client_id);
-            writer.mark_dirty(Key::Will(Arc::clone(client_id)));
-        }
         writer.mark_dirty(Key::Round(target));
         writer.call(Call::PublishWills(target, batch.clone()));
         let client_ids = client_ids.into_iter().collect();
@@ -180,7 +176,7 @@ impl Wills {
         assert!(replaced.is_none(), "a busy target gets no batch");
     }
 
-    pub(super) fn published(&mut self, target: TopicIdPartition, writer: &mut SessionWriter) {
+    fn end_round(&mut self, target: TopicIdPartition, writer: &mut SessionWriter) -> Round {
         let round = self
             .rounds
             .remove(&target)
@@ -191,6 +187,21 @@ impl Wills {
         }
         self.due
             .extend(self.deferred.remove(&Some(target)).unwrap_or_default());
+        round
+    }
+
+    /// Makes the wills of the round of `target` due again, so that they get a new target.
+    pub(super) fn fenced(&mut self, target: TopicIdPartition, writer: &mut SessionWriter) {
+        for client_id in &self.end_round(target, writer).client_ids {
+            self.set_due(client_id);
+        }
+    }
+
+    pub(super) fn published(&mut self, target: TopicIdPartition, writer: &mut SessionWriter) {
+        let round = self.end_round(target, writer);
+        for client_id in &round.client_ids {
+            self.set(client_id, None, writer);
+        }
         let is_done =
             |(_, client_id, _): &mut (_, Arc<str>, _)| round.client_ids.contains(client_id);
         for (token, _, waiter) in self.waiters.extract_if(.., is_done) {

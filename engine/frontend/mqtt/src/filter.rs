@@ -55,5 +55,9 @@ pub(crate) fn next_candidate(filter: &str, name: &str) -> Candidate {
             (None, None) => Candidate::None,
         };
     }
+    // The other names below this one's ancestor have too many levels as well.
+    if at <= name.len() && !filter.ends_with('#') {
+        return Candidate::From(format!("{}0", &name[..at - 1]));
+    }
     Candidate::Next
 }

@@ -191,6 +191,9 @@ impl Frontend for MqttFrontend {
         handlers.add(&self, async |this, _, peer::CopiedOffsets(topics)| {
             this.retained.handle_copied_offsets(&topics)
         });
+        handlers.add(&self, async |this, _, it: peer::FencedEnd| {
+            highwater_broker::access::fenced_end(&this.ctx.broker, it.partition, it.epoch).await
+        });
         handlers.add(&self, async |this, _, it: peer::SkipCopy| {
             this.retained.handle_skip(it.partition, it.before).await
         });

@@ -8,7 +8,7 @@ use highwater_sasl::{Credential, ScramHash};
 use super::*;
 use crate::CredentialChange;
 use crate::acl::{Acl, Operation, PatternType, Permission, ResourceType};
-use crate::mapping::{Mapping, TopicHistory, Version};
+use crate::mapping::{Boundary, Layout, Mapping, Moves, Routing, TopicHistory, Version};
 use crate::quotas::{QuotaEntity, QuotaKey};
 use crate::state::MetadataState;
 
@@ -144,8 +144,22 @@ fn mapping_of(id: TopicId) -> Mapping {
         is_target: true,
         versions: vec![version("x <- t", 1), version("a/# -> t hash 2", 5)],
     };
+    let layout = |version: usize| Layout {
+        rules: history.versions[version].rules.clone(),
+        counts: [(id, 1)].into(),
+    };
+    let moves = Moves {
+        sources: ["s".into()].into(),
+        targets: ["t".into()].into(),
+    };
+    let ends = [(highwater_types::TopicIdPartition::new(id, 1), Offset(5))].into();
     Mapping {
-        rules: history.versions[1].rules.clone(),
+        routing: Routing {
+            epoch: highwater_types::RoutingEpoch(3),
+            layout: layout(1),
+            change: Some((layout(0), moves.clone())),
+            boundaries: vec![Boundary { moves, ends }],
+        },
         topics: [(id, Arc::new(history))].into(),
     }
 }

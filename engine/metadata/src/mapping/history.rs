@@ -54,8 +54,8 @@ impl TopicHistory {
         &self.name
     }
 
-    /// Whether a rule stores MQTT messages in the topic, or has done so. A broker with stale
-    /// metadata can append one at any later time, so such a topic is read until it is deleted.
+    /// Whether a rule stores MQTT messages in the topic, or has done so. Such a topic is read until it
+    /// is deleted.
     #[must_use]
     pub fn is_target(&self) -> bool {
         self.is_target
@@ -124,7 +124,7 @@ impl TopicHistory {
 
     /// Adds a version, and removes the previous one if no record was written under it.
     pub(super) fn push(&mut self, rules: &Rules, starts: Vec<Offset>) {
-        self.is_target |= rules.uses(&self.name) && rules.exposed_as(&self.name).is_none();
+        self.is_target |= rules.stores_in(&self.name);
         let is_empty = |it: &Version| (0..).zip(&starts).all(|(at, end)| it.start(at) == *end);
         if self.versions.last().is_some_and(is_empty) {
             self.versions.pop();

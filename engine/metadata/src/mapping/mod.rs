@@ -11,6 +11,8 @@
 
 pub(crate) mod filter;
 mod history;
+mod layout;
+mod routing;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -24,8 +26,12 @@ use crate::{MetadataState, Topic};
 use history::PENDING;
 pub use history::TopicHistory;
 pub(crate) use history::Version;
+pub use layout::Layout;
+pub(crate) use layout::Moves;
+pub(crate) use routing::Boundary;
+pub use routing::Routing;
 pub(crate) use rules::unescape;
-pub use rules::{Rule, RuleError, Rules};
+pub use rules::{Rule, RuleError, Rules, partition_key};
 
 /// The topic of the catch-all rule.
 pub const MESSAGES_TOPIC: &str = "mqtt.messages";
@@ -39,7 +45,7 @@ pub type EndOffsets = BTreeMap<TopicIdPartition, Offset>;
 /// The active rules, and the history of the topics that existed when the rules last changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mapping {
-    pub(crate) rules: Rules,
+    pub(crate) routing: Routing,
     pub(crate) topics: BTreeMap<TopicId, Arc<TopicHistory>>,
 }
 
@@ -47,16 +53,22 @@ impl Mapping {
     /// The rules by which brokers route publishes.
     #[must_use]
     pub fn rules(&self) -> &Rules {
-        &self.rules
+        &self.routing.layout.rules
+    }
+
+    /// The routing of publishes.
+    #[must_use]
+    pub fn routing(&self) -> &Routing {
+        &self.routing
     }
 
     /// The history of `topic`; `None` if no rule has ever used it. A topic that was created after
     /// its rule is mapped from offset 0.
     #[must_use]
     pub fn history(&self, topic: &Topic) -> Option<Arc<TopicHistory>> {
-        let created = || Arc::new(TopicHistory::new(&topic.name, &self.rules, Vec::new()));
+        let created = || Arc::new(TopicHistory::new(&topic.name, self.rules(), Vec::new()));
         let stored = self.topics.get(&topic.id).cloned();
-        stored.or_else(|| self.rules.uses(&topic.name).then(created))
+        stored.or_else(|| self.rules().uses(&topic.name).then(created))
     }
 }
 
@@ -70,7 +82,7 @@ impl MetadataState {
     /// The topics that have a [`TopicHistory`], ordered by id.
     #[must_use]
     pub fn mapped_topics(&self) -> Vec<(&Arc<Topic>, Arc<TopicHistory>)> {
-        let topics = self.topics_of(&self.mapping().rules).into_values();
+        let topics = self.topics_of(self.mapping().rules()).into_values();
         let with_history = topics.filter_map(|it| Some((it, self.mapping().history(it)?)));
         with_history.collect()
     }
@@ -82,7 +94,8 @@ impl MetadataState {
         for (id, topic) in self.topics_of(rules) {
             let all = 0..topic.partitions.len() as u32;
             let history = self.mapping().history(topic);
-            match history.filter(|it| !it.is_changed_by(rules)) {
+            let has_grown = self.routing().layout.counts.contains_key(&id);
+            match history.filter(|it| !it.is_changed_by(rules) && !has_grown) {
                 Some(history) => partitions.extend(
                     history
                         .pending_partitions()
@@ -117,7 +130,7 @@ impl MetadataState {
         };
         let topics = self.topics_of(rules).into_iter();
         Mapping {
-            rules: rules.clone(),
+            routing: self.routing_with(rules, ends),
             topics: topics.map(|(id, it)| (id, Arc::new(next(it)))).collect(),
         }
     }
@@ -125,7 +138,7 @@ impl MetadataState {
     /// The existing topics that have a history, or that `rules` use.
     fn topics_of(&self, rules: &Rules) -> BTreeMap<TopicId, &Arc<Topic>> {
         let mapping = self.mapping();
-        let rules = rules.as_slice().iter().chain(mapping.rules.as_slice());
+        let rules = rules.as_slice().iter().chain(mapping.rules().as_slice());
         let names = rules.map(|it| &**it.topic()).chain([MESSAGES_TOPIC]);
         let stored = mapping.topics.keys().map(|id| self.topic_by_id(*id));
         let topics = names.map(|name| self.topic(name)).chain(stored).flatten();

@@ -22,6 +22,11 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 /// The highest level that a rule can hash.
 const HASHED_LEVEL_MAX: u32 = u32::BITS;
 
+/// Sparkplug B names are `spBv1.0/GROUP/TYPE/EDGE_NODE[/DEVICE]`, and all messages of an edge node
+/// share one sequence number. So levels 2 and 4 are hashed, unless a rule has levels of its own.
+const SPARKPLUG_PREFIX: &str = "spBv1.0/";
+const SPARKPLUG_LEVELS: u32 = 0b1010;
+
 /// The only names under `$SYS` to which clients publish: those of mosquitto's bridges.
 const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 
@@ -171,28 +176,30 @@ impl Rule {
         (1..=HASHED_LEVEL_MAX).filter(|level| self.hashed_levels >> (level - 1) & 1 != 0)
     }
 
-    /// The bytes whose hash chooses the partition of `name`: the name, or those of the hashed
-    /// levels that it has, joined by `/` in `buffer`.
-    pub fn partition_key<'a>(&self, name: &'a str, buffer: &'a mut Vec<u8>) -> &'a [u8] {
-        if self.hashed_levels == 0 {
-            return name.as_bytes();
-        }
-        buffer.clear();
-        for (level, bit) in name.split('/').zip(0..HASHED_LEVEL_MAX) {
-            if self.hashed_levels >> bit & 1 != 0 {
-                buffer.extend_from_slice(level.as_bytes());
-                buffer.push(b'/');
-            }
-        }
-        buffer.pop();
-        buffer
-    }
-
     /// Whether this rule matches every topic name that `filter` matches.
     #[must_use]
     pub fn covers(&self, filter: &str) -> bool {
         filter::covers(&self.filter, filter)
     }
+}
+
+/// The bytes whose hash chooses the partition of `name` under `rule`, or under the catch-all rule:
+/// the name, or those of the hashed levels that it has, joined by `/` in `buffer`.
+pub fn partition_key<'a>(rule: Option<&Rule>, name: &'a str, buffer: &'a mut Vec<u8>) -> &'a [u8] {
+    let hashed_levels = match rule.map_or(0, |it| it.hashed_levels) {
+        0 if name.starts_with(SPARKPLUG_PREFIX) => SPARKPLUG_LEVELS,
+        0 => return name.as_bytes(),
+        levels => levels,
+    };
+    buffer.clear();
+    for (level, bit) in name.split('/').zip(0..HASHED_LEVEL_MAX) {
+        if hashed_levels >> bit & 1 != 0 {
+            buffer.extend_from_slice(level.as_bytes());
+            buffer.push(b'/');
+        }
+    }
+    buffer.pop();
+    buffer
 }
 
 impl FromStr for Rule {
@@ -307,6 +314,11 @@ impl Rules {
     #[must_use]
     pub fn uses(&self, topic: &str) -> bool {
         topic == MESSAGES_TOPIC || self.0.iter().any(|it| *it.topic == *topic)
+    }
+
+    /// Whether publishes are stored in the Kafka `topic`.
+    pub(crate) fn stores_in(&self, topic: &str) -> bool {
+        self.uses(topic) && self.exposed_as(topic).is_none()
     }
 
     /// The rules that decide which names map to `topic`.

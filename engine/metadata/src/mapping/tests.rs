@@ -103,7 +103,10 @@ fn the_first_match_wins_and_its_hashed_levels_form_the_partition_key() {
     assert_eq!(topics, ["b", "a", "c", MESSAGES_TOPIC]);
     for (name, key) in [("a/b/c/d/e", "b/d"), ("a/b", "b"), ("a/c/d", "a/c/d")] {
         let rule = rules.find(name).expect("it matches");
-        assert_eq!(rule.partition_key(name, &mut vec![1]), key.as_bytes());
+        assert_eq!(
+            partition_key(Some(rule), name, &mut vec![1]),
+            key.as_bytes()
+        );
     }
 }
 
@@ -119,7 +122,7 @@ fn a_record_keeps_the_rules_that_applied_when_it_was_written() {
     let (rule, none) = (Some("a/# -> a".to_owned()), Some(String::new()));
     assert_eq!(at(&a), [None, rule.clone(), rule.clone(), None]);
     assert_eq!(at(&rest), [none.clone(), rule.clone(), rule, none]);
-    // A broker with stale metadata may still publish to `a`.
+    // A publish may reach `a` before its leader knows the change.
     let next = [0, 25].map(|from| a.next_mapped(0, Offset(from)));
     assert_eq!(next, [Some(Offset(10)), Some(Offset(25))]);
 }
@@ -179,4 +182,124 @@ fn a_history_is_bounded_and_keeps_its_first_offset() {
     assert_eq!(a.versions.len(), 64);
     let at = [0, 1, 37].map(|offset| rules_at(&a, 0, offset));
     assert_eq!(at, [None, Some("36 -> a".into()), Some("37 -> a".into())]);
+}
+
+#[test]
+fn sparkplug_names_are_hashed_by_group_and_edge_node_unless_a_rule_has_levels() {
+    for (text, key) in [("", "g/n"), ("# -> a", "g/n"), ("# -> a hash 2", "g")] {
+        for name in ["spBv1.0/g/NBIRTH/n", "spBv1.0/g/DDATA/n/d"] {
+            assert_eq!(
+                partition_key(rules(text).find(name), name, &mut Vec::new()),
+                key.as_bytes()
+            );
+        }
+    }
+}
+
+/// Reports that all partitions of the change and of the boundaries end at `end`.
+fn fence(state: &mut MetadataState, end: u64) {
+    let keys = state
+        .partitions_to_fence()
+        .into_iter()
+        .chain(state.routing().last_boundaries().into_keys());
+    let ends = keys.map(|key| (key, Offset(end))).collect();
+    let mapping = Arc::new(state.mapping_with_fenced(state.routing().epoch(), &ends));
+    state
+        .apply(&MetadataRecord::MappingChanged { mapping })
+        .expect("it is consistent");
+}
+
+/// The topics a, b and c, after each of `changes` was completed at offset 10.
+fn changed(first: &str, changes: &[&str]) -> MetadataState {
+    let mut state = MetadataState::default();
+    activate(&mut state, first, &[]);
+    ["a", "b", "c"]
+        .iter()
+        .for_each(|name| create(&mut state, name));
+    for text in changes {
+        activate(&mut state, text, &[10, 10]);
+        fence(&mut state, 10);
+    }
+    state
+}
+
+/// The limits in a, b and c of a reader that is at `offset` in `behind`, and at 10 elsewhere.
+fn limits(state: &MetadataState, behind: &str, offset: u64) -> [Option<u64>; 3] {
+    let position =
+        |key: TopicIdPartition| Some(Offset(if key.topic == id(behind) { offset } else { 10 }));
+    let limits = ["a", "b", "c"]
+        .map(|name| state.delivery_limit(TopicIdPartition::new(id(name), 0), position));
+    limits.map(|it| (it != Offset::MAX).then_some(it.0))
+}
+
+#[test]
+fn only_the_target_of_a_move_waits_and_only_for_its_source() {
+    let state = changed("x/# -> a, +/y -> c", &["x/# -> b, +/y -> c"]);
+    assert_eq!(limits(&state, "a", 9), [None, Some(10), None]);
+    for (behind, offset) in [("a", 10), ("b", 0), ("c", 0)] {
+        assert_eq!(limits(&state, behind, offset), [None; 3], "{behind}");
+    }
+}
+
+#[test]
+fn a_name_that_moves_twice_waits_for_its_first_topic() {
+    let state = changed("x -> a", &["x -> missing", "x -> c"]);
+    assert_eq!(limits(&state, "a", 9), [None, None, Some(10)]);
+}
+
+#[test]
+fn readers_wait_neither_for_lost_records_nor_for_deleted_topics() {
+    let mut state = changed("x -> a", &["x -> b"]);
+    fence(&mut state, 7);
+    assert_eq!([6, 7].map(|at| limits(&state, "a", at)[1]), [Some(7), None]);
+    state
+        .apply(&MetadataRecord::TopicDeleted { id: id("a") })
+        .expect("it exists");
+    assert_eq!(limits(&state, "a", 0), [None; 3]);
+}
+
+#[test]
+fn added_partitions_get_publishes_once_all_partitions_are_available() {
+    let mut state = changed("x/# -> a", &[]);
+    let partitions = vec![PartitionState::new(vec![BrokerId(1)], &[])];
+    let added = MetadataRecord::PartitionsAdded {
+        id: id("a"),
+        first: 2,
+        partitions,
+    };
+    state.apply(&added).expect("it has two partitions");
+    for (ends, expected) in [(&[5, 5][..], (2, false)), (&[5, 5, 0], (3, true))] {
+        activate(&mut state, "x/# -> a", ends);
+        let count = state
+            .routing()
+            .layout()
+            .partition_count(state.topic("a").expect("it exists"));
+        assert_eq!((count, state.routing().is_moving_to("a")), expected);
+    }
+}
+
+#[test]
+fn a_change_needs_every_end_offset_from_its_own_epoch_and_can_be_reverted() {
+    let mut state = changed("x -> a", &[]);
+    let before = state.routing().epoch();
+    activate(&mut state, "x -> b", &[1, 1]);
+    let mut ends: EndOffsets = state
+        .partitions_to_fence()
+        .into_iter()
+        .map(|it| (it, Offset(1)))
+        .collect();
+    assert_eq!(state.mapping_with_fenced(before, &ends), **state.mapping());
+    ends.pop_last();
+    assert_eq!(
+        state.mapping_with_fenced(state.routing().epoch(), &ends),
+        **state.mapping()
+    );
+    activate(&mut state, "x -> a", &[]);
+    assert_eq!(state.routing().previous(), None);
+}
+
+#[test]
+fn the_number_of_boundaries_is_bounded() {
+    let state = changed("x -> a", &["x -> b", "x -> a"].repeat(50));
+    assert_eq!(state.routing().boundaries.len(), 64);
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, TopicId};
 
 use super::{Applied, CommitError, Metadata};
-use crate::mapping::{EndOffsets, Rules};
+use crate::mapping::Mapping;
 use crate::settings::BrokerSettings;
 use crate::state::{
     AlterConfigError, BrokerStatus, Capacity, ConfigOp, CreatePartitionsError, CreateTopicError,
-    DeleteTopicError, MetadataRecord, NewTopic, PlacementRules, Topic,
+    DeleteTopicError, MetadataRecord, MetadataState, NewTopic, PlacementRules, Topic,
 };
 use crate::state_machine::Draft;
 
@@ -24,17 +24,16 @@ pub enum ConfigsChange<'a> {
 }
 
 impl Metadata {
-    /// Makes `rules` the active MQTT mapping rules: see [`crate::MetadataState::mapping_with`].
+    /// Replaces the MQTT mapping by the result of `change` for the latest state.
     ///
     /// # Errors
     /// [`CommitError`].
     pub async fn change_mapping(
         &self,
-        rules: &Rules,
-        ends: &EndOffsets,
+        change: impl Fn(&MetadataState) -> Mapping,
     ) -> Result<(), CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
-            let mapping = Arc::new(draft.state().mapping_with(rules, ends));
+            let mapping = Arc::new(change(draft.state()));
             if mapping != *draft.state().mapping() {
                 draft.add(MetadataRecord::MappingChanged { mapping });
             }

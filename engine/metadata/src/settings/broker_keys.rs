@@ -294,6 +294,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The maximum length of the topic name that an MQTT client publishes to.",
     )
     .at_start(),
+    key("mqtt.num.partitions", int(1), Some("1"), "The number of partitions with which MQTT creates `mqtt.messages` and the topics of mapping rules."),
     key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),

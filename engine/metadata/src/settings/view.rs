@@ -200,6 +200,8 @@ pub struct BrokerSettings {
     pub mqtt_keep_alive_s_max: u16,
     /// `node.id`.
     pub node_id: u32,
+    /// `mqtt.num.partitions`.
+    pub mqtt_partitions_default: u32,
     /// `num.partitions`.
     pub partitions_default: u32,
     /// `offset.metadata.max.bytes`.
@@ -419,6 +421,7 @@ impl Layers<'_> {
             fetch_session_eviction_ms: 2 * self.statics.limits().minute_ms,
             fetch_session_slots: narrow(self.number("max.incremental.fetch.session.cache.slots")),
             node_id: narrow(self.number("node.id")),
+            mqtt_partitions_default: narrow(self.number("mqtt.num.partitions")),
             partitions_default: narrow(self.number("num.partitions")),
             offset_metadata_bytes_max: count("offset.metadata.max.bytes"),
             offsets_commit_timeout_ms: count("offsets.commit.timeout.ms"),

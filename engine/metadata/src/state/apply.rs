@@ -91,6 +91,11 @@ impl MetadataState {
                     });
                 }
                 topic.partitions.extend(partitions.iter().cloned());
+                let name = Arc::clone(&topic.name);
+                if self.topic_history(*id).is_some() {
+                    let routing = &mut Arc::make_mut(&mut self.mapping).routing;
+                    routing.keep_partition_count((&name, *id), *first);
+                }
                 self.partition_count += partitions.len() as u64;
             }
             MetadataRecord::PartitionChanged {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_codec::{encoded, tagged};
-use highwater_types::{Offset, ProducerIdAndEpoch, TopicId, TopicIdPartition};
+use highwater_types::{Offset, ProducerIdAndEpoch, RoutingEpoch, TopicId, TopicIdPartition};
 
 use crate::message;
 
@@ -38,8 +38,8 @@ message! {
     } -> ReadOutcome;
 
     /// Requests the log end offset of a partition's leader, once that offset is committed, or the
-    /// last stable offset if that is lower.
-    key 33, version 1: CommittedEnd(pub TopicIdPartition) -> Offset;
+    /// last stable offset if that is lower. The response also has the leader's routing epoch.
+    key 33, version 1: CommittedEnd(pub TopicIdPartition) -> (Offset, RoutingEpoch);
 
     /// Asks a partition's confirmed leader for the next sequence number of a producer, once the
     /// producer's batches are committed. The response is 0 if the leader has no batch of that
@@ -72,11 +72,15 @@ pub enum AppendOutcome {
     Committed,
     /// The confirmed leader lacks the producer's previous batch.
     SequenceGap,
+    /// The batch has an old routing epoch, and no leader will append it any more. An earlier attempt
+    /// may have stored it: the value is the response to [`NextSequence`] for its producer.
+    Fenced(i32),
 }
 
 tagged!(AppendOutcome {
     1 Committed,
     2 SequenceGap,
+    3 Fenced(next_sequence),
 });
 
 /// The response to [`Read`].

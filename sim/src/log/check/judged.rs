@@ -45,7 +45,11 @@ impl Judged {
         for message in history.mqtt.messages.iter().filter(|one| one.is_acked) {
             let offset = message.committed.map(|(offset, _)| offset);
             let is_judged = mqtt::check::stored::is_judged(evidence, message.place);
-            counts.count(offset, finals.logs[&message.place].log_start, is_judged);
+            counts.count(
+                offset,
+                finals.logs.get(&message.place).map_or(0, |it| it.log_start),
+                is_judged,
+            );
         }
         counts
     }

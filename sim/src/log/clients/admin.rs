@@ -15,7 +15,8 @@ use super::repeater;
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{
-    CONSUMER_GROUP_TOPIC, Failure, Outcome, TopicChange, TopicRequest, topic_name,
+    CONSUMER_GROUP_TOPIC, Failure, MAPPED_TOPIC_NAME, Outcome, TopicChange, TopicRequest,
+    topic_name,
 };
 use crate::mutant::Mutant;
 use crate::plan::{Durability, Plan};
@@ -98,13 +99,17 @@ pub(crate) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
     Ok(())
 }
 
-/// The topics of the vanishing clients and of the repeater, with their settings.
+/// The topics of the vanishing clients, the repeater and the mapping rules, with their settings.
 fn client_topics(plan: &Plan) -> impl Iterator<Item = (&str, Vec<(&'static str, String)>)> {
     let kinds = plan.clients.vanishing.iter();
     let expiring =
         kinds.filter_map(|kind| Some((kind.topic(), vanishing::topic_settings(plan, *kind)?)));
     let repeated = repeater::TOPICS.into_iter().filter(|_| plan.has_repeater());
-    expiring.chain(repeated.map(|name| (name, Vec::new())))
+    let routing = plan.mqtt.as_ref().and_then(|it| it.routing_pause_max);
+    let mapped = routing.map(|_| (MAPPED_TOPIC_NAME, vec![("retention.ms", "-1".to_owned())]));
+    expiring
+        .chain(repeated.map(|name| (name, Vec::new())))
+        .chain(mapped)
 }
 
 /// Creates and deletes topics until the faults are over.

@@ -14,7 +14,7 @@ use highwater_protocol_mqtt::{QoS, topic};
 use super::is_exact;
 use super::resends::may_be_rolled_back;
 use crate::exec;
-use crate::history::{Failure, History, TopicPartition};
+use crate::history::{Failure, History, MQTT_TOPIC, TopicPartition};
 use crate::mqtt::history::{CommittedLog, Connection, Delivery, Message, Session, Subscription};
 use crate::workload::Workload;
 
@@ -44,7 +44,7 @@ pub fn check_caught_up(
         let missing = if is_exact(&history, *place) {
             reader.replay(&mut vec![usize::MAX; session.subscriptions.len()])?;
             reader.skip_to(i64::MAX, index, exec::now()).err()
-        } else if workload.may_advance_log_start(*place) {
+        } else if place.topic == MQTT_TOPIC && workload.may_advance_log_start(*place) {
             None
         } else {
             reader.missing_since(since)

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::exec;
-use crate::history::Failure;
+use crate::history::{Failure, MAPPED_TOPIC};
 use crate::mqtt::history::{Connection, DRIFT_MAX, KEEP_ALIVE, Message};
 use crate::workload::Workload;
 
@@ -27,7 +27,7 @@ pub fn check_message(
     // A message that was lost may be stored again, with a later deadline.
     let committed = message
         .committed
-        .filter(|_| !workload.may_lose(message.place));
+        .filter(|_| message.place.topic == MAPPED_TOPIC || !workload.may_lose(message.place));
     let stored_by = committed.map_or(exec::now(), |(_, seen)| seen);
     // The broker wrote the packet after its last response.
     let left_max = (stored_by + expiry + error).saturating_sub(connection.last_served());

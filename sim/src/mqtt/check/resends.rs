@@ -242,10 +242,11 @@ impl<'a> Replay<'a> {
             return history.is_deleted(message, later.at);
         }
         let mut others = history.messages.iter();
-        others.any(|other| {
-            let is_newer = other.place != message.place || other.committed > message.committed;
-            other.retain && other.topic == message.topic && other.sent < later.at && is_newer
-        })
+        history.may_have_expired(message, later.at)
+            || others.any(|other| {
+                let is_newer = other.place != message.place || other.committed > message.committed;
+                other.retain && other.topic == message.topic && other.sent < later.at && is_newer
+            })
     }
 
     fn name(&self, delivery: &Delivery) -> String {

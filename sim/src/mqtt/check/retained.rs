@@ -1,12 +1,14 @@
 //! Retained messages: a new subscription receives the last retained message of each matching
 //! topic, once and before its live messages.
 //!
-//! Partitions have no common order, so the last message of any partition may be the retained one.
+//! Of two messages in different partitions either may be the last, unless MQTT clients published one
+//! after the other. The last client of a run subscribes to `#`, which checks the final state.
 
 use highwater_protocol_mqtt::{QoS, RetainHandling, topic};
 
 use super::delivery::{is_current_id, is_local};
 use super::is_exact;
+use super::order::is_published_before;
 use super::resends::may_be_rolled_back;
 use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History};
@@ -120,14 +122,19 @@ struct RetainedTopic<'a> {
 }
 
 impl<'a> RetainedTopic<'a> {
-    /// Whether a later message of its partition had replaced `message` before `subscription`.
+    /// Whether a later message had replaced `message` before `subscription`.
     fn is_replaced(&self, message: &Message, subscription: &Subscription) -> bool {
         let offset = |one: &Message| one.committed.map(|(offset, _)| offset);
-        let mut same_partition = self
-            .messages
+        let is_later = |one: &Message| {
+            if one.place == message.place {
+                offset(one) > offset(message)
+            } else {
+                is_published_before(&self.history.mqtt, message, one)
+            }
+        };
+        self.messages
             .iter()
-            .filter(|one| one.place == message.place);
-        same_partition.any(|one| precedes(one, subscription) && offset(one) > offset(message))
+            .any(|one| precedes(one, subscription) && is_later(one))
     }
 
     /// Whether `delivery` may be the retained message for `subscription`.

@@ -8,14 +8,21 @@ use highwater_protocol_mqtt::QoS;
 use super::{is_exact, wills};
 use crate::check::CheckInput;
 use crate::exemption::Exemption;
-use crate::history::{Failure, History, MQTT_TOPIC, TopicPartition};
-use crate::mqtt::history::{Message, Origin};
+use crate::history::{Failure, History, MAPPED_TOPIC, MQTT_TOPIC, TopicPartition};
+use crate::mqtt::history::{Message, MqttHistory, Origin};
 
 const UNIQUE: &str = "no MQTT duplicates: a message is stored once";
 
 /// Checks every partition of `mqtt.messages`.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let history = &evidence.history.mqtt;
+    for (place, log) in history
+        .logs
+        .iter()
+        .filter(|(place, _)| place.topic == MAPPED_TOPIC)
+    {
+        check_order(evidence, *place, &log.messages)?;
+    }
     let logs = evidence.final_state.logs.iter();
     for (place, log) in logs.filter(|(place, _)| place.topic == MQTT_TOPIC) {
         let is_exact = is_exact(evidence.history, *place);
@@ -38,15 +45,16 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
             let Origin::Publish(connection) = message.origin else {
                 continue;
             };
+            let stream = (connection, ordered_topic(history, message));
             let property = match message.is_acked {
                 _ if message.place != *place => continue,
                 _ if stored.contains(&index) => {
                     // A resent message may have been stored by a later connection.
-                    continued.extend((!message.is_resent).then_some(connection));
+                    continued.extend((!message.is_resent).then_some(stream));
                     continue;
                 }
                 true => "MQTT durability: an acknowledged message is never lost",
-                false if is_exact && continued.contains(&connection) => {
+                false if is_exact && continued.contains(&stream) => {
                     "MQTT ordering: the stored messages of a connection have no gaps"
                 }
                 false => continue,
@@ -65,7 +73,8 @@ pub fn check_unique(history: &History) -> Result<(), Failure> {
     for (place, log) in logs.filter(|(place, _)| is_exact(history, **place)) {
         for (offset, index) in &log.messages {
             let message = &history.mqtt.messages[*index];
-            let is_first = message.committed.is_some_and(|(first, _)| first == *offset);
+            let is_first = message.committed.is_some_and(|(first, _)| first == *offset)
+                && (message.place == *place || !history.mqtt.has_routing_changes);
             if !is_first && message.origin != Origin::Kafka {
                 let what = format!("{message} is also at offset {offset} of {place}");
                 return Err(Failure::safety(UNIQUE, what).since(message.sent));
@@ -77,7 +86,11 @@ pub fn check_unique(history: &History) -> Result<(), Failure> {
 
 /// Whether a missing message of `place` is a violation.
 pub fn is_judged(evidence: &CheckInput<'_>, place: TopicPartition) -> bool {
-    let is_whole = evidence.final_state.logs[&place].log_start == 0;
+    if place.topic == MAPPED_TOPIC {
+        return is_exact(evidence.history, place);
+    }
+    let is_whole = evidence.final_state.logs[&place].log_start == 0
+        && !evidence.history.mqtt.has_routing_changes;
     (is_whole || is_exact(evidence.history, place)) && !evidence.is_loss_reported(place)
 }
 
@@ -90,6 +103,12 @@ fn check_order(
     let history = &evidence.history.mqtt;
     // The last stored message of each connection, and the last QoS 2 message of each session.
     let (mut last, mut last_qos2) = (BTreeMap::new(), BTreeMap::new());
+    let mut places = evidence
+        .final_state
+        .logs
+        .keys()
+        .filter(|it| **it == place || history.has_routing_changes && it.topic == MQTT_TOPIC);
+    let may_have_lost = places.any(|it| evidence.is_loss_reported(*it));
     let (mut seen, mut wills) = (BTreeSet::new(), BTreeMap::new());
     for (offset, index) in stored {
         let message = &history.messages[*index];
@@ -97,19 +116,21 @@ fn check_order(
             continue;
         };
         let session = history.connections[connection].session;
-        let property = if message.place != place {
+        let topic = ordered_topic(history, message);
+        let property = if message.place != place && !history.has_routing_changes {
             "MQTT partitioning: a message is in the partition of its topic's murmur2 hash"
         } else if !seen.insert(*index) {
             UNIQUE
         } else if message.origin == Origin::Will(connection) {
             wills.insert(connection, message);
             continue;
-        } else if message.is_resent && evidence.is_loss_reported(place) {
+        } else if message.is_resent && may_have_lost {
             // A client may repeat a QoS 2 PUBLISH after later ones. If the first copy was lost, the
             // repetition is stored where it was sent.
             continue;
-        } else if last.get(&connection) > Some(index)
-            || message.qos == QoS::ExactlyOnce && last_qos2.insert(session, *index) > Some(*index)
+        } else if last.get(&(connection, topic)) > Some(index)
+            || message.qos == QoS::ExactlyOnce
+                && last_qos2.insert((session, topic), *index) > Some(*index)
         {
             "MQTT ordering: messages are stored in publish order"
         } else if message.is_resent {
@@ -121,13 +142,18 @@ fn check_order(
         {
             "MQTT will order: a will is stored after the messages of its connection"
         } else {
-            last.insert(connection, *index);
+            last.insert((connection, topic), *index);
             continue;
         };
         let what = format!("{place} offset {offset}: {message}");
         return Err(Failure::safety(property, what).since(message.sent));
     }
     Ok(())
+}
+
+/// The topic of `message` if only the messages of one topic are ordered, and not all of a partition.
+fn ordered_topic(history: &MqttHistory, message: &Message) -> Option<&'static str> {
+    history.has_routing_changes.then_some(message.topic)
 }
 
 /// Whether the coordinator may have published the `will` of connection `index` without waiting for

@@ -171,7 +171,11 @@ pub(crate) fn address_record(
         record.key = one_of(rng, &keys).map(Bytes::from_static);
         return;
     }
-    let topic = one_of(rng, &TOPICS);
+    let topic = match one_of(rng, &TOPICS) {
+        // The record would be a message only while the rules map its key to `mqtt.messages`.
+        topic if history.has_routing_changes && super::routing::may_be_mapped(topic) => TOPICS[0],
+        topic => topic,
+    };
     record.key = Some(Bytes::from_static(topic.as_bytes()));
     let payload = record.value.clone().unwrap_or_default();
     let mut message = Message::new(topic, payload, Origin::Kafka, 1);

@@ -89,6 +89,42 @@ def changes_of_the_rules_lose_no_message_and_replay_no_history(world):
     expect(world.resume("offline"), sent)
 
 
+@case("mapping", settings=("mqtt.num.partitions=2",))
+def names_keep_their_order_when_a_partition_is_added_and_a_rule_changes(world):
+    live, publisher, sent = world.subscriber("door/#"), world.connect(), []
+    world.session("offline", "door/#").disconnect()
+
+    def send(state):
+        publisher.publish(*(Message(f"door/{number}", state, retain=True) for number in range(20)))
+        sent.extend(Message(f"door/{number}", state) for number in range(20))
+
+    def close():
+        send(b"closed")
+        return any(partition == "2" for _, partition in stored(world, MESSAGES))
+
+    send(b"open")
+    world.kafka().create_partitions(MESSAGES, 3)
+    eventually(close, "a publish in the third partition")
+    highwater(world, "map", "set", "door/#", "doors")
+    for _ in range(5):
+        send(b"locked")
+    for client in (live, world.resume("offline")):
+        expect(client, sent)
+    expect(world.subscriber("door/#"), [Message(f"door/{number}", b"locked", retain=True) for number in range(20)])
+
+
+@case("mapping", nodes=(1,), settings=("num.partitions=7", "mqtt.num.partitions=4"))
+def the_sparkplug_messages_of_an_edge_node_share_a_partition(world):
+    kinds = ["NBIRTH/{}", "DBIRTH/{}/pump", "DDATA/{}/pump", "DDATA/{}/valve", "NDEATH/{}"]
+    world.connect().publish(*(Message("spBv1.0/plant/" + kind.format(node)) for node in "pqrs" for kind in kinds))
+    world.kafka().await_partitions(4)
+    tested = {node: json.loads(highwater(world, "map", "test", f"spBv1.0/plant/NDATA/{node}", "-o", "json"))["partition"]
+              for node in "pqrs"}
+    partitions = {(key.split("/")[3], int(partition)) for key, partition in stored(world, MESSAGES)}
+    equal(partitions, set(tested.items()), "partitions of the edge nodes")
+    assert len(set(tested.values())) > 1, tested
+
+
 @case("mapping")
 def an_exposed_topic_is_delivered_under_its_prefix_from_then_on(world):
     produce(world, "orders", "history")

@@ -61,3 +61,10 @@ def only_changed_sys_values_follow_and_a_resumed_session_gets_them(world):
     world.connect(node=world.count)
     other.take(2)
     watcher.expect([])
+
+
+@case("sys", nodes=(1,))
+def an_expired_retained_message_is_deleted_without_a_subscriber(world):
+    world.connect().publish(*(Message(f"e/{expiry}", b"x", 1, True, {"expiry": expiry}) for expiry in (2, 1000)))
+    for count in "21":
+        eventually(lambda count=count: current(world).get("retained messages/count") == count, f"a count of {count}")

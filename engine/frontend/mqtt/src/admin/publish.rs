@@ -9,7 +9,7 @@ use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, Ve
 use highwater_protocol_peer::{AppendOnce, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder};
 use highwater_runtime::task::Semaphore;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 
 use super::RESPONSE_TIMEOUT;
 use crate::context::authorization;
@@ -89,17 +89,26 @@ impl MqttFrontend {
             return Err(BrowseError::TooLarge(rejected(&why)));
         }
         throttle.record(quotas, len);
-        let partition = Box::pin(self.admit_single(who, publish.topic)).await?;
-        let encoder = RecordEncoder {
-            settings: &self.ctx.settings,
-            client_id: BROWSER_CLIENT_ID,
+        let (partition, offset) = loop {
+            let (partition, routing_epoch) =
+                Box::pin(self.admit_single(who, publish.topic)).await?;
+            let encoder = RecordEncoder {
+                settings: &self.ctx.settings,
+                client_id: BROWSER_CLIENT_ID,
+                routing_epoch,
+            };
+            let mut batch = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, None, len);
+            let mut headers = HeadersBuilder::default();
+            encoder.push(&publish, runtime.wall_ms(), &mut headers, &mut batch);
+            let batch = access::encode_batch(partition, &mut batch.finish());
+            let call = AppendOnce { partition, batch };
+            let reply = router.write_once(partition, call).await?;
+            // A rejected record is not stored, and the cause may be a change of the routing.
+            let next_epoch = routing_epoch.next();
+            if reply.is_ok() || !access::await_routing_epoch(&self.ctx.broker, next_epoch).await {
+                break (partition, outcome(reply)?);
+            }
         };
-        let mut batch = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, None, len);
-        let mut headers = HeadersBuilder::default();
-        encoder.push(&publish, runtime.wall_ms(), &mut headers, &mut batch);
-        let batch = access::encode_batch(partition, &mut batch.finish());
-        let call = AppendOnce { partition, batch };
-        let offset = outcome(router.write_once(partition, call).await?)?;
         if let Some(retained) =
             topics::retained_partition(&self.ctx.broker).filter(|_| publish.retain)
         {
@@ -120,7 +129,7 @@ impl MqttFrontend {
         &self,
         who: &Identity,
         name: &str,
-    ) -> Result<TopicIdPartition, BrowseError> {
+    ) -> Result<(TopicIdPartition, RoutingEpoch), BrowseError> {
         // A user who may not publish to `name` must not learn that a Kafka topic is exposed there.
         let is_exposed = || {
             let authorizer = self.ctx.security.authorizer();
@@ -155,8 +164,8 @@ impl MqttFrontend {
         }
         // The rules, and with them the Kafka topic whose ACLs apply, may have changed meanwhile.
         check_acls()?;
-        let routed = Routes::new(&self.ctx.broker).route(name);
-        routed.map_err(|_| missing())
+        let mut routes = Routes::new(&self.ctx.broker);
+        Ok((routes.route(name).map_err(|_| missing())?, routes.epoch))
     }
 }
 

@@ -236,7 +236,7 @@ impl Inbound {
                     .ledger;
                 self.next_round
                     .get_or_insert_default()
-                    .add((&hub.ctx, ledger), publish, || hub.partition(publish.topic))
+                    .add((&hub.ctx, ledger), publish)
             }
         };
         let mut receipt = match appended {

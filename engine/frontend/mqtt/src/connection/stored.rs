@@ -12,6 +12,7 @@ use highwater_types::{ConnectionEnd, plant};
 
 use super::Connection;
 use crate::context::MqttContext;
+use crate::publish::Publisher;
 use crate::publish::exactly_once::RoundOwner;
 use crate::session::ledger::Ledger;
 use crate::session::{End, RECORD_BYTES, Rejection, SnapshotId, Stored};
@@ -43,6 +44,10 @@ impl RoundOwner for Connection {
 
     fn router(&self) -> &Router {
         &self.hub.router
+    }
+
+    fn publisher(&self) -> &Publisher {
+        &self.hub.publisher
     }
 
     fn client_id(&self) -> &str {

@@ -5,11 +5,10 @@ use std::rc::Rc;
 use highwater_protocol_mqtt::QoS;
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::memory::DeliveryMemory;
 use super::message_set::MessageSetBuilder;
 use super::queue::{Deliveries, Delivery, DeliveryQueue, QueuedSet};
 use super::trie::Matches;
-use super::{Subscriber, SubscriberTrie};
+use super::{DeliveryHub, Subscriber, SubscriberTrie};
 use crate::mapping::Message;
 use crate::session::Subscription;
 
@@ -47,7 +46,7 @@ pub(crate) fn dispatch<'a>(
     ),
     trie: &SubscriberTrie,
     reader: Reader,
-    memory: &DeliveryMemory,
+    hub: &DeliveryHub,
 ) -> Dispatched {
     let (mut set, mut receivers) = (MessageSetBuilder::default(), Vec::<&Subscriber>::new());
     let (mut matches, mut matched_topic) = (Matches::default(), "");
@@ -78,7 +77,7 @@ pub(crate) fn dispatch<'a>(
             }
             let queue = &mut *subscriber.queue.borrow_mut();
             if queue.staged.list.is_empty() {
-                if !admit(queue, (partition, offset), reader, memory) {
+                if !admit(queue, (partition, offset), reader, hub) {
                     continue;
                 }
                 receivers.push(subscriber);
@@ -92,11 +91,14 @@ pub(crate) fn dispatch<'a>(
     }
     let (message_count, dropped_headers) = (set.next_index(), set.dropped_headers);
     if !receivers.is_empty() {
-        let set = set.finish(memory);
+        let set = set.finish(&hub.memory);
         for subscriber in receivers {
             let queue = &mut *subscriber.queue.borrow_mut();
-            let queued =
-                QueuedSet::new((partition, &set), std::mem::take(&mut queue.staged), memory);
+            let queued = QueuedSet::new(
+                (partition, &set),
+                std::mem::take(&mut queue.staged),
+                &hub.memory,
+            );
             queue.push(queued.expect("a receiver has a delivery"));
             subscriber.wake();
         }
@@ -109,12 +111,12 @@ pub(crate) fn dispatch<'a>(
 }
 
 /// Whether `queue` takes the message at `offset` and the rest of this read. If not, the session
-/// lags. It has queued messages then, so its connection will notice without a wake-up.
+/// lags. It has a backlog then, so its connection will notice without a wake-up.
 fn admit(
     queue: &mut DeliveryQueue,
     (partition, offset): (TopicIdPartition, Offset),
     reader: Reader,
-    memory: &DeliveryMemory,
+    hub: &DeliveryHub,
 ) -> bool {
     let Reader::Tailer { queued_bytes_max } = reader else {
         return true;
@@ -123,11 +125,20 @@ fn admit(
         return false;
     }
     let len = queue.live_len();
-    let is_full = len > 0 && (len >= queued_bytes_max || memory.is_exhausted());
-    if is_full {
+    let is_full = len > 0 && (len >= queued_bytes_max || hub.memory.is_exhausted());
+    // The session may lag in a partition that has earlier messages of the same topic names.
+    let limit = || {
+        hub.tailer.limit(
+            &hub.ctx.broker.metadata().state(),
+            partition,
+            &queue.cursors,
+        )
+    };
+    let must_lag = is_full || !queue.cursors.is_empty() && limit() < Offset::MAX;
+    if must_lag {
         queue.cursors.insert(partition, offset);
     }
-    !is_full
+    !must_lag
 }
 
 /// Adds the delivery of `message` for the matching `subscriptions` of one session.

@@ -166,6 +166,7 @@ impl DeliveryHub {
         let (broker, runtime) = (&self.ctx.broker, self.runtime());
         let deadline = runtime.mono() + SUBSCRIBE_TIMEOUT;
         while runtime.mono() < deadline && self.ensure_topics().await {
+            let epoch = broker.metadata().state().routing().epoch();
             let (mut needed, mut others, mut has_catch_all) = (Vec::new(), Vec::new(), false);
             for (partition, history) in topics::mapped_partitions(broker) {
                 has_catch_all |= history.name() == MESSAGES_TOPIC;
@@ -178,7 +179,16 @@ impl DeliveryHub {
             let ends = rules::fetch_end_offsets(&self.router, &needed, SUBSCRIBE_TIMEOUT).await;
             if has_catch_all && ends.len() == needed.len() {
                 let more = rules::fetch_end_offsets(&self.router, &others, UNMATCHED_TIMEOUT).await;
-                return Some(ends.into_iter().chain(more).collect());
+                // Otherwise a subscription could get an older message of a name that has moved, but not
+                // the newer one.
+                let state = broker.metadata().state();
+                let limit =
+                    |partition| state.delivery_limit(partition, |other| ends.get(&other).copied());
+                if state.routing().epoch() == epoch
+                    && ends.iter().all(|(key, end)| *end <= limit(*key))
+                {
+                    return Some(ends.into_iter().chain(more).collect());
+                }
             }
             runtime.sleep(RETRY_BACKOFF).await;
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::ReadFailure;
+use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
@@ -46,6 +47,24 @@ impl Tailer {
     /// The offset up to which `partition` was dispatched, if it is followed.
     pub(crate) fn position(&self, partition: TopicIdPartition) -> Option<Offset> {
         self.positions.borrow().get(&partition).map(|it| it.get())
+    }
+
+    /// The offset below which a subscriber with these `cursors` may get the records of `partition`:
+    /// see [`MetadataState::delivery_limit`]. Without cursors, that is the tailer's own limit.
+    pub(crate) fn limit(
+        &self,
+        state: &MetadataState,
+        partition: TopicIdPartition,
+        cursors: &BTreeMap<TopicIdPartition, Offset>,
+    ) -> Offset {
+        state.delivery_limit(partition, |other| {
+            let position = cursors
+                .get(&other)
+                .copied()
+                .or_else(|| self.position(other));
+            position
+                .or_else(|| (!self.deferred.borrow().contains_key(&other)).then_some(Offset::ZERO))
+        })
     }
 
     /// The positions of all partitions that are followed.
@@ -95,27 +114,32 @@ impl Tailer {
 
 async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Cell<Offset>>) {
     let runtime = hub.runtime();
+    let limit = || {
+        hub.tailer.limit(
+            &hub.ctx.broker.metadata().state(),
+            partition,
+            &BTreeMap::new(),
+        )
+    };
+    let mut is_at_boundary = false;
     loop {
         let from = position.get();
+        while is_at_boundary && limit() <= from && Rc::strong_count(&position) > 1 {
+            runtime.mark("mqtt.tailer-at-boundary");
+            runtime.sleep(RETRY_BACKOFF).await;
+        }
         let read = source::follow(&hub.router, partition, from, READ_BYTES, READ_WAIT).await;
         if Rc::strong_count(&position) == 1 {
             return;
         }
         match read {
             Ok(records) => {
+                let end = records.end().min(limit().max(from));
+                is_at_boundary = end < records.end();
                 let is_small = runtime.buggify("mqtt.small-queue");
                 let queued_bytes_max = if is_small { 1 } else { QUEUED_BYTES_MAX };
                 let (trie, reader) = (hub.trie.borrow(), Reader::Tailer { queued_bytes_max });
-                position.set(
-                    deliver(
-                        &hub,
-                        (partition, records.frames()),
-                        records.end(),
-                        &trie,
-                        reader,
-                    )
-                    .0,
-                );
+                position.set(deliver(&hub, (partition, records.frames()), end, &trie, reader).0);
             }
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                 report_deleted(&hub.ctx, (partition, from, start), None);
@@ -155,7 +179,7 @@ pub(crate) fn deliver<'a>(
     let frames = frames.take_while(|frame| frame.offset < end);
     let mut mapper = RecordMapper::new(&hub.ctx.broker, partition);
     let messages = mapper.messages(frames);
-    let dispatched = dispatch((partition, messages), trie, reader, &hub.memory);
+    let dispatched = dispatch((partition, messages), trie, reader, hub);
     stats::add(&hub.ctx.stats.dropped_headers, dispatched.dropped_headers);
     (
         dispatched.stopped_at.unwrap_or(end),

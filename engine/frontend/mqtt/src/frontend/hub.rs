@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use highwater_broker::access::{Receipt, Router};
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::Runtime;
-use highwater_types::{SessionUser, TopicIdPartition};
+use highwater_types::SessionUser;
 
 use super::MqttFrontend;
 use super::admission::Admission;
@@ -32,13 +32,14 @@ pub struct Hub {
     pub(crate) disconnects: Admission,
     /// All connections read into this buffer, and keep a copy of the bytes that have arrived.
     pub(crate) read_buffer: RefCell<BytesMut>,
-    publisher: RefCell<Publisher>,
+    pub(crate) publisher: Rc<Publisher>,
 }
 
 impl Hub {
     pub(crate) fn for_this_core(frontend: &Arc<MqttFrontend>) -> Rc<Self> {
         let ctx = Arc::clone(&frontend.ctx);
         let router = Router::new(Arc::clone(&ctx.broker));
+        let publisher = Publisher::new(&frontend.ctx, &router);
         Rc::new(Self {
             delivery: DeliveryHub::new(&ctx, Rc::clone(&router), frontend.mailboxes.add()),
             ctx,
@@ -49,7 +50,7 @@ impl Hub {
             subscribes: Admission::default(),
             disconnects: Admission::default(),
             read_buffer: RefCell::default(),
-            publisher: RefCell::default(),
+            publisher,
         })
     }
 
@@ -83,18 +84,12 @@ impl Hub {
         client_id: &str,
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
-        let mut publisher = self.publisher.borrow_mut();
-        publisher.publish((&self.ctx, &self.router), client_id, publish)
-    }
-
-    /// See [`Publisher::partition`].
-    pub(crate) fn partition(&self, topic: &str) -> Result<TopicIdPartition, Blocked> {
-        self.publisher.borrow_mut().partition(&self.ctx, topic)
+        self.publisher.publish(client_id, publish)
     }
 
     /// See [`Publisher::is_exposed`].
     pub(crate) fn is_exposed(&self, topic: &str) -> bool {
-        self.publisher.borrow_mut().is_exposed(&self.ctx, topic)
+        self.publisher.is_exposed(topic)
     }
 
     /// Waits until publishing is worth another try. Returns `false` if it is not.

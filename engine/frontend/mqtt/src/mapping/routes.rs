@@ -3,17 +3,26 @@
 use std::sync::Arc;
 
 use highwater_broker::Broker;
+use highwater_broker::access::await_routing_epoch;
 use highwater_metadata::MetadataState;
-use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, Rules};
+use highwater_metadata::mapping::{Layout, MESSAGES_TOPIC, Rule, Rules, partition_key};
 use highwater_record::partition_for_key;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 
-/// The rules and their partitions, from one snapshot of the metadata. So a publish goes only to a
-/// partition that every broker will read, even if this one has stale rules.
+/// The routing of one snapshot of the metadata.
 #[derive(Default)]
 pub(crate) struct Routes {
-    rules: Rules,
+    pub(crate) epoch: RoutingEpoch,
+    table: Table,
+    /// The previous routes, while a change is in progress.
+    previous: Option<Table>,
     has_exposure: bool,
+}
+
+/// The partitions of each rule of one [`Layout`].
+#[derive(Default)]
+struct Table {
+    rules: Rules,
     /// The result of [`partitions_of`] for each rule.
     of_rules: Vec<Vec<Option<TopicIdPartition>>>,
     catch_all: Vec<Option<TopicIdPartition>>,
@@ -24,44 +33,79 @@ impl Routes {
     pub(crate) fn new(broker: &Broker) -> Self {
         let state = broker.metadata().state();
         let rules = state.mapping().rules().as_slice();
-        let of_rule = |rule: &Rule| partitions_of(broker, &state, rule.topic());
+        let table = |layout: &Layout| Table::new(broker, &state, layout);
         Self {
-            rules: state.mapping().rules().clone(),
+            epoch: state.routing().epoch(),
+            table: table(state.routing().layout()),
+            previous: state.routing().previous().map(table),
             has_exposure: rules.iter().any(|it| it.exposed_as().is_some()),
-            of_rules: rules.iter().map(of_rule).collect(),
-            catch_all: partitions_of(broker, &state, MESSAGES_TOPIC),
-            partition_key: Vec::new(),
         }
     }
 
     /// Whether the topic `name` belongs to an exposed Kafka topic, to which clients cannot publish.
     #[inline]
     pub(crate) fn is_exposed(&self, name: &str) -> bool {
-        self.has_exposure && self.rules.find(name).and_then(Rule::exposed_as).is_some()
+        self.has_exposure
+            && self
+                .table
+                .rules
+                .find(name)
+                .and_then(Rule::exposed_as)
+                .is_some()
     }
 
     /// The partition that stores the messages of the topic `name`. A will whose name has become
     /// exposed since its CONNECT goes to the catch-all topic.
     ///
     /// # Errors
-    /// The Kafka topic, if it does not exist or cannot be written yet: see `topics::ensure_target`.
+    /// The Kafka topic, if it does not exist or cannot be written yet, or if `name` is moving there: see
+    /// `topics::ensure_target`.
     #[inline]
     pub(crate) fn route(&mut self, name: &str) -> Result<TopicIdPartition, Arc<str>> {
+        let (partition, rule) = self.table.route(name);
+        let is_moving = self
+            .previous
+            .as_mut()
+            .is_some_and(|it| it.route(name).0 != partition);
+        let topic = || rule.map_or_else(|| MESSAGES_TOPIC.into(), |it| Arc::clone(it.topic()));
+        partition.filter(|_| !is_moving).ok_or_else(topic)
+    }
+}
+
+impl Table {
+    fn new(broker: &Broker, state: &MetadataState, layout: &Layout) -> Self {
+        let partitions = |name: &str| {
+            let mut partitions = partitions_of(broker, state, name);
+            let count = state.topic(name).map_or(0, |it| layout.partition_count(it));
+            partitions.truncate(count as usize);
+            partitions
+        };
+        let rules = layout.rules().clone();
+        Self {
+            of_rules: rules
+                .as_slice()
+                .iter()
+                .map(|it| partitions(it.topic()))
+                .collect(),
+            catch_all: partitions(MESSAGES_TOPIC),
+            rules,
+            partition_key: Vec::new(),
+        }
+    }
+
+    #[inline]
+    fn route(&mut self, name: &str) -> (Option<TopicIdPartition>, Option<&Rule>) {
         let mut rules = self.rules.as_slice().iter().zip(&self.of_rules);
         let found = rules.find(|(rule, _)| rule.covers(name));
-        let found = found.filter(|(rule, _)| rule.exposed_as().is_none());
-        let partitions = found.map_or(&self.catch_all, |(_, partitions)| partitions);
-        let index = match (partitions.len(), found) {
-            (0 | 1, _) => 0,
-            (count, None) => partition_for_key(name.as_bytes(), count),
-            (count, Some((rule, _))) => {
-                partition_for_key(rule.partition_key(name, &mut self.partition_key), count)
-            }
+        let (rule, partitions) = found
+            .filter(|(rule, _)| rule.exposed_as().is_none())
+            .unzip();
+        let partitions = partitions.unwrap_or(&self.catch_all);
+        let index = match partitions.len() {
+            0 | 1 => 0,
+            count => partition_for_key(partition_key(rule, name, &mut self.partition_key), count),
         };
-        let topic =
-            || found.map_or_else(|| MESSAGES_TOPIC.into(), |(it, _)| Arc::clone(it.topic()));
-        let partition = partitions.get(index as usize).copied().flatten();
-        partition.ok_or_else(topic)
+        (partitions.get(index as usize).copied().flatten(), rule)
     }
 }
 
@@ -74,8 +118,9 @@ pub(crate) fn partitions_of(
     name: &str,
 ) -> Vec<Option<TopicIdPartition>> {
     let partitions = || {
-        let id = state.topic(name)?.id;
-        let count = broker.catalog().with_id(id)?.partitions.len() as u32;
+        let topic = state.topic(name)?;
+        let id = broker.catalog().with_id(topic.id)?.id;
+        let count = topic.partitions.len() as u32;
         let history = state.topic_history(id)?;
         let key = |index| {
             history
@@ -85,4 +130,9 @@ pub(crate) fn partitions_of(
         Some((0..count).map(key).collect())
     };
     partitions().unwrap_or_default()
+}
+
+/// Completes when the local metadata has a later routing epoch than `fenced`.
+pub(crate) async fn await_epoch_after(broker: &Broker, fenced: RoutingEpoch) {
+    while !await_routing_epoch(broker, fenced.next()).await {}
 }

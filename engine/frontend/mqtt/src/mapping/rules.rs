@@ -1,5 +1,7 @@
-//! Activates the setting `mqtt.mapping.rules`: see [`highwater_metadata::mapping`].
+//! Activates the setting `mqtt.mapping.rules` and added partitions: see
+//! [`highwater_metadata::mapping`].
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,12 +10,14 @@ use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_broker::access::Router;
-use highwater_metadata::mapping::{EndOffsets, RULES_SETTING};
+use highwater_metadata::MetadataState;
+use highwater_metadata::mapping::{EndOffsets, Mapping, RULES_SETTING};
 use highwater_protocol_admin::MappingStatus;
 use highwater_runtime::task::timeout;
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 
 use crate::context::MqttContext;
+use crate::peer::FencedEnd;
 
 /// How long a change of the rules waits for the partitions' leaders.
 const END_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,10 +25,20 @@ const END_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause while the rules are not active in every partition.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How often the controller looks for boundaries above the end of a log that has lost records.
+const BOUNDARY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Activates changed rules whenever this broker is the controller, until it stops.
 pub(crate) async fn keep_active(ctx: Arc<MqttContext>, router: Rc<Router>) {
     let broker = &ctx.broker;
+    let mut is_checking = false;
     while !broker.is_stopping() {
+        if !is_checking && broker.metadata().state().routing().epoch() > RoutingEpoch::default() {
+            is_checking = true;
+            broker
+                .runtime()
+                .spawn("mqtt boundaries", check_boundaries(Rc::clone(&router)));
+        }
         drop(ctx.metadata_watch.rules().take());
         let changed = ctx.metadata_watch.rules().notified();
         if activate(&router).await {
@@ -35,25 +49,70 @@ pub(crate) async fn keep_active(ctx: Arc<MqttContext>, router: Rc<Router>) {
     }
 }
 
-/// Returns `true` if the configured rules are active in every partition. Otherwise tries once to
-/// activate them, if this broker is the controller.
+async fn check_boundaries(router: Rc<Router>) {
+    let broker = router.broker();
+    while !broker.is_stopping() {
+        if is_controller(broker) {
+            fence(&router, |state| {
+                state.routing().last_boundaries().into_keys().collect()
+            })
+            .await;
+        }
+        broker.runtime().sleep(BOUNDARY_CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns `true` if the configured rules are active and all partitions are in use. Otherwise tries
+/// once to get there, if this broker is the controller.
 pub(crate) async fn activate(router: &Router) -> bool {
     let broker = router.broker();
     let (rules, metadata) = (&broker.settings().mqtt_mapping_rules, broker.metadata());
     let partitions = metadata.state().partitions_to_map(rules);
-    if partitions.is_empty() && metadata.state().mapping().rules() == rules {
-        return true;
-    }
+    let is_mapped = partitions.is_empty() && metadata.state().mapping().rules() == rules;
     // The cached settings of a new controller may be older than its metadata.
-    let is_controller = broker.is_alone() || metadata.is_controller();
-    if is_controller && metadata.broker_settings().mqtt_mapping_rules == *rules {
+    if !is_mapped
+        && is_controller(broker)
+        && metadata.broker_settings().mqtt_mapping_rules == *rules
+    {
         let ends = fetch_end_offsets(router, &partitions, END_OFFSETS_TIMEOUT).await;
-        // After a failure the rules still differ, so this controller or the next one retries.
-        if metadata.change_mapping(rules, &ends).await.is_ok() {
-            broker.publish_metadata().await;
-        }
+        change_mapping(broker, |state| state.mapping_with(rules, &ends)).await;
     }
-    false
+    let is_stable = metadata.state().routing().previous().is_none();
+    if !is_stable && is_controller(broker) {
+        fence(router, MetadataState::partitions_to_fence).await;
+    }
+    is_mapped && is_stable
+}
+
+fn is_controller(broker: &Broker) -> bool {
+    broker.is_alone() || broker.metadata().is_controller()
+}
+
+/// Records the end offsets of `partitions`: see [`MetadataState::mapping_with_fenced`].
+async fn fence(router: &Router, partitions: fn(&MetadataState) -> Vec<TopicIdPartition>) {
+    let broker = router.broker();
+    let state = broker.metadata().state();
+    let epoch = state.routing().epoch();
+    let fetch = async |partition| {
+        router
+            .call_leader(
+                partition,
+                FencedEnd { partition, epoch },
+                END_OFFSETS_TIMEOUT,
+            )
+            .await
+            .ok()
+    };
+    let ends = fetch_all(broker, &partitions(&state), END_OFFSETS_TIMEOUT, fetch).await;
+    change_mapping(broker, |state| state.mapping_with_fenced(epoch, &ends)).await;
+}
+
+/// After a failure the mapping is unchanged, so this controller or the next one retries.
+async fn change_mapping(broker: &Arc<Broker>, change: impl Fn(&MetadataState) -> Mapping) {
+    let (metadata, state) = (broker.metadata(), broker.metadata().state());
+    if change(&state) != **state.mapping() && metadata.change_mapping(change).await.is_ok() {
+        broker.publish_metadata().await;
+    }
 }
 
 /// Asks the leaders of `partitions` concurrently for their committed log end offsets, and returns
@@ -63,7 +122,19 @@ pub(crate) async fn fetch_end_offsets(
     partitions: &[TopicIdPartition],
     limit: Duration,
 ) -> EndOffsets {
-    let call = |key: &TopicIdPartition| (*key, Box::pin(router.committed_end(*key)));
+    fetch_all(router.broker(), partitions, limit, async |key| {
+        router.committed_end(key).await
+    })
+    .await
+}
+
+async fn fetch_all(
+    broker: &Broker,
+    partitions: &[TopicIdPartition],
+    limit: Duration,
+    fetch: impl AsyncFn(TopicIdPartition) -> Option<Offset>,
+) -> EndOffsets {
+    let call = |key: &TopicIdPartition| (*key, Box::pin(fetch(*key)));
     let mut calls: Vec<_> = partitions.iter().map(call).collect();
     let mut ends = EndOffsets::new();
     let all = poll_fn(|context| {
@@ -80,15 +151,26 @@ pub(crate) async fn fetch_end_offsets(
             Poll::Pending
         }
     });
-    timeout(router.broker().runtime(), limit, all).await;
+    timeout(broker.runtime(), limit, all).await;
     ends
 }
 
 /// Handles `DescribeMapping`.
 pub(crate) fn describe(broker: &Broker) -> MappingStatus {
     let (state, mut pending) = (broker.metadata().state(), Vec::new());
+    let mut offline = state.partitions_to_fence();
+    offline.retain(|key| {
+        state
+            .partition_by_id(*key)
+            .is_some_and(|it| it.leader.is_none())
+    });
     for (topic, history) in state.mapped_topics() {
-        let partitions = history.pending_partitions();
+        let offline = offline
+            .iter()
+            .filter(|it| it.topic == topic.id)
+            .map(|it| it.partition);
+        let partitions =
+            BTreeSet::from_iter(history.pending_partitions().chain(offline)).into_iter();
         pending.extend(partitions.map(|at| (topic.name.to_string(), at)));
     }
     MappingStatus {

@@ -74,7 +74,7 @@ pub(crate) async fn ensure_target(broker: &Arc<Broker>, turn: &Semaphore, name: 
         let state = broker.metadata().state();
         let partitions = partitions_of(broker, &state, name);
         let is_writable = !partitions.is_empty() && partitions.iter().all(Option::is_some);
-        is_writable || !state.mapping().rules().uses(name)
+        is_writable && !state.routing().is_moving_to(name) || !state.mapping().rules().uses(name)
     };
     create_until(broker, turn, name, is_ready).await
 }
@@ -97,7 +97,14 @@ async fn create_until(
             // A topic that cannot be created must not delay the others.
             drop(permit);
             if !is_done() {
-                broker.runtime().sleep(10 * RETRY_BACKOFF).await;
+                let is_created =
+                    broker.catalog().named(name).is_some() && retained_partition(broker).is_some();
+                let backoff = if is_created {
+                    RETRY_BACKOFF
+                } else {
+                    10 * RETRY_BACKOFF
+                };
+                broker.runtime().sleep(backoff).await;
             }
         }
     });
@@ -118,7 +125,13 @@ pub(crate) async fn create(broker: &Arc<Broker>, name: &str) {
     {
         broker.runtime().sleep(RETRY_BACKOFF).await;
     }
-    let topics = [NewTopic::named(name), new_retained_topic(broker)];
+    let topics = [
+        NewTopic {
+            partitions: broker.settings().mqtt_partitions_default.cast_signed(),
+            ..NewTopic::named(name)
+        },
+        new_retained_topic(broker),
+    ];
     access::create_topics(broker, &topics).await;
 }
 

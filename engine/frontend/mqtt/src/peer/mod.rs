@@ -6,8 +6,8 @@ mod shared_subscription;
 use bytes::Bytes;
 use highwater_protocol_peer::{encoded, message, tagged};
 use highwater_types::{
-    BrokerId, Offset, SessionInfo, SessionRequest, SessionResponse, SessionUser, TopicId,
-    TopicIdPartition,
+    BrokerId, Offset, RoutingEpoch, SessionInfo, SessionRequest, SessionResponse, SessionUser,
+    TopicId, TopicIdPartition,
 };
 
 pub use browse::{
@@ -75,6 +75,14 @@ message! {
         /// The page starts after this client id; empty for the first page.
         pub after: String,
     } -> Vec<SessionInfo>;
+
+    /// Asks a partition's leader for a committed offset above all records of earlier routing epochs.
+    key 215, version 1: FencedEnd {
+        /// A partition of a mapped topic.
+        pub partition: TopicIdPartition,
+        /// The routing epoch that the leader must know.
+        pub epoch: RoutingEpoch,
+    } -> Offset;
 }
 
 encoded! {

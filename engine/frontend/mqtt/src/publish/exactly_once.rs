@@ -10,10 +10,11 @@ use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
-use highwater_types::TopicIdPartition;
+use highwater_types::{RoutingEpoch, TopicIdPartition};
 
-use super::{Blocked, RecordEncoder};
+use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
+use crate::mapping::routes::await_epoch_after;
 use crate::mapping::topics::RETRY_BACKOFF;
 use crate::mapping::{OwnedPublish, checksum};
 use crate::session::Rejection;
@@ -29,6 +30,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) trait RoundOwner {
     fn ctx(&self) -> &MqttContext;
     fn router(&self) -> &Router;
+    fn publisher(&self) -> &Publisher;
     fn client_id(&self) -> &str;
     fn ledger(&self) -> RefMut<'_, Ledger>;
     /// Completes when the session, as it is now, is durable.
@@ -38,7 +40,7 @@ pub(crate) trait RoundOwner {
 /// Publishes that are appended together. Dropping it fails their receipts.
 #[derive(Default)]
 pub(crate) struct Round {
-    messages: BTreeMap<TopicIdPartition, Vec<Message>>,
+    messages: Vec<Message>,
     len: usize,
     completer: Completer,
 }
@@ -50,8 +52,7 @@ struct Message {
 }
 
 impl Round {
-    /// Takes a QoS 2 publish that is not known to be stored. `route` chooses its partition, unless an
-    /// earlier connection has done so.
+    /// Takes a QoS 2 publish that is not known to be stored.
     ///
     /// # Errors
     /// [`Blocked`].
@@ -59,7 +60,6 @@ impl Round {
         &mut self,
         (ctx, ledger): (&MqttContext, &mut Ledger),
         publish: &Publish<'_>,
-        route: impl FnOnce() -> Result<TopicIdPartition, Blocked>,
     ) -> Result<Receipt, Blocked> {
         if self.len >= ROUND_BYTES {
             return Err(Blocked::Backpressure(self.completer.receipt()));
@@ -73,23 +73,18 @@ impl Round {
                 .partition_by_id(partition)
                 .is_some()
         };
-        let partition = match ledger.find(packet_id, checksum) {
+        match ledger.find(packet_id, checksum) {
             Some(State::Numbered(partition, _)) if exists(partition) => {
-                runtime.mark("mqtt.qos2-unconfirmed");
-                partition
+                runtime.mark("mqtt.qos2-unconfirmed")
             }
-            _ => {
-                let partition = route()?;
-                ledger.accept(packet_id, checksum);
-                partition
-            }
-        };
+            _ => ledger.accept(packet_id, checksum),
+        }
         self.len += size_of::<Message>()
             + publish.topic.len()
             + publish.properties.as_bytes().len()
             + publish.payload.len();
         let (publish, timestamp) = (OwnedPublish::new(publish), runtime.wall_ms());
-        self.messages.entry(partition).or_default().push(Message {
+        self.messages.push(Message {
             packet_id,
             publish,
             timestamp,
@@ -115,44 +110,75 @@ impl Round {
     }
 }
 
+/// A partition, and the epoch in which publishes were routed to it.
+type Route = (TopicIdPartition, RoutingEpoch);
+
 /// Completes when all `messages` are committed.
-async fn store(
-    owner: &impl RoundOwner,
-    mut messages: BTreeMap<TopicIdPartition, Vec<Message>>,
-) -> Result<(), Rejection> {
-    let (runtime, mut gaps) = (owner.ctx().broker.runtime(), BTreeSet::new());
+async fn store(owner: &impl RoundOwner, mut messages: Vec<Message>) -> Result<(), Rejection> {
+    let (broker, mut gaps) = (&owner.ctx().broker, BTreeSet::new());
     while !messages.is_empty() {
         let mut numbered = Vec::new();
-        for (partition, messages) in &mut messages {
-            let producer = number(owner, (*partition, gaps.remove(partition)), messages).await?;
-            numbered.extend(producer.map(|producer| (*partition, producer)));
+        for (route, mut batch) in next_batches(owner, &messages).await? {
+            let producer = number(owner, (route, gaps.remove(&route.0)), &mut batch).await?;
+            numbered.extend(producer.map(|producer| (route, producer, batch)));
         }
         if !numbered.is_empty() {
             owner.save().await?;
-            runtime.mark("mqtt.qos2-numbered");
+            broker.runtime().mark("mqtt.qos2-numbered");
         }
-        for (partition, producer) in numbered {
-            let batch = messages.get_mut(&partition).expect("it was numbered");
-            if append(owner, (partition, producer), batch).await? {
-                owner
-                    .ledger()
-                    .set_stored_below(partition, producer.base_sequence + batch.len() as i32);
-                batch.clear();
-            } else {
-                gaps.insert(partition);
+        for (route @ (partition, epoch), producer, batch) in numbered {
+            match append(owner, route, producer, &batch).await? {
+                AppendOutcome::Committed => {
+                    let next = producer.base_sequence + batch.len() as i32;
+                    owner.ledger().set_stored_below(partition, next);
+                }
+                AppendOutcome::SequenceGap => {
+                    gaps.insert(partition);
+                }
+                AppendOutcome::Fenced(next) => {
+                    broker.runtime().mark("mqtt.qos2-fenced");
+                    owner.ledger().set_stored_below(partition, next);
+                    owner.ledger().restart(partition);
+                    await_epoch_after(broker, epoch).await;
+                }
             }
         }
-        messages.retain(|_, messages| !messages.is_empty());
+        messages.retain(|it| !owner.ledger().is_stored(it.packet_id));
     }
     Ok(())
+}
+
+/// Groups the `messages` to append next. Unconfirmed ones keep their routes, and come first so that
+/// no later publish overtakes them in another partition.
+async fn next_batches<'a>(
+    owner: &impl RoundOwner,
+    messages: &'a [Message],
+) -> Result<BTreeMap<Route, Vec<&'a Message>>, Rejection> {
+    let mut batches = BTreeMap::<_, Vec<_>>::new();
+    for message in messages {
+        if let Some(route) = owner.ledger().route(message.packet_id) {
+            batches.entry(route).or_default().push(message);
+        }
+    }
+    if batches.is_empty() {
+        let names: Vec<&str> = messages.iter().map(|it| &*it.publish.topic).collect();
+        let (epoch, partitions) = owner.publisher().route_all(&names).await.map_err(|topic| {
+            let why = format_args!("the topic {topic} cannot be written; see `highwater map list`");
+            Rejection::new(ReasonCode::SERVER_BUSY, why)
+        })?;
+        for (message, partition) in messages.iter().zip(partitions) {
+            batches.entry((partition, epoch)).or_default().push(message);
+        }
+    }
+    Ok(batches)
 }
 
 /// Removes the `messages` that `partition` has, and numbers the others. Returns the producer fields
 /// of their batch, if there are any. `has_gap` says that the leader rejected the last numbers.
 async fn number(
     owner: &impl RoundOwner,
-    (partition, has_gap): (TopicIdPartition, bool),
-    messages: &mut Vec<Message>,
+    (route @ (partition, _), has_gap): (Route, bool),
+    messages: &mut Vec<&Message>,
 ) -> Result<Option<Producer>, Rejection> {
     let unconfirmed = owner
         .ledger()
@@ -172,7 +198,7 @@ async fn number(
     messages.retain(|message| !owner.ledger().is_stored(message.packet_id));
     let packet_ids: Vec<u16> = messages.iter().map(|it| it.packet_id).collect();
     while !packet_ids.is_empty() {
-        if let Some(producer) = owner.ledger().number(partition, &packet_ids) {
+        if let Some(producer) = owner.ledger().number(route, &packet_ids) {
             return Ok(Some(producer));
         }
         if owner.ledger().producer(partition).is_some() {
@@ -188,16 +214,18 @@ async fn number(
     Ok(None)
 }
 
-/// Appends `messages` as one batch. Returns `false` if the leader expects another sequence number.
+/// Appends `messages` as one batch.
 async fn append(
     owner: &impl RoundOwner,
-    (partition, producer): (TopicIdPartition, Producer),
-    messages: &[Message],
-) -> Result<bool, Rejection> {
+    (partition, routing_epoch): Route,
+    producer: Producer,
+    messages: &[&Message],
+) -> Result<AppendOutcome, Rejection> {
     let client_id = owner.client_id();
     let encoder = RecordEncoder {
         settings: &owner.ctx().settings,
         client_id,
+        routing_epoch,
     };
     let mut batch = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, Some(producer), 0);
     let mut headers = HeadersBuilder::default();
@@ -212,8 +240,7 @@ async fn append(
     let batch = access::encode_batch(partition, &mut batch.finish());
     loop {
         match owner.router().append(partition, batch.clone()).await {
-            Ok(AppendOutcome::Committed) => return Ok(true),
-            Ok(AppendOutcome::SequenceGap) => return Ok(false),
+            Ok(outcome) => return Ok(outcome),
             Err(PeerRejection::Impossible(why)) => {
                 return Err(Rejection::new(ReasonCode::SERVER_BUSY, why));
             }

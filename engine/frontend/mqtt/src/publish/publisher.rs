@@ -1,29 +1,49 @@
 //! Appends the publishes of all connections of a core, through one writer per partition.
 
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use highwater_broker::access::{PartitionWriter, Receipt, Router};
+use highwater_broker::Broker;
+use highwater_broker::access::{DeliveryFailed, PartitionWriter, Receipt, Reroute, Router};
 use highwater_metadata::settings::MqttSettings;
 use highwater_protocol_mqtt::Publish;
-use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord};
-use highwater_types::{TopicIdPartition, plant};
+use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord, StagedBatch};
+use highwater_runtime::task::{Semaphore, timeout};
+use highwater_types::{RoutingEpoch, TopicIdPartition, plant};
 
 use crate::context::MqttContext;
-use crate::mapping;
-use crate::mapping::routes::Routes;
+use crate::mapping::routes::{Routes, await_epoch_after};
+use crate::mapping::{self, topics};
+
+/// How long a fenced batch waits for the metadata that its leader has.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A core's writers for the mapped topics.
-#[derive(Default)]
 pub(crate) struct Publisher {
-    routes: Routes,
-    /// A writer is started by its first record. It outlives its rule, so that a partition that is
-    /// mapped again keeps the order of the publishes.
-    writers: BTreeMap<TopicIdPartition, PartitionWriter>,
-    /// The `MetadataWatch::version` that `routes` reflects.
-    metadata_version: Option<u64>,
+    ctx: Arc<MqttContext>,
+    router: Rc<Router>,
+    state: RefCell<State>,
+    topic_creation: Semaphore,
+}
+
+#[derive(Default)]
+struct State {
+    current: Writers,
+    /// The writers of earlier routing epochs that may have uncommitted batches.
+    retired: Vec<Writers>,
+    /// The versions of the metadata and of the catalog that `current` reflects.
+    versions: Option<(u64, u64)>,
     headers: HeadersBuilder,
+}
+
+/// The writers of one routing epoch. A writer is started by its first record.
+#[derive(Default)]
+struct Writers {
+    routes: Routes,
+    by_partition: BTreeMap<TopicIdPartition, PartitionWriter>,
 }
 
 /// Why a message was not taken. The caller waits, then publishes it again.
@@ -35,65 +55,195 @@ pub(crate) enum Blocked {
 }
 
 impl Publisher {
+    pub(crate) fn new(ctx: &Arc<MqttContext>, router: &Rc<Router>) -> Rc<Self> {
+        Rc::new(Self {
+            ctx: Arc::clone(ctx),
+            router: Rc::clone(router),
+            state: RefCell::default(),
+            topic_creation: Semaphore::new(1),
+        })
+    }
+
     /// Adds `publish`, whose topic alias is resolved, to the open batch of its partition.
     ///
     /// # Errors
     /// [`Blocked`].
     pub(crate) fn publish(
-        &mut self,
-        (ctx, router): (&MqttContext, &Rc<Router>),
+        self: &Rc<Self>,
         client_id: &str,
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
-        let partition = self.partition(ctx, publish.topic)?;
-        let new = || PartitionWriter::new(router, partition, Flags(Flags::ORIGIN_MQTT));
-        let writer = self.writers.entry(partition).or_insert_with(new);
+        let state = &mut *self.refreshed();
+        let partition = state.route(publish.topic).map_err(Blocked::NoTopic)?;
+        if !state.retired.is_empty()
+            && let Some(earlier) = state.retired_batch(publish.topic)
+        {
+            return Err(Blocked::Backpressure(earlier));
+        }
+        let encoder = RecordEncoder {
+            settings: &self.ctx.settings,
+            client_id,
+            routing_epoch: state.current.routes.epoch,
+        };
+        let writer = self.writer(&mut state.current, partition);
         if let Some(oldest) = writer.backpressure() {
             return Err(Blocked::Backpressure(oldest));
         }
-        let (runtime, settings) = (ctx.broker.runtime(), &ctx.settings);
-        let encoder = RecordEncoder {
-            settings,
-            client_id,
-        };
-        Ok(writer.push(|batch| encoder.push(publish, runtime.wall_ms(), &mut self.headers, batch)))
-    }
-
-    /// The partition that a publish to `topic` goes to.
-    ///
-    /// # Errors
-    /// [`Blocked::NoTopic`].
-    #[inline]
-    pub(crate) fn partition(
-        &mut self,
-        ctx: &MqttContext,
-        topic: &str,
-    ) -> Result<TopicIdPartition, Blocked> {
-        self.refresh(ctx);
-        self.routes.route(topic).map_err(|missing| {
-            // The topic can be served before the version changes.
-            self.metadata_version = None;
-            Blocked::NoTopic(missing)
-        })
+        let now_ms = self.ctx.broker.runtime().wall_ms();
+        Ok(writer.push(|batch| encoder.push(publish, now_ms, &mut state.headers, batch)))
     }
 
     /// See [`Routes::is_exposed`].
     #[inline]
-    pub(crate) fn is_exposed(&mut self, ctx: &MqttContext, topic: &str) -> bool {
-        self.refresh(ctx);
-        self.routes.is_exposed(topic)
+    pub(crate) fn is_exposed(&self, topic: &str) -> bool {
+        self.refreshed().current.routes.is_exposed(topic)
+    }
+
+    /// Waits until all `names` have a partition, and returns these with the current routing epoch.
+    ///
+    /// # Errors
+    /// The Kafka topic that did not become writable in time.
+    pub(super) async fn route_all(
+        &self,
+        names: &[&str],
+    ) -> Result<(RoutingEpoch, Vec<TopicIdPartition>), Arc<str>> {
+        loop {
+            let topic = {
+                let mut state = self.refreshed();
+                match names.iter().map(|name| state.route(name)).collect() {
+                    Ok(partitions) => return Ok((state.current.routes.epoch, partitions)),
+                    Err(topic) => topic,
+                }
+            };
+            if !topics::ensure_target(&self.ctx.broker, &self.topic_creation, &topic).await {
+                return Err(topic);
+            }
+        }
+    }
+
+    #[inline]
+    fn writer<'a>(
+        self: &Rc<Self>,
+        writers: &'a mut Writers,
+        partition: TopicIdPartition,
+    ) -> &'a PartitionWriter {
+        let epoch = writers.routes.epoch;
+        writers.by_partition.entry(partition).or_insert_with(|| {
+            let publisher = Rc::downgrade(self);
+            let reroute: Reroute = Box::new(move |batch| {
+                let publisher = publisher.upgrade();
+                Box::pin(
+                    async move { publisher.ok_or(DeliveryFailed)?.reroute(batch, epoch).await },
+                )
+            });
+            PartitionWriter::with_reroute(
+                &self.router,
+                partition,
+                Flags(Flags::ORIGIN_MQTT),
+                Some(reroute),
+            )
+        })
+    }
+
+    /// Stores the records of `batch`, whose routing epoch is `fenced`, by the current routes.
+    async fn reroute(
+        self: Rc<Self>,
+        batch: &StagedBatch,
+        fenced: RoutingEpoch,
+    ) -> Result<(), DeliveryFailed> {
+        let broker = &self.ctx.broker;
+        timeout(
+            broker.runtime(),
+            METADATA_TIMEOUT,
+            await_epoch_after(broker, fenced),
+        )
+        .await
+        .ok_or(DeliveryFailed)?;
+        let names: Option<Vec<&str>> = batch
+            .frames()
+            .map(|it| str::from_utf8(it.key?).ok())
+            .collect();
+        let names = names.expect("the keys are topic names");
+        let (routing_epoch, partitions) =
+            self.route_all(&names).await.map_err(|_| DeliveryFailed)?;
+        let mut receipts = Vec::new();
+        for (frame, partition) in batch.frames().zip(partitions) {
+            let fields = MqttFields {
+                routing_epoch,
+                ..frame.mqtt().expect("it is a publish")
+            };
+            let record = NewRecord {
+                timestamp: frame.timestamp,
+                key: frame.key,
+                value: frame.value,
+                headers: frame.headers,
+            };
+            let current = &mut self.state.borrow_mut().current;
+            receipts.push(
+                self.writer(current, partition)
+                    .push(|batch| batch.push_mqtt(&record, &fields)),
+            );
+        }
+        for receipt in receipts {
+            receipt.await?;
+        }
+        Ok(())
     }
 
     /// Follows changed rules, added partitions, and deleted or re-created topics.
     #[inline]
-    fn refresh(&mut self, ctx: &MqttContext) {
-        let version = Some(ctx.metadata_watch.version());
-        if std::mem::replace(&mut self.metadata_version, version) != version {
-            self.routes = Routes::new(&ctx.broker);
-            let catalog = ctx.broker.catalog();
-            self.writers
-                .retain(|TopicIdPartition { topic, .. }, _| catalog.with_id(*topic).is_some());
+    fn refreshed(&self) -> RefMut<'_, State> {
+        let (broker, mut state) = (&self.ctx.broker, self.state.borrow_mut());
+        let versions = Some((
+            broker.metadata().version(),
+            self.ctx.metadata_watch.version(),
+        ));
+        if std::mem::replace(&mut state.versions, versions) != versions {
+            state.refresh(broker);
         }
+        state
+    }
+}
+
+impl State {
+    fn refresh(&mut self, broker: &Broker) {
+        let (routes, catalog) = (Routes::new(broker), broker.catalog());
+        if routes.epoch != self.current.routes.epoch {
+            self.retired.push(std::mem::take(&mut self.current));
+            self.drop_idle_retired();
+        }
+        self.current.routes = routes;
+        self.current
+            .by_partition
+            .retain(|key, _| catalog.with_id(key.topic).is_some());
+    }
+
+    #[inline]
+    fn route(&mut self, name: &str) -> Result<TopicIdPartition, Arc<str>> {
+        // The topic can be served before the versions change.
+        self.current
+            .routes
+            .route(name)
+            .inspect_err(|_| self.versions = None)
+    }
+
+    /// An uncommitted batch of an earlier routing epoch that may have a record of the topic `name`.
+    fn retired_batch(&mut self, name: &str) -> Option<Receipt> {
+        self.drop_idle_retired();
+        self.retired.iter_mut().find_map(|it| {
+            it.by_partition
+                .get(&it.routes.route(name).ok()?)?
+                .uncommitted()
+        })
+    }
+
+    fn drop_idle_retired(&mut self) {
+        self.retired.retain_mut(|writers| {
+            writers
+                .by_partition
+                .retain(|_, it| it.uncommitted().is_some());
+            !writers.by_partition.is_empty()
+        });
     }
 }
 
@@ -101,6 +251,7 @@ impl Publisher {
 pub(crate) struct RecordEncoder<'a> {
     pub(crate) settings: &'a MqttSettings,
     pub(crate) client_id: &'a str,
+    pub(crate) routing_epoch: RoutingEpoch,
 }
 
 impl RecordEncoder<'_> {
@@ -118,6 +269,7 @@ impl RecordEncoder<'_> {
         let fields = MqttFields {
             client_id: Some(self.client_id.as_bytes()),
             is_client_id_hidden,
+            routing_epoch: self.routing_epoch,
             ..mapping::to_record(publish, timestamp, headers)
         };
         plant!(UserPropertiesDropped => headers.start(&[]));

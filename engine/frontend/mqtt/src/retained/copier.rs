@@ -12,16 +12,18 @@ use bytes::BytesMut;
 use highwater_broker::Broker;
 use highwater_broker::access::{ReadFailure, Records, Router, read_local};
 use highwater_partition::{Ack, CleaningPause, Partition};
-use highwater_record::{FrameView, StagedBatch};
-use highwater_runtime::task::{oneshot, timeout, yield_now};
+use highwater_record::StagedBatch;
+use highwater_runtime::task::{Permit, Semaphore, oneshot, timeout, yield_now};
 use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
+use super::expiry::Expiry;
 use super::format::{RetainedBatches, RetainedRecord, Source};
 use super::index::RetainedIndex;
+use super::select::select;
 use super::skip::{SkipRequests, report_blocked};
-use crate::context::{MqttContext, stats};
-use crate::mapping::source::{self, RecordMapper};
+use crate::context::MqttContext;
+use crate::mapping::source;
 use crate::mapping::topics::{self, RETRY_BACKOFF};
 use crate::peer::{RetainedPage, RetainedQuery};
 
@@ -45,6 +47,9 @@ const PAGE_BYTES: usize = 24 << 10;
 /// How long a query waits for the copy to reach its start offsets.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How often expired messages are deleted.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A copy that keeps failing is logged at this interval.
 const BLOCKED_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -54,6 +59,8 @@ pub(crate) struct RetainedCopier {
     replica: Arc<Partition>,
     epoch: LeaderEpoch,
     state: Lock<State>,
+    /// Held for each append, so that no newer message gets between a lookup and its tombstone.
+    appending: Semaphore,
     pub(super) skips: SkipRequests,
 }
 
@@ -86,6 +93,7 @@ impl RetainedCopier {
             epoch: replica.epoch(),
             replica,
             state: Lock::default(),
+            appending: Semaphore::new(1),
             skips: SkipRequests::default(),
         };
         copier.is_current().then(|| Arc::new(copier))
@@ -209,11 +217,17 @@ impl RetainedCopier {
         unchecked_bytes: &mut usize,
     ) -> Option<Offset> {
         let (runtime, mut round, mut is_truncated) = (self.runtime(), None, false);
+        if self.limit(source) <= from {
+            runtime.mark("mqtt.retained-at-boundary");
+            runtime.sleep(RETRY_BACKOFF).await;
+            return Some(from);
+        }
         let end = match source::read(router, source, from, READ_BYTES, READ_WAIT).await {
             Ok(records) => {
                 *unchecked_bytes += records.stored_len();
-                round = select(ctx, source, &records);
-                records.end()
+                let end = records.end().min(self.limit(source).max(from));
+                round = select(ctx, source, &records, end);
+                end
             }
             // Retention deletes only records that are copied.
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => start,
@@ -226,7 +240,15 @@ impl RetainedCopier {
                 return None;
             }
         };
-        if round.is_some() || is_truncated || *unchecked_bytes >= CHECKPOINT_BYTES {
+        // The next leader must not need this partition in order to copy those that wait for it.
+        let checkpoint = self.state.lock().index.checkpoint(source);
+        let has_boundary = self
+            .broker
+            .metadata()
+            .state()
+            .routing()
+            .has_boundary(source, checkpoint, end);
+        if round.is_some() || is_truncated || has_boundary || *unchecked_bytes >= CHECKPOINT_BYTES {
             let copied = Source {
                 partition: source,
                 offset: end,
@@ -241,6 +263,47 @@ impl RetainedCopier {
             *unchecked_bytes = 0;
         }
         Some(end)
+    }
+
+    /// The offset below which `source` can be copied without overtaking an older message.
+    fn limit(&self, source: TopicIdPartition) -> Offset {
+        plant!(BoundaryIgnoredByCopier => return Offset::MAX);
+        let (metadata, state) = (self.broker.metadata().state(), self.state.lock());
+        metadata.delivery_limit(source, |other| {
+            Some(state.copied.get(&other).copied().unwrap_or(Offset::ZERO))
+        })
+    }
+
+    /// Appends tombstones for the expired messages, until the leader epoch ends.
+    pub(super) async fn delete_expired(self: Arc<Self>) {
+        while self.is_current() {
+            if self.delete_due().await.is_none() {
+                self.runtime().sleep(EXPIRY_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Returns `None` if no message was deleted.
+    async fn delete_due(&self) -> Option<()> {
+        let runtime = self.runtime();
+        let mono_ms = runtime.mono().as_millis() as u64;
+        self.load().await?;
+        if !self.state.lock().index.has_due(mono_ms) {
+            return None;
+        }
+        let permit = self.appending.acquire().await;
+        self.replay(Offset::ZERO, self.replica.offsets().end)
+            .await?;
+        let expired = self.state.lock().index.expired(mono_ms, runtime.wall_ms());
+        if expired.is_empty() {
+            return None;
+        }
+        runtime.mark("mqtt.retained-expired");
+        self.commit_with(
+            permit,
+            RetainedBatches::tombstones(&expired, runtime.wall_ms()),
+        )
+        .await
     }
 
     fn set_copied(&self, source: TopicIdPartition, offset: Offset) {
@@ -264,7 +327,12 @@ impl RetainedCopier {
 
     /// Appends `batches`, waits until they are committed, and adds them to the index. After `None`
     /// they may still be committed later.
-    async fn commit(&self, mut batches: Vec<StagedBatch>) -> Option<()> {
+    async fn commit(&self, batches: Vec<StagedBatch>) -> Option<()> {
+        self.commit_with(self.appending.acquire().await, batches)
+            .await
+    }
+
+    async fn commit_with(&self, permit: Permit, mut batches: Vec<StagedBatch>) -> Option<()> {
         let free_bytes = self.broker.runtime().disk().free_bytes();
         let len: u64 = batches.iter().map(|it| it.len() as u64).sum();
         if !self.is_current() || free_bytes.is_ok_and(|free| free < len + FREE_BYTES_MIN) {
@@ -273,7 +341,7 @@ impl RetainedCopier {
         let count: u32 = batches.iter().map(|it| it.facts().record_count).sum();
         let now_ms = self.broker.runtime().wall_ms();
         let (base, ack) = self.replica.append_all(&mut batches, now_ms).ok()?;
-        drop(batches);
+        drop((batches, permit));
         if let Ack::Wait(ack) = ack {
             ack.await.ok()?.ok()?;
         }
@@ -298,11 +366,17 @@ impl RetainedCopier {
     }
 
     fn apply(&self, records: &Records) {
+        let (mono_ms, wall_ms) = (
+            self.runtime().mono().as_millis() as u64,
+            self.runtime().wall_ms(),
+        );
         let state = &mut *self.state.lock();
         for frame in records.frames().filter(|it| it.offset >= state.replayed) {
             if let Some(record) = RetainedRecord::decode(&frame) {
                 let expiry_ms = frame.mqtt().and_then(|it| it.expiry_ms);
-                state.index.apply(frame.offset, record, expiry_ms);
+                let expiry =
+                    expiry_ms.map(|it| Expiry::new((frame.timestamp, it), mono_ms, wall_ms));
+                state.index.apply(frame.offset, record, expiry);
             }
         }
         state.replayed = state.replayed.max(records.end());
@@ -360,56 +434,5 @@ impl RetainedCopier {
             self.broker.runtime().mark("mqtt.retained-awaited");
             let _ = advanced.await;
         }
-    }
-}
-
-/// Selects the newest retained record of each topic name in `records`; `None` if there is none.
-/// Also counts the unmappable records, because no other task sees every record exactly once.
-fn select(
-    ctx: &MqttContext,
-    partition: TopicIdPartition,
-    records: &Records,
-) -> Option<RetainedBatches> {
-    let (mapper, mut newest) = (RecordMapper::new(&ctx.broker, partition), BTreeMap::new());
-    for frame in records.frames() {
-        if frame.mqtt().is_some_and(|fields| !fields.retain) {
-            continue;
-        }
-        match mapper.keyed_message(&frame) {
-            Some(message) if message.fields.retain => {
-                newest.insert(message.topic, (message, frame.timestamp, frame.offset));
-            }
-            Some(_) => {}
-            None => {
-                if let Some(topic) = mapper.keyed_topic(frame.offset) {
-                    report_unmappable(ctx, (topic, partition.partition), &mapper, &frame);
-                }
-            }
-        }
-    }
-    let mut round = (!newest.is_empty()).then(RetainedBatches::default)?;
-    for (message, timestamp, offset) in newest.into_values() {
-        round.push_message(&message, timestamp, Source { partition, offset });
-    }
-    Some(round)
-}
-
-fn report_unmappable(
-    ctx: &MqttContext,
-    (topic, partition): (&str, u32),
-    mapper: &RecordMapper,
-    frame: &FrameView<'_>,
-) {
-    let (runtime, count) = (ctx.broker.runtime(), &ctx.stats.unmappable_records);
-    stats::add(count, 1);
-    if ctx.unmappable_log.allows(runtime.mono()) {
-        let (offset, why) = (frame.offset, mapper.why_no_message(frame));
-        warn!(
-            runtime,
-            topic = topic,
-            partition = partition,
-            total = count.load(std::sync::atomic::Ordering::Relaxed),
-            "MQTT subscribers do not get offset {offset} of {topic}-{partition}: {why}"
-        );
     }
 }

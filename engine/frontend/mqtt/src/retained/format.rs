@@ -21,7 +21,7 @@ use crate::mapping::Message;
 const SOURCE_HEADER: &[u8] = b"mqtt.source";
 
 /// A query reads a whole batch for one message, so batches are small.
-const BATCH_BYTES: usize = 8 << 10;
+const BATCH_BYTES: usize = 2 << 10;
 
 /// A position in a mapped topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +86,22 @@ impl RetainedBatches {
             &message.fields,
             source,
         );
+    }
+
+    /// The batches that clear the `expired` messages.
+    pub(super) fn tombstones(expired: &[(Box<str>, Source)], now_ms: i64) -> Vec<StagedBatch> {
+        let mut round = Self::default();
+        for (name, source) in expired {
+            round.headers.start(&[]);
+            round.push(
+                (name.as_bytes(), None),
+                now_ms,
+                &MqttFields::default(),
+                *source,
+            );
+        }
+        round.batches.extend(round.open.map(BatchBuilder::finish));
+        round.batches
     }
 
     /// Ends the round with a checkpoint. It comes last, because a crash can cut off any suffix.

@@ -7,7 +7,9 @@ use std::ops::Bound;
 use highwater_protocol_mqtt::topic;
 use highwater_types::{Offset, TopicIdPartition};
 
+use super::expiry::Expiry;
 use super::format::{RetainedRecord, Source};
+use crate::filter::{Candidate, next_candidate};
 use crate::peer::RetainedQuery;
 
 /// One lookup visits at most this many names, because it runs under a lock.
@@ -21,6 +23,8 @@ const FOUND_MAX: usize = 512;
 pub(crate) struct RetainedIndex {
     messages: BTreeMap<Box<str>, Entry>,
     checkpoints: BTreeMap<TopicIdPartition, Offset>,
+    /// The names of the messages that expire, by [`Expiry::due_ms`] and offset.
+    expiring: BTreeMap<(u64, Offset), Box<str>>,
 }
 
 /// One retained message.
@@ -31,6 +35,7 @@ pub(crate) struct Entry {
     pub(crate) source: Source,
     /// When the message expires, in ms since the Unix epoch; `i64::MAX` for never.
     pub(crate) expiry_ms: i64,
+    due_ms: u64,
 }
 
 /// The result of [`RetainedIndex::find`].
@@ -48,19 +53,32 @@ impl RetainedIndex {
         &mut self,
         offset: Offset,
         record: RetainedRecord<'_>,
-        expiry_ms: Option<i64>,
+        expiry: Option<Expiry>,
     ) {
-        let new = |source| Entry {
-            offset,
-            source,
-            expiry_ms: expiry_ms.unwrap_or(i64::MAX),
-        };
         match record {
-            RetainedRecord::Set(name, source) => match self.messages.get_mut(name) {
-                Some(entry) => *entry = new(source),
-                None => drop(self.messages.insert(name.into(), new(source))),
-            },
-            RetainedRecord::Cleared(name) => drop(self.messages.remove(name)),
+            RetainedRecord::Set(name, source) => {
+                let (expiry_ms, due_ms) =
+                    expiry.map_or((i64::MAX, u64::MAX), |it| (it.wall_ms, it.due_ms));
+                let new = Entry {
+                    offset,
+                    source,
+                    expiry_ms,
+                    due_ms,
+                };
+                let old = match self.messages.get_mut(name) {
+                    Some(entry) => Some(std::mem::replace(entry, new)),
+                    None => self.messages.insert(name.into(), new),
+                };
+                let owned = self.unschedule(old);
+                if expiry.is_some() {
+                    self.expiring
+                        .insert((due_ms, offset), owned.unwrap_or_else(|| name.into()));
+                }
+            }
+            RetainedRecord::Cleared(name) => {
+                let old = self.messages.remove(name);
+                self.unschedule(old);
+            }
             RetainedRecord::Checkpoint(copied) => {
                 self.checkpoints.insert(copied.partition, copied.offset);
             }
@@ -75,6 +93,39 @@ impl RetainedIndex {
                 });
             }
         }
+    }
+
+    fn unschedule(&mut self, old: Option<Entry>) -> Option<Box<str>> {
+        old.and_then(|it| self.expiring.remove(&(it.due_ms, it.offset)))
+    }
+
+    /// Whether [`RetainedIndex::expired`] has work at the monotonic time `mono_ms`.
+    pub(super) fn has_due(&self, mono_ms: u64) -> bool {
+        self.expiring
+            .keys()
+            .next()
+            .is_some_and(|(due_ms, _)| *due_ms <= mono_ms)
+    }
+
+    /// Returns some of the messages that have expired by both clocks. Postpones those that have
+    /// expired by the monotonic clock only.
+    pub(super) fn expired(&mut self, mono_ms: u64, wall_ms: i64) -> Vec<(Box<str>, Source)> {
+        let due = self
+            .expiring
+            .range(..=(mono_ms, Offset::MAX))
+            .take(VISITED_MAX);
+        let mut expired = Vec::new();
+        for name in due.map(|(_, name)| name.clone()).collect::<Vec<_>>() {
+            let entry = self.messages.get_mut(&name).expect("it is scheduled");
+            if entry.expiry_ms <= wall_ms {
+                expired.push((name, entry.source));
+            } else {
+                self.expiring.remove(&(entry.due_ms, entry.offset));
+                entry.due_ms = Expiry::postponed(entry.expiry_ms, mono_ms, wall_ms);
+                self.expiring.insert((entry.due_ms, entry.offset), name);
+            }
+        }
+        expired
     }
 
     /// The number of retained messages.
@@ -122,15 +173,26 @@ impl RetainedIndex {
                 }
             })
         };
-        let candidates = self.messages.range::<str, _>((from, Bound::Unbounded));
-        let candidates = candidates.take_while(|(name, _)| match wildcard {
-            Some(_) => name.starts_with(prefix),
-            None => ***name == *filter,
-        });
-        let mut found = Found::default();
-        for ((name, Entry { offset, source, .. }), visited) in candidates.zip(1..) {
-            if topic::matches(filter, name) && !is_live(source) {
-                found.offsets.push(*offset);
+        let (mut candidates, mut found) = (self.range((from, Bound::Unbounded)), Found::default());
+        for visited in 1.. {
+            let Some((name, entry)) = candidates
+                .next()
+                .filter(|(name, _)| name.starts_with(prefix))
+            else {
+                break;
+            };
+            if topic::matches(filter, name) {
+                found
+                    .offsets
+                    .extend((!is_live(&entry.source)).then_some(entry.offset));
+            } else {
+                match next_candidate(filter, name) {
+                    Candidate::Next => {}
+                    Candidate::From(next) => {
+                        candidates = self.range((Bound::Included(&next), Bound::Unbounded))
+                    }
+                    Candidate::None => break,
+                }
             }
             if visited == VISITED_MAX || found.offsets.len() == FOUND_MAX {
                 found.next = Some(name.to_string());
@@ -202,6 +264,65 @@ mod tests {
         ] {
             assert_eq!(find(&index, filter, 99), expected, "{filter}");
         }
+    }
+
+    #[test]
+    fn a_skip_scan_finds_the_same_names_as_a_full_scan() {
+        let paths = |levels: [&str; 5]| {
+            let mut all = Vec::from(levels.map(str::to_owned));
+            for at in 0..30 {
+                all.extend(levels.map(|level| format!("{}/{level}", all[at])));
+            }
+            all.retain(|it| !it.is_empty());
+            all.sort();
+            all
+        };
+        let names = paths(["", "a", "a!", "a0", "$b"]);
+        let index = index_of(&names);
+        for filter in paths(["", "a", "a!", "+", "#"])
+            .iter()
+            .filter(|it| topic::is_valid_filter(it))
+        {
+            let matching = (0..)
+                .zip(&names)
+                .filter(|(_, name)| topic::matches(filter, name));
+            assert_eq!(
+                find(&index, filter, 999),
+                Vec::from_iter(matching.map(|it| it.0)),
+                "{filter}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_selective_filter_needs_one_page_among_many_names() {
+        let names = (0..20_000).map(|at| format!("site/{}/dev{}/state", at % 10, at / 10));
+        let index = index_of(&Vec::from_iter(names));
+        for (filter, count) in [("site/+/dev7/#", 10), ("site/+", 0)] {
+            let found = index.find(&RetainedQuery {
+                filter: filter.to_owned(),
+                after: String::new(),
+                awaited: Vec::new(),
+                starts: Vec::new(),
+            });
+            assert_eq!((found.offsets.len(), found.next), (count, None), "{filter}");
+        }
+    }
+
+    #[test]
+    fn a_message_expires_by_both_clocks_unless_it_is_replaced() {
+        let (mut index, expiry) = (
+            RetainedIndex::default(),
+            Some(Expiry::new((5_000, 6_000), 0, 5_000)),
+        );
+        for (at, (name, expiry)) in (0..).zip([("a", expiry), ("b", expiry), ("b", None)]) {
+            index.apply(Offset(at), RetainedRecord::Set(name, source(at)), expiry);
+        }
+        assert_eq!(index.expired(999, i64::MAX), []);
+        assert_eq!(index.expired(1_000, 5_500), []);
+        assert_eq!(index.expired(1_500, 6_000), [("a".into(), source(0))]);
+        index.apply(Offset(3), RetainedRecord::Cleared("a"), None);
+        assert!(!index.has_due(u64::MAX));
     }
 
     #[test]

@@ -6,8 +6,10 @@
 //! retained messages of a new subscription do.
 
 mod copier;
+mod expiry;
 mod format;
 pub(crate) mod index;
+mod select;
 mod skip;
 
 use std::collections::BTreeSet;
@@ -64,6 +66,11 @@ impl RetainedStore {
         let mut copier = self.copier.lock();
         if !copier.as_ref().is_some_and(|it| it.is_current()) {
             *copier = RetainedCopier::new(&ctx.broker);
+            if let Some(new) = copier.clone() {
+                ctx.broker
+                    .runtime()
+                    .spawn("mqtt retained expiry", new.delete_expired());
+            }
         }
         if let Some(copier) = &*copier {
             copier.follow_sources(ctx, router);

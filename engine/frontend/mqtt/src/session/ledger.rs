@@ -16,7 +16,9 @@ use bytes::{BufMut, BytesMut};
 use highwater_coordinator::coding::Input;
 use highwater_coordinator::machine::RecordError;
 use highwater_record::Producer;
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
+use highwater_types::{
+    ProducerEpoch, ProducerId, ProducerIdAndEpoch, RoutingEpoch, TopicIdPartition,
+};
 
 use super::coding::{partition, put_list, put_partition};
 
@@ -48,6 +50,9 @@ struct Sequence {
     /// The numbers from here up to `next` are unconfirmed.
     stored_below: i32,
     next: i32,
+    /// The epoch in which the unconfirmed publishes were routed. All attempts carry it, so a leader
+    /// that fences one fences all.
+    routing_epoch: RoutingEpoch,
 }
 
 impl Ledger {
@@ -77,6 +82,14 @@ impl Ledger {
         self.state(packet_id) == Some(State::Stored)
     }
 
+    /// Where and in which epoch the publish `packet_id` was routed, if it is unconfirmed.
+    pub(crate) fn route(&self, packet_id: u16) -> Option<(TopicIdPartition, RoutingEpoch)> {
+        let State::Numbered(partition, _) = self.state(packet_id)? else {
+            return None;
+        };
+        Some((partition, self.producers.get(&partition)?.routing_epoch))
+    }
+
     fn state(&self, packet_id: u16) -> Option<State> {
         Some(self.unreleased.get(&packet_id)?.1)
     }
@@ -101,6 +114,7 @@ impl Ledger {
                 producer,
                 stored_below: 0,
                 next: 0,
+                routing_epoch: RoutingEpoch::default(),
             },
         );
     }
@@ -145,6 +159,7 @@ impl Ledger {
                     producer,
                     stored_below: 0,
                     next: 0,
+                    routing_epoch: RoutingEpoch::default(),
                 },
             );
         }
@@ -155,13 +170,14 @@ impl Ledger {
     /// records: the client has skipped or reordered publishes that are unconfirmed.
     pub(crate) fn number(
         &mut self,
-        partition: TopicIdPartition,
+        (partition, routing_epoch): (TopicIdPartition, RoutingEpoch),
         packet_ids: &[u16],
     ) -> Option<Producer> {
         let Sequence {
             producer,
             stored_below,
             next,
+            ..
         } = *self.producers.get(&partition)?;
         let numbered = || packet_ids.iter().zip(stored_below..);
         let fits = |(id, number): (&u16, i32)| {
@@ -175,6 +191,7 @@ impl Ledger {
             return None;
         }
         let sequence = self.producers.get_mut(&partition)?;
+        sequence.routing_epoch = routing_epoch;
         for (id, number) in numbered() {
             let (_, state) = self
                 .unreleased
@@ -197,6 +214,7 @@ impl Ledger {
             out.put_i16(sequence.producer.epoch.0);
             out.put_i32(sequence.stored_below);
             out.put_i32(sequence.next);
+            out.put_u32(sequence.routing_epoch.0);
         });
         let saved = self
             .unreleased
@@ -228,6 +246,7 @@ impl Ledger {
                     producer,
                     stored_below,
                     next,
+                    routing_epoch: RoutingEpoch(input.u32()?),
                 },
             );
         }
@@ -250,6 +269,7 @@ mod tests {
     use super::*;
 
     const PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
+    const ROUTE: (TopicIdPartition, RoutingEpoch) = (PARTITION, RoutingEpoch(2));
 
     /// The ledger that another broker loads after the packet ids 1 to 3 were numbered, and 4 was
     /// only accepted.
@@ -257,7 +277,7 @@ mod tests {
         let (mut ledger, mut out) = (Ledger::default(), BytesMut::new());
         ledger.add_producer(PARTITION, ProducerId(9));
         (1..=4).for_each(|id| ledger.accept(id, 7));
-        ledger.number(PARTITION, &[1, 2, 3]);
+        ledger.number(ROUTE, &[1, 2, 3]);
         ledger.encode(&mut out);
         Ledger::decode(&mut Input(out.freeze())).expect("it was encoded")
     }
@@ -272,9 +292,9 @@ mod tests {
         assert_eq!((ledger.find(4, 7), ledger.find(3, 8)), (None, None));
         assert!(ledger.set_stored_below(PARTITION, 1));
         assert!(ledger.is_stored(1) && !ledger.is_stored(2));
-        assert_eq!(place(ledger.number(PARTITION, &[2])), Some((0, 1)));
+        assert_eq!(place(ledger.number(ROUTE, &[2])), Some((0, 1)));
         ledger.accept(4, 7);
-        assert_eq!(place(ledger.number(PARTITION, &[2, 3, 4])), Some((0, 1)));
+        assert_eq!(place(ledger.number(ROUTE, &[2, 3, 4])), Some((0, 1)));
         assert_eq!(ledger.find(4, 7), Some(State::Numbered(PARTITION, 3)));
     }
 
@@ -283,9 +303,9 @@ mod tests {
         for packet_ids in [&[4][..], &[2], &[1, 4], &[1, 3, 2]] {
             let mut ledger = resumed();
             ledger.accept(4, 7);
-            assert_eq!(ledger.number(PARTITION, packet_ids), None, "{packet_ids:?}");
+            assert_eq!(ledger.number(ROUTE, packet_ids), None, "{packet_ids:?}");
             ledger.restart(PARTITION);
-            assert_eq!(place(ledger.number(PARTITION, packet_ids)), Some((1, 0)));
+            assert_eq!(place(ledger.number(ROUTE, packet_ids)), Some((1, 0)));
         }
     }
 

@@ -86,11 +86,7 @@ impl Service for Sessions {
                 .prepare((broker, &self.security), wills, busy)
                 .await
                 .map(Event::WillsPrepared),
-            Call::PublishWills(target, batch) => self
-                .wills
-                .publish(broker, *target, batch)
-                .await
-                .map(|()| Event::WillsPublished(*target)),
+            Call::PublishWills(target, batch) => self.wills.publish(broker, *target, batch).await,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_broker::access::{self, Router};
 use highwater_broker::{Broker, Security};
-use highwater_coordinator::sessions::PreparedWills;
+use highwater_coordinator::sessions::{Event, PreparedWills};
 use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, CrcSeed, Flags, HeadersBuilder, Producer, StagedBatch};
 use highwater_runtime::{Lock, LogLimiter, debug, error, warn};
@@ -48,7 +48,15 @@ impl WillPublisher {
     ) -> Option<Vec<PreparedWills>> {
         let (runtime, settings) = (broker.runtime(), broker.settings().mqtt);
         let (mut prepared, mut headers) = (Vec::new(), HeadersBuilder::default());
-        for (target, wills) in self.route((broker, security), wills).await {
+        let current_epoch = || broker.metadata().state().routing().epoch();
+        let (routing_epoch, groups) = loop {
+            let epoch = current_epoch();
+            let groups = self.route((broker, security), wills).await;
+            if epoch == current_epoch() {
+                break (epoch, groups);
+            }
+        };
+        for (target, wills) in groups {
             let client_ids = wills
                 .iter()
                 .map(|(client_id, _)| Arc::clone(client_id))
@@ -67,6 +75,7 @@ impl WillPublisher {
                     let encoder = RecordEncoder {
                         settings: &settings,
                         client_id,
+                        routing_epoch,
                     };
                     encoder.push(
                         &will.as_publish(),
@@ -109,6 +118,9 @@ impl WillPublisher {
                         && missing.insert(Arc::clone(&topic))
                     {
                         topics::create(broker, &topic).await;
+                        if broker.metadata().state().routing().is_moving_to(&topic) {
+                            access::await_routing_epoch(broker, routes.epoch.next()).await;
+                        }
                         routes = Routes::new(broker);
                     }
                     let warn = |topic: &Arc<str>| {
@@ -165,45 +177,67 @@ impl WillPublisher {
         broker: &Arc<Broker>,
         partition: TopicIdPartition,
         batch: &Bytes,
-    ) -> Option<()> {
+    ) -> Option<Event> {
         let batch =
             StagedBatch::from_bytes(batch, CrcSeed::new(partition.topic, partition.partition)).ok();
         let Some((producer, mut batch)) = batch.and_then(|it| Some((it.facts().producer?, it)))
         else {
             error!(broker.runtime(), "dropping a corrupt batch of MQTT wills");
-            return Some(());
+            return Some(Event::WillsPublished(partition));
         };
 
         let router = Router::shared(Arc::clone(broker));
-        let is_in_sequence = append(&router, partition, &mut batch, producer).await?;
+        let outcome = append(&router, partition, &mut batch, producer).await?;
         let producers = &mut *self.producers.lock();
         let base_sequence = producer.base_sequence + batch.facts().record_count.cast_signed();
         let is_own = producers
             .in_use
             .remove(&(producer.id, producer.base_sequence));
-        if is_own && is_in_sequence && base_sequence < SEQUENCE_MAX {
+        if is_own && outcome == Outcome::InSequence && base_sequence < SEQUENCE_MAX {
             producers.idle.entry(partition).or_default().push(Producer {
                 base_sequence,
                 ..producer
             });
         }
-        Some(())
+        Some(match outcome {
+            Outcome::Fenced => Event::WillsFenced(partition),
+            Outcome::InSequence | Outcome::Done => Event::WillsPublished(partition),
+        })
     }
 }
 
-/// Appends `batch` unless the partition has it. Returns whether `producer` can continue after it.
+/// The result of [`append`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// The batch is committed, and its producer can continue after it.
+    InSequence,
+    /// The batch is committed or dropped.
+    Done,
+    /// The routing has changed, and the batch will never be stored.
+    Fenced,
+}
+
+/// Appends `batch` unless the partition has it. After `None`, retry.
 async fn append(
     router: &Router,
     partition: TopicIdPartition,
     batch: &mut StagedBatch,
     producer: Producer,
-) -> Option<bool> {
+) -> Option<Outcome> {
     let broker = router.broker();
     match router
         .append(partition, access::encode_batch(partition, batch))
         .await
     {
-        Ok(AppendOutcome::Committed) => Some(true),
+        Ok(AppendOutcome::Committed) => Some(Outcome::InSequence),
+        Ok(AppendOutcome::Fenced(next)) if next > producer.base_sequence => Some(Outcome::Done),
+        Ok(AppendOutcome::Fenced(_)) => {
+            broker.runtime().mark("mqtt.wills-fenced");
+            let fenced = batch.frames().next()?.mqtt()?.routing_epoch;
+            access::await_routing_epoch(broker, fenced.next())
+                .await
+                .then_some(Outcome::Fenced)
+        }
         Ok(AppendOutcome::SequenceGap) => {
             let Producer {
                 id,
@@ -215,7 +249,7 @@ async fn append(
                 .await?
                 > base_sequence
             {
-                return Some(false);
+                return Some(Outcome::Done);
             }
             // The partition has lost the producer's earlier batches, in an unclean election for
             // example.
@@ -223,11 +257,11 @@ async fn append(
             let reply = router
                 .append(partition, access::encode_batch(partition, batch))
                 .await;
-            (reply == Ok(AppendOutcome::Committed)).then_some(false)
+            (reply == Ok(AppendOutcome::Committed)).then_some(Outcome::Done)
         }
         Err(PeerRejection::Impossible(why)) => {
             error!(broker.runtime(), "dropping a batch of MQTT wills: {why}");
-            Some(false)
+            Some(Outcome::Done)
         }
         // The wills went with their topic if it was deleted.
         _ => broker
@@ -235,7 +269,7 @@ async fn append(
             .state()
             .partition_by_id(partition)
             .is_none()
-            .then_some(false),
+            .then_some(Outcome::Done),
     }
 }
 

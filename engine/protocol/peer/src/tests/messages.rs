@@ -4,8 +4,8 @@ use bytes::Bytes;
 use highwater_types::{
     BrokerId, CleanOffsets, CompactionState, EpochEnd, FetchResult, IsrChange, LeaderEpoch,
     LogEndReport, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage,
-    ReplicaPosition, SealedReport, SealedSegment, SegmentBoundary, SegmentNo, TopicId,
-    TopicIdPartition,
+    ReplicaPosition, RoutingEpoch, SealedReport, SealedSegment, SegmentBoundary, SegmentNo,
+    TopicId, TopicIdPartition,
 };
 
 use super::super::*;
@@ -257,7 +257,11 @@ pub(super) fn samples() -> Vec<Sample> {
                 partition,
                 batch: batch.clone(),
             },
-            [AppendOutcome::Committed, AppendOutcome::SequenceGap],
+            [
+                AppendOutcome::Committed,
+                AppendOutcome::SequenceGap,
+                AppendOutcome::Fenced(7),
+            ],
         ),
         exchange(
             AppendOnce {
@@ -273,7 +277,7 @@ pub(super) fn samples() -> Vec<Sample> {
                 ReadOutcome::OutOfRange { start, end },
             ],
         ),
-        exchange(CommittedEnd(partition), [end]),
+        exchange(CommittedEnd(partition), [(end, RoutingEpoch(2))]),
         exchange(
             NextSequence {
                 partition,

@@ -7,6 +7,7 @@ mod blocks;
 mod index;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -105,6 +106,10 @@ pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
     let runtime = hub.runtime();
     runtime.mark("mqtt.catch-up");
     let Some((partition, from, tail)) = next_cursor(hub, subscriber) else {
+        // The remaining cursors wait for the tailer of another partition.
+        if !subscriber.queue.borrow().cursors.is_empty() {
+            runtime.sleep(RETRY_BACKOFF).await;
+        }
         return subscriber.read_mode.set(ReadMode::default());
     };
     let is_indexed =
@@ -218,10 +223,11 @@ fn advance<'a>(
     for (filter, subscription) in subscriber.subscriptions().of_log() {
         subscriber.add_to(&mut trie, filter, subscription);
     }
+    let limit = limit(hub, partition, &subscriber.queue.borrow().cursors);
     let (next, count) = deliver(
         hub,
         (partition, frames),
-        end.min(tail),
+        end.min(tail).min(limit.max(from)),
         &trie,
         Reader::CatchUp,
     );
@@ -298,5 +304,17 @@ fn next_cursor(
             .partition_by_id(key)
             .is_some_and(|it| it.leader.is_some())
     };
-    all.max_by_key(|(partition, cursor, tail)| (has_leader(*partition), tail.since(*cursor)))
+    all.filter(|(partition, cursor, _)| *cursor < limit(hub, *partition, cursors))
+        .max_by_key(|(partition, cursor, tail)| (has_leader(*partition), tail.since(*cursor)))
+}
+
+/// See [`super::tailer::Tailer::limit`].
+fn limit(
+    hub: &DeliveryHub,
+    partition: TopicIdPartition,
+    cursors: &BTreeMap<TopicIdPartition, Offset>,
+) -> Offset {
+    plant!(BoundaryIgnoredByCatchUp => return Offset::MAX);
+    hub.tailer
+        .limit(&hub.ctx.broker.metadata().state(), partition, cursors)
 }

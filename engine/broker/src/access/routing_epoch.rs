@@ -1,0 +1,92 @@
+//! Fences appends and reads by the routing epoch of their records (ADR 36).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_partition::Partition;
+use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
+use highwater_record::{FrameView, Producer};
+use highwater_types::{
+    LeaderEpoch, Offset, Position, ProducerIdAndEpoch, RoutingEpoch, TopicIdPartition,
+};
+
+use super::read::{NO_REPLICA, await_committed_end};
+use super::sequence::next_sequence_in;
+use crate::Broker;
+
+/// How long an operation waits for the metadata of a routing epoch.
+const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
+const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The routing epoch of the stored `batch`; `None` if its producer chose the partition.
+pub(super) fn of_batch(batch: &[u8]) -> Option<RoutingEpoch> {
+    let first = FrameView::decode(batch, Position(0)).ok()??;
+    Some(first.mqtt()?.routing_epoch)
+}
+
+/// The routing epoch in the metadata of `broker`.
+pub(super) fn current(broker: &Broker) -> RoutingEpoch {
+    broker.metadata().state().routing().epoch()
+}
+
+/// Waits briefly until the metadata of `broker` has reached `epoch`. Returns whether it has.
+pub async fn await_routing_epoch(broker: &Broker, epoch: RoutingEpoch) -> bool {
+    let mut waited = Duration::ZERO;
+    while epoch > RoutingEpoch::default() && current(broker) < epoch {
+        if waited >= METADATA_TIMEOUT {
+            return false;
+        }
+        broker.runtime().mark("access.routing-epoch-awaited");
+        broker.runtime().sleep(METADATA_POLL_INTERVAL).await;
+        waited += METADATA_POLL_INTERVAL;
+    }
+    true
+}
+
+/// Returns a committed offset of the partition `key` that is above all records, past and future, of
+/// the routing epochs before `epoch`. Open transactions do not lower it.
+///
+/// # Errors
+/// This broker does not know `epoch`, does not lead the partition, or cannot commit. Retry.
+pub async fn fenced_end(
+    broker: &Broker,
+    key: TopicIdPartition,
+    epoch: RoutingEpoch,
+) -> Result<Offset, PeerRejection> {
+    if !await_routing_epoch(broker, epoch).await {
+        return Err(PeerRejection::unavailable(
+            "the leader's metadata is behind",
+        ));
+    }
+    let (replica, leader_epoch) = leading_replica(broker, key)?;
+    Ok(await_committed_end(broker, &replica, Some(leader_epoch))
+        .await?
+        .0)
+}
+
+/// The response to a batch of `producer` whose routing epoch is older than this broker's.
+pub(super) async fn reject(
+    broker: &Broker,
+    key: TopicIdPartition,
+    Producer { id, epoch, .. }: Producer,
+) -> Response<Append> {
+    let (replica, leader_epoch) = leading_replica(broker, key)?;
+    let next = next_sequence_in(&replica, ProducerIdAndEpoch { id, epoch });
+    await_committed_end(broker, &replica, Some(leader_epoch)).await?;
+    Ok(AppendOutcome::Fenced(next))
+}
+
+/// The replica of `key`, if it leads in the leader epoch of the local metadata. Any successor is
+/// then elected by a later metadata record, and so knows this broker's routing epoch.
+fn leading_replica(
+    broker: &Broker,
+    key: TopicIdPartition,
+) -> Result<(Arc<Partition>, LeaderEpoch), PeerRejection> {
+    let replica = broker.catalog().with_key(key).cloned();
+    let replica = replica.ok_or_else(|| PeerRejection::unavailable(NO_REPLICA))?;
+    let state = broker.metadata().state();
+    let known = state.partition_by_id(key).map(|it| it.leader_epoch);
+    let watermarks = replica.watermarks(known.filter(|_| !broker.is_alone()));
+    let (_, leader_epoch) = watermarks.map_err(PeerRejection::unavailable)?;
+    Ok((replica, leader_epoch))
+}
