@@ -34,8 +34,8 @@ pub enum Corruption {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Files {
     /// Files that can be rebuilt from the segments: checkpoints, producer snapshots,
-    /// `partition.meta` and the index store. `partition.meta` is excluded if clients call
-    /// DeleteRecords, because it holds the only copy of the log start offset.
+    /// `partition.meta`, the index store and the key index. `partition.meta` is excluded if clients
+    /// call DeleteRecords, because it holds the only copy of the log start offset.
     #[serde(rename = "unreadable-index")]
     Index,
     /// The newest Raft log file of the metadata quorum. It holds the only copy of this broker's
@@ -75,6 +75,7 @@ pub fn make_unreadable(
             let store = in_dir(crate::process::KV_DIR, &|_| true);
             parts
                 .chain(store)
+                .chain(in_dir(highwater_broker::KEY_INDEX_DIR, &|_| true))
                 .chain(["checkpoint".to_owned()])
                 .collect()
         }

@@ -161,6 +161,7 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
             ms(plan.checkpoint),
         ),
         ("log.index.interval.bytes", "256".to_owned()),
+        ("log.key.index.interval.bytes", "256".to_owned()),
         ("log.segment.compression", plan.compression.segments.clone()),
         (
             "log.segment.compression.delay.ms",

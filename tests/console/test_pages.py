@@ -99,6 +99,18 @@ def test_mqtt_pages_show_the_sessions_and_the_tree_of_all_brokers(tab, brokers):
     tab.rows(lambda rows: ["rooted", "leading slash", "1", "0"] in rows and ["temperature", "21.5", "1", "0"] in rows)
 
 
+def test_a_name_that_is_not_in_the_tree_shows_its_history(tab, brokers):
+    for name, payload in [("door/1", "open"), ("door/2", "other"), ("door/1", "closed")]:
+        brokers.run("pub", name, payload, "-q", 1)
+    tab.go("/mqtt/tree")
+    tab.fill("path", "door/1")
+    tab.press("Enter")
+    tab.rows(lambda rows: [row[1:] for row in rows] == [["closed", "1"], ["open", "1"]], within=".history")
+    tab.save("history")
+    tab.activate(".history td a")
+    tab.sees("closed", within=".payload")
+
+
 def test_search_and_sort_survive_reload_back_and_forward(tab, brokers):
     def names(expected):
         tab.rows(lambda rows: [row[0] for row in rows] == expected)

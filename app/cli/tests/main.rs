@@ -13,6 +13,7 @@ mod http;
 mod import;
 mod kafka_logs;
 mod kafka_settings;
+mod key_index;
 mod limits;
 mod logging;
 mod mqtt;

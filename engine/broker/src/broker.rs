@@ -21,6 +21,7 @@ use crate::controller::Controller;
 use crate::controller_client::{ControllerCallError, ControllerClient, RETRY_BACKOFF};
 use crate::counters::BrokerCounters;
 use crate::isr_updater::IsrUpdater;
+use crate::key_index::KeyIndex;
 use crate::leadership::Leadership;
 use crate::limits::disk_space::DiskSpace;
 use crate::limits::request_memory::RequestMemory;
@@ -46,6 +47,7 @@ const LOGGED_CORRUPTIONS_MAX: usize = 1_000;
 pub struct Broker {
     pub(crate) ctx: Arc<BrokerContext>,
     pub(crate) logs: Arc<LogManager>,
+    pub(crate) key_index: Arc<KeyIndex>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) fetchers: Arc<ReplicaFetchers>,
     pub(crate) follower_sessions: Arc<FollowerSessions>,
@@ -69,6 +71,7 @@ impl Broker {
     pub(crate) fn new(ctx: Arc<BrokerContext>, tail_bytes: usize) -> Self {
         let (corruption, isr_changes) = (ReadySet::new(), ReadySet::new());
         let logs = LogManager::new(&ctx, tail_bytes, &corruption);
+        let key_index = KeyIndex::new(&ctx);
         let leadership = Leadership::new(&ctx);
         let fetchers = ReplicaFetchers::new(&ctx);
         let follower_sessions = FollowerSessions::new(&ctx, &isr_changes);
@@ -80,13 +83,14 @@ impl Broker {
         Self {
             membership: Membership::new(&ctx, &client, &controller, &publisher, &leadership),
             isr_updater: IsrUpdater::new(&ctx, &client, &leadership, &loss_reporter, &isr_changes),
-            scheduler: Scheduler::new(&ctx, &logs, &publisher, &follower_sessions),
+            scheduler: Scheduler::new(&ctx, &logs, &key_index, &publisher, &follower_sessions),
             connections: Connections::new(&ctx),
             request_memory: RequestMemory::default(),
             response_memory: ResponseMemory::default(),
             logged_corruptions: Lock::default(),
             ctx,
             logs,
+            key_index,
             leadership,
             fetchers,
             follower_sessions,

@@ -17,6 +17,8 @@ pub struct BrokerCounters {
     pub cleaner: CleanerCounters,
     /// Those of the packer.
     pub packer: PackerCounters,
+    /// Those of the key index.
+    pub key_index: KeyIndexCounters,
     /// How long opening and recovering the logs took at startup, in microseconds.
     pub recovery_us: Counter,
     /// The bytes of torn writes that this recovery truncated.
@@ -47,6 +49,23 @@ pub struct PackerCounters {
     /// The size of their packed files.
     pub written_bytes: Counter,
     /// Attempts that ended with corruption or an I/O error.
+    pub failures: Counter,
+}
+
+/// The size and the work of the key index.
+#[derive(Debug, Default)]
+pub struct KeyIndexCounters {
+    /// The size of the key index files.
+    pub stored_bytes: Counter,
+    /// The size of the batches whose keys were indexed.
+    pub indexed_bytes: Counter,
+    /// The size of the key index files that were written, including merges.
+    pub written_bytes: Counter,
+    /// Searches of key index files.
+    pub lookups: Counter,
+    /// The size of the batches that readers scanned because no key index file covered them.
+    pub scanned_bytes: Counter,
+    /// Key index files that were corrupt, or could not be read or written. They are rebuilt.
     pub failures: Counter,
 }
 

@@ -22,6 +22,12 @@ pub trait Frontend: Send + Sync + 'static {
     /// The broker is shutting down: fails all waiting requests and appends nothing more.
     fn close(&self);
 
+    /// The lowest offset, from `from` on, that this front end may read by key. The core builds a
+    /// key index for such offsets only.
+    fn next_indexed_offset(&self, _partition: TopicIdPartition, _from: Offset) -> Option<Offset> {
+        None
+    }
+
     /// Adds the handlers of the peer requests that this front end declares. Called once, at startup.
     fn add_handlers(self: Arc<Self>, handlers: &mut Handlers);
 
@@ -49,6 +55,17 @@ impl Frontends {
 
     pub(crate) fn notify(&self, event: impl Fn(&dyn Frontend)) {
         self.iter().for_each(|frontend| event(&*frontend));
+    }
+
+    /// The lowest [`Frontend::next_indexed_offset`] of all front ends.
+    pub(crate) fn next_indexed_offset(
+        &self,
+        partition: TopicIdPartition,
+        from: Offset,
+    ) -> Option<Offset> {
+        self.iter()
+            .filter_map(|it| it.next_indexed_offset(partition, from))
+            .min()
     }
 
     /// The lowest [`Frontend::retention_limit`] of all front ends.

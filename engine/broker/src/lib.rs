@@ -25,6 +25,7 @@
 //! | 5 | `scheduler` | periodic work: retention, flush, checkpoints |
 //! | 4 | `publisher` | applies committed metadata to local partitions |
 //! | 3 | `replication` | replica fetchers, follower fetch sessions |
+//! | 3 | `key_index` | the offsets of each record key |
 //! | 3 | `connections` | accepts client connections |
 //! | 2 | `logs` | opens, creates, checkpoints and deletes logs |
 //! | 2 | `leadership` | the leadership lease, resigned leader epochs |
@@ -35,6 +36,7 @@
 //! | 0 | `frontend` | the interface to the front ends |
 //! | 0 | `catalog` | the topics and their local replicas |
 //! | 0 | `limits` | disk space, request and response memory |
+//! | 0 | `record_cache` | recently read batches, for reads of single records |
 //! | 0 | `accepted` | the TLS handshake of a client connection |
 //! | 0 | `config` | the startup configuration |
 //! | 0 | `counters` | what the core counts for metrics |
@@ -57,6 +59,7 @@ mod dispatch;
 mod frontend;
 mod isr_updater;
 mod jobs;
+mod key_index;
 mod leadership;
 mod lifecycle;
 mod limits;
@@ -65,6 +68,7 @@ mod membership;
 mod peer;
 mod publisher;
 mod quotas;
+mod record_cache;
 mod recovery;
 mod repair;
 mod replication;
@@ -79,6 +83,7 @@ pub use config::{BrokerConfig, ClusterConfig};
 pub use controller_client::ControllerCallError;
 pub use counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use frontend::Frontend;
+pub use key_index::{DIR as KEY_INDEX_DIR, KeyFilter, KeyMatch};
 pub use lifecycle::start::{KV_DIR, StartError, Startup};
 pub use limits::disk_space::DiskSpace;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
@@ -86,5 +91,6 @@ pub use limits::response_memory::ResponseMemory;
 pub use logs::start_report::StartReport;
 pub use peer::{PeerError, Peers};
 pub use quotas::{ClientQuotas, QuotaClient, Throttle};
+pub use record_cache::{RecordBlock, RecordCache};
 pub use security::{Authenticated, Login, LoginFailed, Security, SecurityCounters, Step};
 pub use usage::Usage;

@@ -9,6 +9,7 @@ use highwater_partition::Partition;
 use highwater_types::plant;
 
 use crate::context::BrokerContext;
+use crate::key_index::KeyIndex;
 use crate::logs::LogManager;
 use crate::publisher::MetadataPublisher;
 use crate::replication::follower_fetch::FollowerSessions;
@@ -50,6 +51,7 @@ struct LastRun {
 pub(crate) struct Scheduler {
     ctx: Arc<BrokerContext>,
     logs: Arc<LogManager>,
+    key_index: Arc<KeyIndex>,
     publisher: Arc<MetadataPublisher>,
     follower_sessions: Arc<FollowerSessions>,
     /// Whether jobs are running: see [`Scheduler::await_idle`].
@@ -60,12 +62,14 @@ impl Scheduler {
     pub(crate) fn new(
         ctx: &Arc<BrokerContext>,
         logs: &Arc<LogManager>,
+        key_index: &Arc<KeyIndex>,
         publisher: &Arc<MetadataPublisher>,
         follower_sessions: &Arc<FollowerSessions>,
     ) -> Arc<Self> {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             logs: Arc::clone(logs),
+            key_index: Arc::clone(key_index),
             publisher: Arc::clone(publisher),
             follower_sessions: Arc::clone(follower_sessions),
             is_busy: AtomicBool::new(false),
@@ -159,6 +163,7 @@ impl Scheduler {
         }
         if due(&mut done.idle, IDLE_INTERVAL) {
             self.logs.release_idle();
+            self.key_index.clean_up();
             self.follower_sessions.release_idle();
             ctx.frontends.notify(|frontend| frontend.release_idle());
         }

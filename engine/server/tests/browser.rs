@@ -1,6 +1,7 @@
 //! Tests of the record and MQTT browsers, on in-memory brokers with two cores each.
 
 mod cursors;
+mod history;
 mod sessions;
 mod tree;
 mod views;
@@ -62,6 +63,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "B:PLAINTEXT"),
     ("mqtt.mapping.rules", "site/# -> site, out <- exposed"),
     ("mqtt.max.packet.bytes", "100000"),
+    ("log.key.index.interval.bytes", "256"),
 ];
 
 impl World {
@@ -153,8 +155,12 @@ impl World {
 
     /// A Kafka client of the leader of a partition.
     async fn kafka(&self, topic: &str, partition: u32) -> KafkaClient {
-        let address = format!("10.0.0.{}:9092", self.leader(topic, partition));
-        KafkaClient::connect(&self.runtime, &address).await
+        let leader = self.leader(topic, partition);
+        KafkaClient::connect(
+            &self.machines[usize::from(leader) - 1],
+            &format!("10.0.0.{leader}:9092"),
+        )
+        .await
     }
 
     /// Produces one batch, and returns its base offset.

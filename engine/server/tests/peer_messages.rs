@@ -21,6 +21,7 @@ fn every_message_has_the_bytes_of_its_version() {
         kafka(),
         mqtt::sessions(),
         mqtt::others(),
+        mqtt::filtered_read(),
         console(),
         command_line(),
     ]

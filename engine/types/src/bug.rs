@@ -134,6 +134,10 @@ bugs! {
     JournalReclaimsBeforeFsync = "journal-reclaims-before-fsync",
     /// A silent connection is closed after one keep alive instead of 1.5.
     KeepAliveEarly = "keep-alive-early",
+    /// A corrupt key index file counts as one without matches.
+    KeyIndexErrorIgnored = "key-index-error-ignored",
+    /// A merge of key index files omits the first one.
+    KeyIndexMergeDropsFile = "key-index-merge-drops-file",
     /// `replica.lag.time.max.ms` is read as seconds.
     LagTimeInSeconds = "lag-time-in-seconds",
     /// The high watermark does not wait for the followers.

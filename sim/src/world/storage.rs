@@ -146,7 +146,7 @@ impl SimCluster {
 /// What the corruption of the file `path` puts at risk.
 fn damage_of(path: &str) -> Damage<'_> {
     match path.split_once('/') {
-        Some((crate::process::KV_DIR, _)) => Damage::DerivedFiles,
+        Some((crate::process::KV_DIR | highwater_broker::KEY_INDEX_DIR, _)) => Damage::DerivedFiles,
         Some((highwater_journal::DIR, _)) => Damage::Disk,
         Some((dir, _)) if !corruption::is_needed_to_start(path) => Damage::Replica(dir),
         _ => Damage::Disk,

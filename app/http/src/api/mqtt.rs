@@ -4,7 +4,9 @@ use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use highwater_server::browser::{SessionList, SessionView, SingleMessage, TreeView, Written};
+use highwater_server::browser::{
+    HistoryView, SessionList, SessionView, SingleMessage, TreeView, Written,
+};
 use serde::Deserialize;
 
 use super::records::{Input, decode, invalid_body, invalid_query};
@@ -18,6 +20,7 @@ pub(crate) fn routes() -> Router<AppState> {
         .route("/api/mqtt/sessions", get(sessions))
         .route("/api/mqtt/session", get(session))
         .route("/api/mqtt/tree", get(tree))
+        .route("/api/mqtt/history", get(history))
 }
 
 #[derive(Deserialize)]
@@ -59,6 +62,13 @@ struct SessionParameters {
 struct TreeParameters {
     path: Option<String>,
     after: Option<String>,
+    limit: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HistoryParameters {
+    topic: String,
     limit: Option<u32>,
 }
 
@@ -116,5 +126,17 @@ async fn tree(
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
     let call = (state.engine)
         .call(move |engine| async move { engine.browser.tree(&who, path, after, limit).await });
+    Ok(Json(call.await??))
+}
+
+async fn history(
+    State(state): State<AppState>,
+    User(who): User,
+    parameters: Result<Query<HistoryParameters>, QueryRejection>,
+) -> Result<Json<HistoryView>, ApiError> {
+    let Query(HistoryParameters { topic, limit }) = parameters.map_err(invalid_query)?;
+    let limit = limit.unwrap_or(DEFAULT_LIMIT);
+    let call = (state.engine)
+        .call(move |engine| async move { engine.browser.history(&who, &topic, limit).await });
     Ok(Json(call.await??))
 }

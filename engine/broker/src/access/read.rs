@@ -3,6 +3,7 @@
 //! Reads are at `read_committed`: they stop at the last stable offset and omit aborted records.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use highwater_types::{Offset, Position, RoutingEpoch, TopicIdPartition};
 use super::Router;
 use super::router::LEADER_CHECK_INTERVAL;
 use super::routing_epoch::{self, await_routing_epoch};
-use crate::Broker;
+use crate::{Broker, RecordBlock};
 
 /// How long the leader may take to respond, on top of the time that it may wait for records.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,8 +30,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const NO_REPLICA: &str = "this broker has no open replica of the partition";
 
-/// Consecutive committed batches whose CRCs are verified. The bytes may be a view of a segment
-/// file: copy what is kept across an await.
+/// Committed records whose CRCs are verified: consecutive batches, or the frames that a filter has
+/// selected from them. The bytes may be a view of a segment file: copy what is kept across an await.
 #[derive(Debug)]
 pub struct Records {
     bytes: Bytes,
@@ -94,6 +95,40 @@ impl Records {
             from,
             end,
             routing_epoch: RoutingEpoch::default(),
+        }
+    }
+
+    /// The verified `frames` that a filter has selected from the offsets `range`.
+    #[must_use]
+    pub fn from_frames(frames: Bytes, range: Range<Offset>) -> Self {
+        Self {
+            bytes: frames,
+            from: range.start,
+            ..Self::none_before(range.end)
+        }
+    }
+
+    /// The stored bytes, for [`Records::from_frames`].
+    #[must_use]
+    pub fn into_frames(self) -> Bytes {
+        self.bytes
+    }
+
+    /// Copies the records, which must be whole batches, for a [`crate::RecordCache`].
+    #[must_use]
+    pub fn to_block(&self) -> RecordBlock {
+        let (mut bytes, mut positions) = (Vec::with_capacity(self.stored_len()), Vec::new());
+        for (frame, stored) in self.frames_with_bytes() {
+            positions.push((frame.offset, bytes.len()));
+            bytes.extend_from_slice(stored);
+        }
+        let first = positions
+            .first()
+            .map_or(self.from, |(first, _)| self.from.min(*first));
+        RecordBlock {
+            range: first..self.end,
+            bytes,
+            positions,
         }
     }
 

@@ -40,7 +40,7 @@ pub(crate) trait PartitionJob: 'static {
 pub(crate) enum Outcome {
     /// More work may be due at once.
     Progress,
-    /// There was nothing to do, or the log changed meanwhile.
+    /// There is nothing more to do before the next check, or the log changed meanwhile.
     Skipped,
     /// The partition backs off.
     Failed,

@@ -145,6 +145,7 @@ impl Startup {
         runtime.spawn("log-cleaner", cleaner);
         let packer = JobRunner::run(Arc::clone(ctx), Packer::new(ctx));
         runtime.spawn("packer", packer);
+        broker.key_index.start();
         self.report
     }
 }

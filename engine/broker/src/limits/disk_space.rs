@@ -43,6 +43,14 @@ impl DiskSpace {
         self.critical.load(Ordering::Relaxed)
     }
 
+    /// Whether `len` bytes of optional data can be written without getting near the watermarks.
+    pub(crate) fn has_spare(runtime: &Runtime, len: u64) -> bool {
+        runtime
+            .disk()
+            .free_bytes()
+            .is_ok_and(|free| free >= FREE_BYTES_RESUME + len)
+    }
+
     /// Whether segments may roll because of their age. Unlike appends, this continues when only
     /// bytes are short, because retention can delete only sealed segments.
     pub(crate) fn allows_idle_rolls(&self) -> bool {

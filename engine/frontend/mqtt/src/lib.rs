@@ -48,8 +48,8 @@ mod shared_subscription;
 mod store;
 
 pub use admin::{
-    MessageView, MessageViewer, MqttTotals, PublishTotals, RetainedMessage, SessionList,
-    SessionView, SingleMessage, SubscriptionView,
+    HistoryMessage, MessageView, MessageViewer, MqttTotals, PublishTotals, RetainedMessage,
+    SessionList, SessionView, SingleMessage, SubscriptionView,
 };
 pub use context::bridges::BridgeStatus;
 pub use context::dialer::{BridgeDialer, Dialed};

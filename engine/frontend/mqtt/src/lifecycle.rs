@@ -16,6 +16,7 @@ use highwater_runtime::{Listener, warn};
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::context::availability::ISOLATION_GRACE;
+use crate::delivery::filtered;
 use crate::frontend::{Hub, MqttFrontend};
 use crate::mapping::{rules, topics};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
@@ -163,6 +164,16 @@ impl Frontend for MqttFrontend {
     /// [`Frontend::leadership_changed`] follows.
     fn topic_deleted(&self, _topic: TopicId) {}
 
+    fn next_indexed_offset(&self, partition: TopicIdPartition, from: Offset) -> Option<Offset> {
+        let history = self
+            .ctx
+            .broker
+            .metadata()
+            .state()
+            .topic_history(partition.topic)?;
+        history.next_mapped(partition.partition, from)
+    }
+
     fn lease_changed(&self, is_expired: bool) {
         self.store.coordinators.set_lease_expired(is_expired);
     }
@@ -181,6 +192,9 @@ impl Frontend for MqttFrontend {
     fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
         handlers.add(&self, async |this, _, peer::Takeover(claims)| {
             Ok(takeover::handle(this.ctx.broker.runtime(), &this.registry, &claims).await)
+        });
+        handlers.add(&self, async |this, _, it: peer::FilteredRead| {
+            Ok(filtered::handle(&this.ctx.broker, it).await)
         });
         handlers.add(&self, async |this, _, it: peer::CheckUser| {
             Ok(this.registry.check_user(&it.client_id, &it.user))

@@ -64,8 +64,14 @@ impl TopicHistory {
     /// Whether a rule exposes the topic, or has done so.
     #[must_use]
     pub fn has_exposure(&self) -> bool {
-        let mut versions = self.versions.iter();
-        versions.any(|it| it.rules.exposed_as(&self.name).is_some())
+        self.exposed_prefixes().next().is_some()
+    }
+
+    /// The prefixes under which rules expose the topic, or have done so. They may repeat.
+    pub fn exposed_prefixes(&self) -> impl Iterator<Item = &str> {
+        self.versions
+            .iter()
+            .filter_map(|it| it.rules.exposed_as(&self.name))
     }
 
     /// The rules that map a Kafka producer's record at `offset`; `None` if the topic was not mapped

@@ -211,6 +211,12 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "How long after startup the broker first checks for segments to delete. Defaults to `log.retention.check.interval.ms`.",
     )
     .at_start(),
+    key(
+        "log.key.index.interval.bytes",
+        int(1),
+        Some("2097152"),
+        "How many bytes a partition that MQTT subscribers read may grow before their keys are added to its key index. A returning session scans at most about this much. A log is first indexed at four times this size. Specific to Highwater.",
+    ),
     key("log.message.timestamp.after.max.ms", long(0), Some("3600000"), "Default of the topic setting `message.timestamp.after.max.ms`."),
     key("log.message.timestamp.before.max.ms", long(0), Some("9223372036854775807"), "Default of the topic setting `message.timestamp.before.max.ms`."),
     key("log.message.timestamp.type", TIMESTAMP_TYPE, Some("CreateTime"), "Default of the topic setting `message.timestamp.type`."),

@@ -178,6 +178,8 @@ pub struct BrokerSettings {
     pub retention_check_interval_ms: u64,
     /// `log.scrub.interval.seconds`; 0 for never.
     pub scrub_interval_s: u64,
+    /// `log.key.index.interval.bytes`.
+    pub key_index_interval_bytes: u64,
     /// `max.connections`.
     pub connections_max: u32,
     /// `max.incremental.fetch.session.cache.slots`.
@@ -417,6 +419,7 @@ impl Layers<'_> {
             checkpoint_interval_ms: count("log.flush.offset.checkpoint.interval.ms"),
             retention_check_interval_ms: count("log.retention.check.interval.ms"),
             scrub_interval_s: count("log.scrub.interval.seconds"),
+            key_index_interval_bytes: count("log.key.index.interval.bytes"),
             connections_max: narrow(self.number("max.connections")),
             fetch_session_eviction_ms: 2 * self.statics.limits().minute_ms,
             fetch_session_slots: narrow(self.number("max.incremental.fetch.session.cache.slots")),

@@ -9,8 +9,10 @@
 //! | `cursor` | the positions between two requests, as text |
 //! | `record_view` | a stored record as a Kafka consumer and as an MQTT subscriber get it |
 //! | `mqtt` | publishes, sessions and the topic tree |
+//! | `history` | the newest messages of one MQTT topic name |
 
 mod cursor;
+mod history;
 mod mqtt;
 mod partition_scan;
 mod record_view;
@@ -29,6 +31,7 @@ use serde::Serialize;
 pub use highwater_broker::access::BrowseError;
 pub use highwater_frontend_kafka::SingleRecord;
 pub use highwater_frontend_mqtt::{SessionList, SessionView, SingleMessage, SubscriptionView};
+pub use history::{HistoryEntry, HistoryView};
 pub use mqtt::{ChildView, SubscriberView, TreeView};
 pub use record_view::{BytesView, HeaderView, KafkaView, MqttView, PropertyView, RecordView};
 

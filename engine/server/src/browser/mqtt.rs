@@ -144,7 +144,7 @@ impl Browser {
 
 impl Browser {
     /// Checks a right that only adds to a response, so a denial is not logged.
-    fn allows(
+    pub(super) fn allows(
         &self,
         who: &Identity,
         operation: Operation,

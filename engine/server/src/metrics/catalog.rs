@@ -204,6 +204,18 @@ metrics! {
         "The size of those segments afterwards.";
     PackingFailures: Counter "packing_failures_total" []
         "Attempts to pack a segment that ended with corruption or an I/O error.";
+    KeyIndexSize: Gauge "key_index_size_bytes" []
+        "The size of the key index files.";
+    KeyIndexRead: Counter "key_index_read_bytes_total" []
+        "The size of the batches whose keys were indexed.";
+    KeyIndexWritten: Counter "key_index_written_bytes_total" []
+        "The size of the key index files that were written, including merges.";
+    KeyIndexLookups: Counter "key_index_lookups_total" []
+        "Searches of key index files.";
+    KeyIndexScanned: Counter "key_index_scanned_bytes_total" []
+        "The size of the batches that readers scanned because no key index file covered them.";
+    KeyIndexFailures: Counter "key_index_failures_total" []
+        "Key index files that were corrupt, or could not be read or written. They are rebuilt.";
 
     Groups: Gauge "groups" [state group_type]
         "Groups that this broker coordinates. The type is `classic` or `consumer` (KIP-848).";

@@ -67,6 +67,12 @@ pub(super) fn add_counters(scrape: &mut Scrape, counters: &BrokerCounters) {
         (M::PackingRead, &counters.packer.read_bytes),
         (M::PackingWritten, &counters.packer.written_bytes),
         (M::PackingFailures, &counters.packer.failures),
+        (M::KeyIndexSize, &counters.key_index.stored_bytes),
+        (M::KeyIndexRead, &counters.key_index.indexed_bytes),
+        (M::KeyIndexWritten, &counters.key_index.written_bytes),
+        (M::KeyIndexLookups, &counters.key_index.lookups),
+        (M::KeyIndexScanned, &counters.key_index.scanned_bytes),
+        (M::KeyIndexFailures, &counters.key_index.failures),
     ] {
         scrape.count(metric, &[], counter.get());
     }

@@ -85,6 +85,21 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
     ]
 }
 
+pub(super) fn filtered_read() -> Vec<Vec<Sample>> {
+    let read = FilteredRead {
+        partition: PARTITION,
+        from: Offset(1),
+        limit: Offset(9),
+        patterns: vec!["a/+".to_owned()],
+    };
+    let records = FilteredRecords {
+        frames: "f".into(),
+        crc: 3,
+        end: Offset(4),
+    };
+    vec![exchange(read, [Some(records)])]
+}
+
 pub(super) fn others() -> Vec<Vec<Sample>> {
     let (partition, before) = (PARTITION, Offset(9));
     let retained = RetainedPage {

@@ -44,6 +44,10 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     ("log.index.interval.bytes", INDEX_INTERVAL),
     ("log.initial.task.delay.ms", OneOf(&["0", "2000"])),
+    (
+        "log.key.index.interval.bytes",
+        OneOf(&["1", "4096", "2097152"]),
+    ),
     ("log.retention.check.interval.ms", OneOf(&["1", "500"])),
     ("log.scrub.interval.seconds", OneOf(&["1", "3"])),
     (

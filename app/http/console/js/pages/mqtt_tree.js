@@ -2,11 +2,13 @@
 
 import { addressOption } from "../cluster.js";
 import { h } from "../dom.js";
-import { count, plural, sentence } from "../format.js";
+import { count, plural, sentence, shortTimestamp } from "../format.js";
 import { linkHere, navigate, param, recordLink, route } from "../router.js";
 import { query } from "../store.js";
+import { icon } from "../ui/icons.js";
 import { panel, panelLink, split } from "../ui/panel.js";
 import { preview, protocolSections, valueSection } from "../ui/record.js";
+import { table } from "../ui/table.js";
 import {
   chip,
   emptyState,
@@ -22,12 +24,16 @@ const PAGE_LEN = 100;
 const INTERVAL_MS = 4000;
 const INDENT_PX = 18;
 const SUBSCRIBERS_SHOWN = 100;
+const HISTORY_LEN = 20;
 
 export function mqttTreePage() {
   const root = level(null);
   const path = param("path");
   const content = [
-    pageHeader("MQTT topic tree", { text: "Retained messages and subscriptions, by topic level." }),
+    pageHeader("MQTT topic tree", {
+      text: "Retained messages and subscriptions, by topic level.",
+      actions: nameField(path),
+    }),
     root.data &&
       !root.data.is_complete &&
       notice("warn", "A broker is unavailable, so parts of the tree may be missing."),
@@ -40,6 +46,25 @@ export function mqttTreePage() {
     ),
   ];
   return { title: "Topic tree", section: "/mqtt/tree", content };
+}
+
+// A name without a retained message or a subscription is not in the tree, but may have a history.
+function nameField(path) {
+  const label = "Open a topic name";
+  return h(
+    "label.search",
+    icon("search"),
+    h("input", {
+      name: "path",
+      placeholder: label,
+      "aria-label": label,
+      autocomplete: "off",
+      spellcheck: "false",
+      onkeydown: ({ key, target }) => {
+        if (key === "Enter") navigate({ path: target.value || path });
+      },
+    }),
+  );
 }
 
 // `path` is null for the root. The empty path is the first level of a topic such as "/a".
@@ -187,6 +212,7 @@ function details(path) {
                 browse && h("section.part", browse(`Show the record in ${kafka_topic}`)),
               ]
             : h("section.part", h("p.muted", "This topic has no retained message.")),
+          /^[^+#]+$/.test(path) && history(path),
           h(
             "section.part.subscribers",
             h(
@@ -208,5 +234,32 @@ function details(path) {
               h("p.remark", `And ${plural(subscribers.length - SUBSCRIBERS_SHOWN, "other")}.`),
           ),
         ],
+  );
+}
+
+function history(topic) {
+  const result = query("mqtt/history", { topic, limit: HISTORY_LEN }, { intervalMs: INTERVAL_MS });
+  const time = (message) => {
+    const text = shortTimestamp(message.timestamp_ms);
+    const { kafka_topic } = message;
+    return kafka_topic ? h("a", { href: recordLink(kafka_topic, message) }, text) : text;
+  };
+  const columns = [
+    { title: "Time", cell: time },
+    { title: "Payload", isWide: true, cell: ({ value }) => h("code", preview(value)) },
+    { title: "QoS", isNumber: true, cell: ({ qos }) => String(qos) },
+  ];
+  const key = (it) => `${it.kafka_topic} ${it.partition} ${it.offset} ${it.timestamp_ms}`;
+  const { messages, is_complete } = result.data ?? {};
+  return h(
+    "section.part.history",
+    h("header", h("h3", "History"), h("span.muted", "newest first")),
+    !messages
+      ? pending(result)
+      : messages.length
+        ? table(columns, messages, key)
+        : h("p.muted", "No stored message was found for this topic name."),
+    is_complete === false &&
+      notice("warn", "A partition was not searched in time, so messages may be missing."),
   );
 }

@@ -9,6 +9,7 @@
 //! Every query reads the state that the front end keeps anyway. It adds no background work.
 
 mod cores;
+mod history;
 mod level;
 mod message;
 mod metrics;
@@ -31,6 +32,7 @@ use highwater_types::{BrokerId, SessionInfo};
 use crate::frontend::MqttFrontend;
 use crate::peer::{SessionQuery, TreeQuery};
 
+pub use history::HistoryMessage;
 pub(crate) use level::{LevelBuilder, Place};
 pub use message::{MessageView, MessageViewer, RetainedMessage};
 pub use metrics::{MqttTotals, PublishTotals};

@@ -65,7 +65,7 @@ impl Resumed {
             {
                 progress.deleted_offsets += position.since(end);
                 progress.positions.set(partition, end);
-                hub.delivery.catch_up.clear();
+                hub.delivery.blocks.clear();
             }
         }
         // After the last await, so that concurrent CONNECTs see each other's filters.

@@ -30,8 +30,6 @@ pub(crate) enum Reader {
 pub(crate) struct Dispatched {
     /// The offset of the first record that was not handled, if the call stopped early.
     pub(crate) stopped_at: Option<Offset>,
-    /// How many of the records were queued.
-    pub(crate) message_count: u32,
     pub(crate) dropped_headers: u64,
 }
 
@@ -89,7 +87,7 @@ pub(crate) fn dispatch<'a>(
             set.push(offset, &message);
         }
     }
-    let (message_count, dropped_headers) = (set.next_index(), set.dropped_headers);
+    let dropped_headers = set.dropped_headers;
     if !receivers.is_empty() {
         let set = set.finish(&hub.memory);
         for subscriber in receivers {
@@ -105,7 +103,6 @@ pub(crate) fn dispatch<'a>(
     }
     Dispatched {
         stopped_at,
-        message_count,
         dropped_headers,
     }
 }

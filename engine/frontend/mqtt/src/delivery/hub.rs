@@ -14,7 +14,7 @@ use highwater_runtime::Runtime;
 use highwater_runtime::task::Semaphore;
 use highwater_types::Offset;
 
-use super::catch_up::CatchUp;
+use super::catch_up::BlockCache;
 use super::idle_positions::IdlePositions;
 use super::mailbox::Mailbox;
 use super::memory::DeliveryMemory;
@@ -51,7 +51,7 @@ pub(crate) struct DeliveryHub {
     pub(crate) trie: RefCell<SubscriberTrie>,
     pub(crate) acls: AclCache,
     pub(crate) tailer: Tailer,
-    pub(crate) catch_up: CatchUp,
+    pub(crate) blocks: BlockCache,
     pub(crate) memory: DeliveryMemory,
     pub(crate) counters: Arc<CoreCounters>,
     pub(crate) catch_up_reads: Semaphore,
@@ -79,7 +79,7 @@ impl DeliveryHub {
             trie: RefCell::default(),
             acls: AclCache::new(ctx),
             tailer: Tailer::default(),
-            catch_up: CatchUp::default(),
+            blocks: BlockCache::default(),
             memory: DeliveryMemory::new(ctx.settings.queued_bytes_max),
             counters: ctx.sys.cores.add_core(),
             catch_up_reads: Semaphore::new(CONCURRENT_READS_MAX),
@@ -247,7 +247,7 @@ impl DeliveryHub {
             }
             self.count_subscriptions();
             self.acls.release();
-            let has_no_caches = self.catch_up.release_idle(self.runtime().mono());
+            let has_no_caches = self.blocks.release_idle();
             if has_no_caches && self.subscribers.borrow().is_empty() {
                 self.mailbox.close();
                 return self.is_checking.set(false);

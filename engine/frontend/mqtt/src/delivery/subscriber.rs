@@ -18,7 +18,6 @@ use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, ReasonCode};
 use highwater_types::TopicId;
 
-use super::catch_up::ReadMode;
 use super::queue::DeliveryQueue;
 use super::tailer::Tailer;
 use super::trie::SubscriptionTrie;
@@ -43,7 +42,6 @@ pub(crate) struct Subscriber {
     /// Set when the ACLs no longer allow one of the shared subscriptions.
     pub(crate) has_revoked_member: Cell<bool>,
     pub(crate) queue: RefCell<DeliveryQueue>,
-    pub(crate) read_mode: Cell<ReadMode>,
     /// How many offsets were deleted before the session read them.
     pub(crate) deleted_offsets: Cell<u64>,
     /// Set when the hub wants the connection closed.
@@ -69,7 +67,6 @@ impl Subscriber {
             has_logged_denial: Cell::new(false),
             has_revoked_member: Cell::new(false),
             queue: RefCell::default(),
-            read_mode: Cell::default(),
             deleted_offsets: Cell::new(0),
             close_reason: Cell::new(None),
             blocked_checks: Cell::new(None),

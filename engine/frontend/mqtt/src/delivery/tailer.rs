@@ -139,7 +139,13 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
                 let is_small = runtime.buggify("mqtt.small-queue");
                 let queued_bytes_max = if is_small { 1 } else { QUEUED_BYTES_MAX };
                 let (trie, reader) = (hub.trie.borrow(), Reader::Tailer { queued_bytes_max });
-                position.set(deliver(&hub, (partition, records.frames()), end, &trie, reader).0);
+                position.set(deliver(
+                    &hub,
+                    (partition, records.frames()),
+                    end,
+                    &trie,
+                    reader,
+                ));
             }
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                 report_deleted(&hub.ctx, (partition, from, start), None);
@@ -157,7 +163,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
                     partition.partition
                 );
                 position.set(end);
-                hub.catch_up.clear();
+                hub.blocks.clear();
                 hub.close_subscribers(ReasonCode::UNSPECIFIED_ERROR);
             }
             Err(ReadFailure::Unavailable) => runtime.sleep(RETRY_BACKOFF).await,
@@ -168,23 +174,20 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
 }
 
 /// Dispatches the `frames` below `end`, which are all that matter there. Returns the offset at which
-/// to continue, and the number of messages that were queued.
+/// to continue.
 pub(crate) fn deliver<'a>(
     hub: &DeliveryHub,
     (partition, frames): (TopicIdPartition, impl Iterator<Item = FrameView<'a>>),
     end: Offset,
     trie: &SubscriberTrie,
     reader: Reader,
-) -> (Offset, u32) {
+) -> Offset {
     let frames = frames.take_while(|frame| frame.offset < end);
     let mut mapper = RecordMapper::new(&hub.ctx.broker, partition);
     let messages = mapper.messages(frames);
     let dispatched = dispatch((partition, messages), trie, reader, hub);
     stats::add(&hub.ctx.stats.dropped_headers, dispatched.dropped_headers);
-    (
-        dispatched.stopped_at.unwrap_or(end),
-        dispatched.message_count,
-    )
+    dispatched.stopped_at.unwrap_or(end)
 }
 
 /// Reports that the offsets `[from, start)` were deleted before `reader` read them: a client id, a

@@ -1,5 +1,6 @@
 //! The mapping between MQTT and the log: rules, routes, and a PUBLISH to a record and back.
 
+pub(crate) mod key_patterns;
 mod message;
 pub(crate) mod offsets;
 pub(crate) mod routes;

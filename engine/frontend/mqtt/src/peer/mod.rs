@@ -1,6 +1,7 @@
 //! The requests between the MQTT front ends of a cluster.
 
 mod browse;
+mod filtered;
 mod shared_subscription;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use highwater_types::{
 pub use browse::{
     ConnectedClient, SessionPage, SessionQuery, TreeChild, TreeLevel, TreeQuery, TreeSubscriber,
 };
+pub use filtered::{FilteredRead, FilteredRecords};
 pub use shared_subscription::{
     Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
     SharedSubscriptionRequest, SharedSubscriptionResponse,

@@ -1,5 +1,6 @@
 //! Describes stored sessions, and counts the messages that wait for them in the log.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Router};
@@ -11,16 +12,14 @@ use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, SessionInfo, SessionUser, TopicIdPartition};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
+use crate::delivery::filtered;
 use crate::delivery::trie::{Matches, SubscriptionTrie};
 use crate::filter::{filter_cost, topic_filter};
-use crate::mapping::source::{self, RecordMapper};
+use crate::mapping::source::RecordMapper;
 use crate::mapping::{Message, topics};
 
 /// Limit on the [`filter_cost`] of the sessions whose backlogs one request counts.
 const COST_MAX: usize = 1 << 18;
-
-/// The size of one read from the log.
-const READ_BYTES: u32 = 512 << 10;
 
 /// A session whose backlog is being counted.
 pub(crate) struct Counted {
@@ -29,8 +28,8 @@ pub(crate) struct Counted {
     progress: Progress,
 }
 
-/// Describes `sessions`. Their backlogs are counted in one pass over the log, which ends after
-/// `limit`.
+/// Describes `sessions`. Their backlogs are counted in one pass over the matching records, which
+/// ends after `limit`.
 pub(crate) async fn with_backlogs(
     router: &Router,
     sessions: Vec<SessionInfo>,
@@ -83,8 +82,19 @@ async fn count(
         return false;
     };
     let runtime = router.broker().runtime();
+    let of_log = sessions.iter().flat_map(|it| {
+        it.subscriptions
+            .iter()
+            .filter(|one| it.start_of(one, partition) < end)
+    });
+    let owned: BTreeSet<String> = of_log
+        .map(|it| topic_filter(&it.filter).to_owned())
+        .collect();
+    let filters: Vec<&str> = owned.iter().map(String::as_str).collect();
     while from < end && runtime.mono() < deadline {
-        match source::read(router, partition, from, READ_BYTES, topics::RETRY_BACKOFF).await {
+        match filtered::read(router, partition, from..end, &filters).await {
+            // A follower may not know yet that these records are committed.
+            Ok(records) if records.end() <= from => runtime.sleep(topics::RETRY_BACKOFF).await,
             Ok(records) => {
                 let mut mapper = RecordMapper::new(router.broker(), partition);
                 let (mut matches, now_ms) = (Matches::default(), runtime.wall_ms());

@@ -1,20 +1,16 @@
 //! Reads single records by offset. The log is read in whole batches, so a cache lets the sessions
 //! that want different records of one batch share the read.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::access::{ReadFailure, Records, Router};
+use highwater_broker::access::{ReadFailure, Router};
+use highwater_broker::{RecordBlock, RecordCache};
 use highwater_record::FrameView;
 use highwater_types::{Offset, Position, TopicIdPartition, plant};
 
 /// Above this size, the oldest blocks are dropped.
-const CACHE_BYTES_MAX: usize = 64 << 20;
-
-/// The size of one read from the log.
-const BLOCK_BYTES: u32 = 32 << 10;
+const CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// A call returns once it has this many bytes of records.
 const FRAMES_BYTES: usize = 128 << 10;
@@ -26,25 +22,13 @@ const MISSED_BYTES: usize = 1 << 20;
 /// How long a read waits for a follower to learn that the record is committed.
 const READ_WAIT: Duration = Duration::from_millis(100);
 
-/// The recently read parts of the log on one core.
-#[derive(Default)]
-pub(crate) struct BlockCache(RefCell<Blocks>);
+/// The parts of the log that one core has recently read for resends and shared subscriptions.
+pub(crate) struct BlockCache(RecordCache<TopicIdPartition>);
 
-#[derive(Default)]
-struct Blocks {
-    by_end: BTreeMap<(TopicIdPartition, Offset), Rc<Block>>,
-    /// The keys of `by_end`, oldest first.
-    order: VecDeque<(TopicIdPartition, Offset)>,
-    bytes: usize,
-}
-
-/// A copy of the records from `first` up to `end`.
-struct Block {
-    first: Offset,
-    end: Offset,
-    bytes: Vec<u8>,
-    /// Each record's offset, and its position in `bytes`.
-    positions: Vec<(Offset, usize)>,
+impl Default for BlockCache {
+    fn default() -> Self {
+        Self(RecordCache::new(CACHE_BYTES_MAX))
+    }
 }
 
 /// The records of the first requested offsets.
@@ -74,12 +58,14 @@ impl Frames {
 }
 
 impl BlockCache {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.borrow().order.is_empty()
+    /// See [`RecordCache::release_idle`].
+    pub(crate) fn release_idle(&self) -> bool {
+        self.0.release_idle()
     }
 
-    pub(super) fn clear(&self) {
-        self.0.take();
+    /// Drops all blocks, because offsets no longer mean the same messages.
+    pub(crate) fn clear(&self) {
+        self.0.clear();
     }
 
     /// Reads the first of the committed records `wanted`. If the result has none, retry after a
@@ -90,23 +76,26 @@ impl BlockCache {
         wanted: impl Iterator<Item = (TopicIdPartition, Offset)>,
     ) -> Frames {
         let (mut frames, mut missed_bytes) = (Frames::default(), 0);
-        let mut last: Option<(TopicIdPartition, Rc<Block>)> = None;
+        let mut last: Option<(TopicIdPartition, Arc<RecordBlock>)> = None;
         for (partition, offset) in wanted {
             let in_last = last
                 .take()
                 .filter(|(key, block)| *key == partition && block.covers(offset));
             let mut block = in_last
                 .map(|(_, block)| block)
-                .or_else(|| self.get(partition, offset));
+                .or_else(|| self.0.get(partition, offset));
             if frames.bytes.len() >= FRAMES_BYTES || block.is_none() && missed_bytes >= MISSED_BYTES
             {
                 break;
             }
             if block.is_none() {
-                match router.read(partition, offset, BLOCK_BYTES, READ_WAIT).await {
+                match router
+                    .read(partition, offset, RecordBlock::READ_BYTES, READ_WAIT)
+                    .await
+                {
                     Ok(records) if records.end() > offset => {
                         missed_bytes += records.stored_len();
-                        block = Some(self.insert(partition, Block::new(offset, &records)));
+                        block = Some(self.0.insert(partition, records.to_block()));
                     }
                     Err(ReadFailure::OutOfRange { start, .. }) => {
                         frames.log_start = Some(start).filter(|it| offset < *it)
@@ -132,39 +121,6 @@ impl BlockCache {
         }
         frames
     }
-
-    fn get(&self, partition: TopicIdPartition, offset: Offset) -> Option<Rc<Block>> {
-        let blocks = self.0.borrow();
-        let later = blocks
-            .by_end
-            .range((partition, offset.plus(1))..=(partition, Offset::MAX));
-        // Blocks overlap if their reads started at different batches.
-        later
-            .take(4)
-            .map(|(_, block)| block)
-            .find(|block| block.covers(offset))
-            .cloned()
-    }
-
-    fn insert(&self, partition: TopicIdPartition, block: Block) -> Rc<Block> {
-        let (blocks, block) = (&mut *self.0.borrow_mut(), Rc::new(block));
-        blocks.bytes += block.memory_len();
-        match blocks
-            .by_end
-            .insert((partition, block.end), Rc::clone(&block))
-        {
-            Some(replaced) => blocks.bytes -= replaced.memory_len(),
-            None => blocks.order.push_back((partition, block.end)),
-        }
-        while blocks.bytes > CACHE_BYTES_MAX {
-            let oldest = blocks
-                .order
-                .pop_front()
-                .and_then(|key| blocks.by_end.remove(&key));
-            blocks.bytes -= oldest.expect("the bytes belong to a block").memory_len();
-        }
-        block
-    }
 }
 
 /// Whether the log ends at `offset`, whose record was once committed. A read at that offset is just
@@ -173,45 +129,4 @@ async fn is_lost(router: &Router, partition: TopicIdPartition, offset: Offset) -
     plant!(AwaitsLostRecord => return false);
     let after = router.read(partition, offset.plus(1), 1, Duration::ZERO);
     matches!(after.await, Err(ReadFailure::OutOfRange { end, .. }) if end <= offset)
-}
-
-impl Block {
-    fn new(from: Offset, records: &Records) -> Self {
-        let (mut bytes, mut positions) = (Vec::with_capacity(records.stored_len()), Vec::new());
-        for (frame, stored) in records.frames_with_bytes() {
-            positions.push((frame.offset, bytes.len()));
-            bytes.extend_from_slice(stored);
-        }
-        let first = positions
-            .first()
-            .map_or(from, |(first, _)| from.min(*first));
-        Self {
-            first,
-            end: records.end(),
-            bytes,
-            positions,
-        }
-    }
-
-    fn covers(&self, offset: Offset) -> bool {
-        (self.first..self.end).contains(&offset)
-    }
-
-    fn frame(&self, offset: Offset) -> Option<&[u8]> {
-        let at = self
-            .positions
-            .binary_search_by_key(&offset, |(offset, _)| *offset)
-            .ok()?;
-        let end = self
-            .positions
-            .get(at + 1)
-            .map_or(self.bytes.len(), |(_, position)| *position);
-        Some(&self.bytes[self.positions[at].1..end])
-    }
-
-    fn memory_len(&self) -> usize {
-        2 * size_of::<Self>()
-            + self.bytes.capacity()
-            + self.positions.capacity() * size_of::<(Offset, usize)>()
-    }
 }

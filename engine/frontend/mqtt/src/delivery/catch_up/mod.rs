@@ -1,104 +1,34 @@
 //! Lets slow and returning sessions read the log themselves, until they reach the tailer.
 //!
-//! A session that gets most records reads all of them. One with narrow filters looks its records up
-//! in the core's topic index, so its cost follows its own messages and not the length of the log.
+//! They read through the key index, so the cost of a session follows its own messages and not the
+//! length of the log.
 
 mod blocks;
-mod index;
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use highwater_broker::access::ReadFailure;
 use highwater_record::FrameView;
-use highwater_runtime::task::{Semaphore, yield_now};
+
 use highwater_types::{Offset, TopicIdPartition, plant};
 
 use super::dispatch::Reader;
-use super::tailer::{READ_BYTES, deliver, report_deleted};
+use super::tailer::{deliver, report_deleted};
 use super::trie::SubscriptionTrie;
-use super::{DeliveryHub, Subscriber};
+use super::{DeliveryHub, Subscriber, filtered};
 use crate::filter::topic_filter;
-use crate::mapping::source::{self, RecordMapper};
+
 use crate::mapping::topics::RETRY_BACKOFF;
-use blocks::BlockCache;
-use index::{Found, TopicIndex};
 
-pub(crate) use blocks::Frames;
-/// A session that lags by fewer offsets does not use the index.
-const INDEXED_LAG_MIN: u64 = 1_024;
-
-/// A session that gets at least one of this many records does not use the index.
-const DENSITY: u64 = 8;
-
-/// One turn adds this many bytes of the log to the index.
-const SCAN_BYTES: usize = 16 << 20;
-
-/// After how long without a use the blocks and the index are dropped.
-const BLOCKS_IDLE: Duration = Duration::from_secs(5);
-const INDEX_IDLE: Duration = Duration::from_secs(600);
-
-/// What the lagging sessions of a core share.
-pub(crate) struct CatchUp {
-    index: RefCell<TopicIndex>,
-    blocks: BlockCache,
-    scanner: Semaphore,
-    index_used: Cell<Duration>,
-    blocks_used: Cell<Duration>,
-}
-
-/// How a lagging session reads next.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ReadMode {
-    #[default]
-    Indexed,
-    /// Its last read had many of its records.
-    Dense,
-    /// Its filters match too many names for the index. That holds until it has caught up.
-    Wide,
-}
-
-impl Default for CatchUp {
-    fn default() -> Self {
-        Self {
-            index: RefCell::default(),
-            blocks: BlockCache::default(),
-            scanner: Semaphore::new(1),
-            index_used: Cell::default(),
-            blocks_used: Cell::default(),
-        }
-    }
-}
-
-impl CatchUp {
-    /// Drops the caches that were not used recently. Returns whether both are empty.
-    pub(crate) fn release_idle(&self, now: Duration) -> bool {
-        if now >= self.blocks_used.get() + BLOCKS_IDLE {
-            self.blocks.clear();
-        }
-        if now >= self.index_used.get() + INDEX_IDLE {
-            self.index.take();
-        }
-        self.blocks.is_empty() && self.index.borrow().is_empty()
-    }
-
-    /// Drops the caches, because offsets no longer mean the same messages.
-    pub(crate) fn clear(&self) {
-        self.blocks.clear();
-        self.index.take();
-    }
-}
+pub(crate) use blocks::{BlockCache, Frames};
 
 /// Reads the first of the committed records `wanted`. If the result has none, retry after a backoff.
 pub(crate) async fn read_offsets(
     hub: &DeliveryHub,
     wanted: impl Iterator<Item = (TopicIdPartition, Offset)>,
 ) -> Frames {
-    let frames = hub.catch_up.blocks.read(&hub.router, wanted).await;
-    hub.catch_up.blocks_used.set(hub.runtime().mono());
-    frames
+    hub.blocks.read(&hub.router, wanted).await
 }
 
 /// Reads once for a lagging `subscriber`, in the partition in which it lags most. Its queue is empty.
@@ -110,18 +40,27 @@ pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
         if !subscriber.queue.borrow().cursors.is_empty() {
             runtime.sleep(RETRY_BACKOFF).await;
         }
-        return subscriber.read_mode.set(ReadMode::default());
+        return;
     };
-    let is_indexed =
-        subscriber.read_mode.get() == ReadMode::Indexed && tail.since(from) >= INDEXED_LAG_MIN;
-    if (is_indexed || runtime.buggify("mqtt.use-index"))
-        && read_indexed(hub, subscriber, (partition, from, tail)).await
+    let owned: Vec<String> = subscriber
+        .subscriptions()
+        .of_log()
+        .map(|(it, _)| topic_filter(it).to_owned())
+        .collect();
+    let filters: Vec<&str> = owned.iter().map(String::as_str).collect();
+    let next = from;
+    plant!(CatchUpSkipsRecord => let next = from.plus(1));
+    let read = filtered::read(&hub.router, partition, next..tail, &filters).await;
+    // A replay that was added during the read may need records that the result omits.
+    if !subscriber
+        .subscriptions()
+        .of_log()
+        .map(|(it, _)| topic_filter(it))
+        .eq(filters)
     {
         return;
     }
-    let next = from;
-    plant!(CatchUpSkipsRecord => let next = from.plus(1));
-    match source::read(&hub.router, partition, next, READ_BYTES, Duration::ZERO).await {
+    match read {
         Ok(records) if records.end() > from => advance(
             hub,
             subscriber,
@@ -133,79 +72,6 @@ pub(crate) async fn read_once(hub: &DeliveryHub, subscriber: &Rc<Subscriber>) {
         }
         // A new leader or a follower may not know yet that these records are committed.
         Ok(_) | Err(_) => runtime.sleep(RETRY_BACKOFF).await,
-    }
-}
-
-/// Reads the records of `subscriber` in `[from, tail)` through the index. Returns `false` if the
-/// caller must read the log instead.
-async fn read_indexed(
-    hub: &DeliveryHub,
-    subscriber: &Rc<Subscriber>,
-    (partition, from, tail): (TopicIdPartition, Offset, Offset),
-) -> bool {
-    let index = &hub.catch_up.index;
-    if !index.borrow().covers(partition, from) {
-        scan(hub, partition, from, tail).await;
-    }
-    hub.catch_up.index_used.set(hub.runtime().mono());
-    // A filter that is added later starts at `tail` or after it.
-    let found = {
-        let subscriptions = subscriber.subscriptions();
-        index.borrow_mut().find(
-            partition,
-            (from, tail),
-            subscriptions.of_log().map(|(it, _)| topic_filter(it)),
-        )
-    };
-    let Some(Found::Offsets(offsets, end)) = found else {
-        if found.is_some() {
-            subscriber.read_mode.set(ReadMode::Wide);
-        }
-        return false;
-    };
-    hub.runtime().mark("mqtt.indexed-read");
-    let frames = read_offsets(hub, offsets.iter().map(|offset| (partition, *offset))).await;
-    if frames.log_start.is_some() || frames.len() == 0 && !offsets.is_empty() {
-        return false;
-    }
-
-    let end = offsets.get(frames.len()).copied().unwrap_or(end);
-    advance(
-        hub,
-        subscriber,
-        (partition, from, end),
-        frames.iter().flatten(),
-    );
-    true
-}
-
-/// Adds the next part of the log, from about `offset` up to `tail` at most, to the index.
-async fn scan(hub: &DeliveryHub, partition: TopicIdPartition, offset: Offset, tail: Offset) {
-    let (index, _permit) = (&hub.catch_up.index, hub.catch_up.scanner.acquire().await);
-    if index.borrow().covers(partition, offset) {
-        return;
-    }
-    let ((mut from, end), mut len) = (index.borrow().gap(partition, offset), 0);
-    let end = end.min(tail);
-    while from < end && (len < SCAN_BYTES || from <= offset) {
-        match source::read(&hub.router, partition, from, 4 * READ_BYTES, Duration::ZERO).await {
-            Ok(records) if records.end() > from => {
-                let next = records.end().min(end);
-                let frames = records.frames().take_while(|frame| frame.offset < next);
-                let mut mapper = RecordMapper::new(&hub.ctx.broker, partition);
-                let names = mapper
-                    .messages(frames)
-                    .map(|(offset, it)| (offset, it.topic));
-                index.borrow_mut().add(partition, (from, next), names);
-                hub.catch_up.index_used.set(hub.runtime().mono());
-                (from, len) = (next, len + records.stored_len());
-            }
-            Err(ReadFailure::OutOfRange { start, .. }) if from < start && start <= offset => {
-                from = start
-            }
-            Ok(_) | Err(_) => return,
-        }
-        yield_now().await;
     }
 }
 
@@ -224,21 +90,13 @@ fn advance<'a>(
         subscriber.add_to(&mut trie, filter, subscription);
     }
     let limit = limit(hub, partition, &subscriber.queue.borrow().cursors);
-    let (next, count) = deliver(
+    let next = deliver(
         hub,
         (partition, frames),
         end.min(tail).min(limit.max(from)),
         &trie,
         Reader::CatchUp,
     );
-    if subscriber.read_mode.get() != ReadMode::Wide {
-        let is_dense = DENSITY * u64::from(count) >= next.0.saturating_sub(from.0);
-        subscriber.read_mode.set(if is_dense {
-            ReadMode::Dense
-        } else {
-            ReadMode::Indexed
-        });
-    }
     set_cursor(subscriber, partition, next, tail);
 }
 
@@ -280,9 +138,6 @@ fn set_cursor(subscriber: &Subscriber, partition: TopicIdPartition, next: Offset
     } else {
         cursors.remove(&partition)
     };
-    if cursors.is_empty() {
-        subscriber.read_mode.set(ReadMode::default());
-    }
 }
 
 /// Drops the cursors that have no records to read. Returns the one that is furthest behind, with

@@ -1,0 +1,187 @@
+//! Finds the newest messages of one topic name, through the key index.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use highwater_broker::access::{BROWSER_CLIENT_ID, BrowseError, ReadFailure, Records, Router};
+use highwater_metadata::acl::Identity;
+use highwater_runtime::task::{timeout, yield_now};
+use highwater_types::{Offset, TopicId, TopicIdPartition};
+
+use crate::context::authorization::AclSnapshot;
+use crate::delivery::filtered;
+use crate::frontend::MqttFrontend;
+use crate::mapping::source::RecordMapper;
+use crate::mapping::{as_topic_name, topics};
+
+/// How long a search may take, and how long it waits for the end offset of one partition.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+const END_OFFSET_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where a payload is truncated.
+const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+
+/// The number of offsets that are searched first.
+const FIRST_WINDOW: u64 = 1_024;
+
+/// One stored message of a topic name.
+#[derive(Debug)]
+pub struct HistoryMessage {
+    /// The partition of its record.
+    pub partition: TopicIdPartition,
+    /// The offset of its record.
+    pub offset: Offset,
+    /// The record's timestamp in ms, or -1.
+    pub timestamp: i64,
+    /// The QoS.
+    pub qos: u8,
+    /// The RETAIN flag.
+    pub retain: bool,
+    /// The first 16 KiB of the payload.
+    pub payload: Vec<u8>,
+    /// The length of the whole payload.
+    pub payload_len: usize,
+}
+
+impl MqttFrontend {
+    /// Returns the newest `limit` messages of the topic `name` that `who` may receive, newest first,
+    /// and whether all partitions were searched.
+    ///
+    /// # Errors
+    /// [`BrowseError::Invalid`] if `name` is not a topic name.
+    pub async fn history(
+        &self,
+        router: &Router,
+        who: &Identity,
+        name: &str,
+        limit: usize,
+    ) -> Result<(Vec<HistoryMessage>, bool), BrowseError> {
+        if as_topic_name(name.as_bytes()).is_none() {
+            let why = "Only a topic name has a history. Enter one that has no wildcards and is not under $SYS.";
+            return Err(BrowseError::Invalid(why.to_owned()));
+        }
+        let allows = |topic| {
+            AclSnapshot::new(&self.ctx)
+                .deliver((who, BROWSER_CLIENT_ID), name, topic)
+                .is_allowed()
+        };
+        let mut partitions = topics::mapped_partitions(&self.ctx.broker);
+        partitions.retain(|(key, history)| {
+            history.may_match(name) && (who.is_exempt || allows(key.topic) && allows(TopicId::NONE))
+        });
+        let runtime = self.ctx.broker.runtime();
+        let (deadline, mut all, mut is_complete) =
+            (runtime.mono() + SEARCH_TIMEOUT, Vec::new(), true);
+        for (partition, _) in partitions {
+            let (search, mut found) = (
+                Search {
+                    router,
+                    partition,
+                    name,
+                    limit,
+                },
+                Vec::new(),
+            );
+            let left = deadline.saturating_sub(runtime.mono());
+            is_complete &= timeout(runtime, left, search.run(&mut found))
+                .await
+                .flatten()
+                .is_some();
+            // Partitions are merged by time, but each keeps the order of its offsets.
+            let mut time = i64::MAX;
+            for message in found {
+                time = time.min(message.timestamp);
+                all.push((time, message));
+            }
+            all.sort_by_key(|(time, _)| Reverse(*time));
+            all.truncate(limit);
+        }
+        Ok((all.into_iter().map(|(_, it)| it).collect(), is_complete))
+    }
+}
+
+/// The search of one partition. The log is read forwards, so it takes windows from the end. A window
+/// grows while messages are missing, and shrinks if it has too many.
+struct Search<'a> {
+    router: &'a Router,
+    partition: TopicIdPartition,
+    name: &'a str,
+    limit: usize,
+}
+
+impl Search<'_> {
+    /// Adds the newest messages to `found`, newest first. Returns `None` if the partition is unavailable.
+    async fn run(&self, found: &mut Vec<HistoryMessage>) -> Option<()> {
+        let Self {
+            router,
+            partition,
+            name,
+            limit,
+        } = *self;
+        let runtime = router.broker().runtime();
+        let mut end =
+            timeout(runtime, END_OFFSET_TIMEOUT, router.committed_end(partition)).await??;
+        let (mut log_start, mut window) = (Offset::ZERO, FIRST_WINDOW);
+        while log_start < end && found.len() < limit {
+            let first = Offset(end.0.saturating_sub(window)).max(log_start);
+            let (mut from, mut newest, mut count) = (first, VecDeque::new(), 0);
+            while from < end && count <= 2 * limit {
+                match filtered::read(router, partition, from..end, &[name]).await {
+                    Ok(records) if records.end() > from => {
+                        count += self.collect(&records, from..end, &mut newest);
+                        from = records.end();
+                    }
+                    Ok(_) => runtime.sleep(topics::RETRY_BACKOFF).await,
+                    Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
+                        (from, log_start) = (start, start)
+                    }
+                    Err(_) => return None,
+                }
+                yield_now().await;
+            }
+            if from < end {
+                window = end.since(from).div_ceil(4);
+            } else {
+                found.extend(newest);
+                (end, window) = (first, window.saturating_mul(2));
+            }
+        }
+        Some(())
+    }
+
+    /// Keeps the last messages of `records` within `range` at the front of `newest`. Returns their number.
+    fn collect(
+        &self,
+        records: &Records,
+        range: Range<Offset>,
+        newest: &mut VecDeque<HistoryMessage>,
+    ) -> usize {
+        let (broker, mut count) = (self.router.broker(), 0);
+        let (mut mapper, now_ms) = (
+            RecordMapper::new(broker, self.partition),
+            broker.runtime().wall_ms(),
+        );
+        for frame in records.frames().filter(|it| range.contains(&it.offset)) {
+            if let Some((offset, message)) = mapper.messages([frame].into_iter()).next()
+                && message.topic == self.name
+                && message.fields.expiry_ms.is_none_or(|at| at >= now_ms)
+            {
+                let payload_len = message.payload.len();
+                newest.push_front(HistoryMessage {
+                    partition: self.partition,
+                    offset,
+                    timestamp: frame.timestamp,
+                    qos: message.fields.qos,
+                    retain: message.fields.retain,
+                    payload: message.payload[..payload_len.min(PAYLOAD_BYTES_MAX)].to_vec(),
+                    payload_len,
+                });
+                newest.truncate(self.limit);
+                count += 1;
+            }
+        }
+        count
+    }
+}
