@@ -11,12 +11,12 @@ use highwater_runtime::{LogLimiter, NetError, Reader, Runtime, warn};
 
 /// Minimum interval between log lines about failed handshakes: anyone who can reach the port may
 /// reconnect continuously.
-const LOG_PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// A client connection that is ready for its first request.
 #[derive(Clone, Debug)]
 pub struct Accepted {
-    /// The client's address.
+    /// The client's address; behind a trusted proxy, the one in the PROXY protocol header.
     pub peer: SocketAddr,
     /// The listener that accepted the connection.
     pub listener: Arc<Listener>,

@@ -1,6 +1,7 @@
 //! The accept loop of all front ends, which enforces `max.connections`, the limits by address and
 //! the connections' share of the file descriptors.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,9 +10,10 @@ use std::time::Duration;
 use highwater_metadata::settings;
 use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn};
 
-use crate::accepted::Accepted;
+use crate::accepted::{Accepted, LOG_PAUSE};
 use crate::context::BrokerContext;
-use crate::quotas::AddressLimits;
+use crate::proxy_protocol::{ProxyError, read_client_address};
+use crate::quotas::{AddressLimits, Admission};
 
 /// Backoff after `accept` ran out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -49,10 +51,16 @@ impl Connections {
         while !self.ctx.is_stopping() {
             match socket.accept().await {
                 Ok((mut reader, writer, peer)) => {
-                    let Some(admission) = self.address_limits.admit(&self.ctx, peer.ip()) else {
-                        counters.rejected.add(1);
-                        continue;
+                    // The limits apply to a proxy's clients, whose addresses are not known yet.
+                    let is_proxy = listener.trusted_proxies.contains(peer.ip());
+                    let admission = if is_proxy {
+                        None
+                    } else {
+                        self.admit(&listener, peer)
                     };
+                    if !is_proxy && admission.is_none() {
+                        continue;
+                    }
                     let this = Arc::clone(self);
                     let max = share.min(self.ctx.settings().connections_max.into());
                     let max = usize::try_from(max).unwrap_or(usize::MAX);
@@ -67,19 +75,15 @@ impl Connections {
                     counters.accepted.add(1);
                     counters.open.add(1);
                     let (serve, log) = (serve.clone(), Rc::clone(&handshake_log));
-                    let (from, own) = ((peer, Arc::clone(&listener)), Arc::clone(&self.ctx));
+                    let (from, own) = ((peer, Arc::clone(&listener)), Arc::clone(self));
                     // Boxed with its inputs, so that they do not add to every idle connection.
                     let handshake = Box::pin(async move {
-                        let limit = Duration::from_millis(own.settings().authentication_timeout_ms);
-                        let accepted =
-                            Accepted::establish(&own.runtime, limit, &mut reader, from, &log)
-                                .await?;
-                        Some((reader, writer, accepted))
+                        let (accepted, admission) =
+                            own.establish(&mut reader, from, admission, &log).await?;
+                        Some((reader, writer, accepted, admission))
                     });
                     runtime.spawn("connection", async move {
-                        admission.wait(&this.ctx.runtime).await;
-                        let Some((reader, writer, accepted)) = handshake.await else {
-                            counters.failed_handshakes.add(1);
+                        let Some((reader, writer, accepted, _admission)) = handshake.await else {
                             counters.open.sub(1);
                             this.count.fetch_sub(1, Ordering::AcqRel);
                             return;
@@ -93,6 +97,59 @@ impl Connections {
                 Err(_) => return,
             }
         }
+    }
+
+    /// Applies the limits of the address of `client`, and counts a rejection.
+    fn admit(&self, listener: &Arc<settings::Listener>, client: SocketAddr) -> Option<Admission> {
+        let admission = self.address_limits.admit(&self.ctx, client.ip());
+        if admission.is_none() {
+            self.ctx.counters.of_listener(listener).rejected.add(1);
+        }
+        admission
+    }
+
+    /// Completes the TLS handshake. A connection without an `admission` is from a trusted proxy,
+    /// whose header is read first. Returns `None` if the connection must be closed.
+    async fn establish(
+        &self,
+        reader: &mut Reader,
+        (peer, listener): (SocketAddr, Arc<settings::Listener>),
+        admission: Option<Admission>,
+        log: &LogLimiter,
+    ) -> Option<(Accepted, Admission)> {
+        let (runtime, counters) = (&self.ctx.runtime, &self.ctx.counters);
+        let limit = Duration::from_millis(self.ctx.settings().authentication_timeout_ms);
+        let count_failure = || counters.of_listener(&listener).failed_handshakes.add(1);
+        let (client, admission) = match admission {
+            Some(admission) => (peer, admission),
+            None => match read_client_address(runtime, limit, reader).await {
+                Ok(client) => {
+                    let client = client.unwrap_or(peer);
+                    (client, self.admit(&listener, client)?)
+                }
+                Err(ProxyError::Closed) => return None,
+                Err(why) => {
+                    count_failure();
+                    let (suppressed, name) =
+                        (log.try_log(runtime.mono(), LOG_PAUSE)?, &*listener.name);
+                    warn!(
+                        runtime,
+                        client_address = %peer,
+                        listener = name,
+                        suppressed = suppressed,
+                        "closed the connection of the proxy {peer} on listener {name}: {why}"
+                    );
+                    return None;
+                }
+            },
+        };
+        admission.wait(runtime).await;
+        let from = (client, Arc::clone(&listener));
+        let accepted = Accepted::establish(runtime, limit, reader, from, log).await;
+        if accepted.is_none() {
+            count_failure();
+        }
+        Some((accepted?, admission))
     }
 
     /// The number of open client connections.

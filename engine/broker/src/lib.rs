@@ -38,6 +38,7 @@
 //! | 0 | `limits` | disk space, request and response memory |
 //! | 0 | `record_cache` | recently read batches, for reads of single records |
 //! | 0 | `accepted` | the TLS handshake of a client connection |
+//! | 0 | `proxy_protocol` | the header with which a load balancer passes on the address of a client |
 //! | 0 | `config` | the startup configuration |
 //! | 0 | `counters` | what the core counts for metrics |
 //! | 0 | `usage` | counts of the resources held for clients |
@@ -66,6 +67,7 @@ mod limits;
 mod logs;
 mod membership;
 mod peer;
+mod proxy_protocol;
 mod publisher;
 mod quotas;
 mod record_cache;

@@ -27,6 +27,15 @@ pub trait ReaderBackend: 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// Polls [`Reader::read_before_handshake`].
+    fn poll_read_before_handshake(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
+        self.poll_read(cx, into)
+    }
+
     /// Polls [`Reader::readable`].
     fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>>;
 
@@ -79,6 +88,18 @@ impl Reader {
     pub fn read(&mut self, into: &mut BytesMut) -> impl Future<Output = Result<usize, NetError>> {
         let mut read = PendingRead::new(self);
         poll_fn(move |cx| read.poll(|reader| reader.poll_read(cx, into)))
+    }
+
+    /// Like [`Reader::read`], for the unencrypted bytes that a proxy sends before the TLS handshake.
+    ///
+    /// # Errors
+    /// [`NetError::Closed`] if the connection was lost.
+    pub fn read_before_handshake(
+        &mut self,
+        into: &mut BytesMut,
+    ) -> impl Future<Output = Result<usize, NetError>> {
+        let mut read = PendingRead::new(self);
+        poll_fn(move |cx| read.poll(|reader| reader.poll_read_before_handshake(cx, into)))
     }
 }
 

@@ -68,6 +68,17 @@ impl ReaderBackend for RealReader {
         }
     }
 
+    fn poll_read_before_handshake(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
+        match &self.half {
+            Half::Plain { .. } => self.poll_read(cx, into),
+            Half::Tls(stream) => stream.poll_read_before_handshake(cx, into),
+        }
+    }
+
     fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NetError>> {
         match &self.half {
             Half::Plain { stream, .. } => {

@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_runtime::NetError;
 use highwater_runtime::task::Semaphore;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::session::{BUFFER_BYTES, RECORD_BYTES, Session};
@@ -47,6 +47,16 @@ impl TlsStream {
             session: RefCell::new(session),
             _counted: counted,
         }
+    }
+
+    pub(crate) fn poll_read_before_handshake(
+        &self,
+        cx: &mut Context<'_>,
+        into: &mut BytesMut,
+    ) -> Poll<Result<usize, NetError>> {
+        let mut socket = self.socket.borrow_mut();
+        let read = pin!(socket.read_buf(into)).poll(cx);
+        read.map_err(|error| net_error(&error))
     }
 
     pub(crate) async fn handshake(&self) -> Result<Option<String>, NetError> {

@@ -13,7 +13,7 @@ mod client_quotas;
 mod throttle;
 mod token_bucket;
 
-pub(crate) use address_limits::AddressLimits;
+pub(crate) use address_limits::{AddressLimits, Admission};
 pub use client_quotas::{ClientQuotas, QuotaClient};
 pub use throttle::Throttle;
 pub(crate) use token_bucket::{Rate, TokenBucket};

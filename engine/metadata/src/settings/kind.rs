@@ -44,6 +44,8 @@ pub enum Kind {
     ThrottledReplicas,
     /// A list of `IP:COUNT`; may be empty.
     ConnectionCounts,
+    /// IP addresses and CIDR blocks: see [`super::Networks`].
+    Networks,
     /// A non-negative decimal number.
     Double {
         /// Whether the value is at most 1.
@@ -104,7 +106,7 @@ impl Kind {
             Self::Bool => ValueType::Boolean,
             Self::Int { .. } | Self::GzipLevel => ValueType::Int,
             Self::Long { .. } => ValueType::Long,
-            Self::ThrottledReplicas => ValueType::List,
+            Self::ThrottledReplicas | Self::Networks => ValueType::List,
             Self::ConnectionCounts => ValueType::String,
             Self::Double { .. } => ValueType::Double,
             Self::CleanupPolicy | Self::Listeners | Self::Nodes => ValueType::List,
@@ -169,6 +171,9 @@ impl Kind {
             }
             Self::ThrottledReplicas => ThrottledReplicas::parse(value).and(Self::List.check(value)),
             Self::ConnectionCounts => parse_connection_counts(value).and(Self::List.check(value)),
+            Self::Networks => value
+                .parse::<super::Networks>()
+                .and(Self::List.check(value)),
             Self::CleanupPolicy => check_cleanup_policy(value),
             Self::Double { is_ratio } => {
                 let max = if is_ratio { 1.0 } else { f64::MAX };
@@ -253,6 +258,7 @@ impl Kind {
             Self::Double { is_ratio: true } => "0.0 to 1.0".to_owned(),
             Self::Double { is_ratio: false } => "0.0 or more".to_owned(),
             Self::Listeners => "comma-separated `NAME://HOST:PORT` or `HOST:PORT`".to_owned(),
+            Self::Networks => "comma-separated IP addresses or CIDR blocks".to_owned(),
             Self::Address => "`HOST:PORT`".to_owned(),
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Directory | Self::Text => "text".to_owned(),

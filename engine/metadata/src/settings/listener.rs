@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::address::Address;
+use super::networks::Networks;
 use super::principal_mapping::PrincipalMapping;
 
 /// An address on which a broker serves one client protocol.
@@ -23,6 +24,8 @@ pub struct Listener {
     pub mechanisms: Vec<String>,
     /// The effective `ssl.*` settings; present exactly if `security` has TLS.
     pub tls: Option<TlsSettings>,
+    /// The effective `proxy.protocol.trusted.addresses`. HTTP listeners do not use it.
+    pub trusted_proxies: Networks,
 }
 
 impl Listener {

@@ -7,6 +7,9 @@ use super::kind::Kind;
 /// The start of the name of an override: `listener.name.<listener in lower case>.<key>`.
 pub(super) const OVERRIDE_PREFIX: &str = "listener.name.";
 
+/// The setting that enables the PROXY protocol.
+pub(super) const TRUSTED_PROXIES: &str = "proxy.protocol.trusted.addresses";
+
 /// The SASL mechanisms that a listener may enable.
 pub(super) const MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
@@ -31,6 +34,13 @@ pub static LISTENER_KEYS: &[Key] = &[
         Kind::ProtocolMap,
         None,
         "The security protocol of each listener name. The names of the four protocols map to themselves. `MQTT`, `MQTT_WS` and `HTTP` default to `PLAINTEXT`, and `MQTT_TLS`, `MQTT_WSS` and `HTTPS` to `SSL`; if any Kafka listener uses SASL, they default to `SASL_PLAINTEXT` and `SASL_SSL`.",
+    )
+    .at_start(),
+    key(
+        TRUSTED_PROXIES,
+        Kind::Networks,
+        None,
+        "The load balancers whose Kafka and MQTT connections must start with a PROXY protocol header, version 1 or 2. Connections from other addresses must not have one. `listener.name.NAME.` before this key sets it for one listener.",
     )
     .at_start(),
     key(
@@ -98,6 +108,7 @@ const fn pem_only(name: &'static str) -> Key {
 pub(super) fn split_override(name: &str) -> Option<(String, &'static Key)> {
     let (listener, name) = name.strip_prefix(OVERRIDE_PREFIX)?.split_once('.')?;
     let key = LISTENER_KEYS.iter().find(|key| key.name == name)?;
-    let is_overridable = name.starts_with("ssl.") || name == "sasl.enabled.mechanisms";
+    let is_overridable =
+        name.starts_with("ssl.") || ["sasl.enabled.mechanisms", TRUSTED_PROXIES].contains(&name);
     is_overridable.then_some((listener_name(listener).ok()?, key))
 }

@@ -11,7 +11,7 @@ use super::error::BadValue;
 use super::kind::items;
 use super::layers::Layers;
 use super::listener::{ClientAuth, Listener, Protocol, SecurityProtocol, TlsSettings};
-use super::listener_keys::{OVERRIDE_PREFIX, split_override};
+use super::listener_keys::{OVERRIDE_PREFIX, TRUSTED_PROXIES, split_override};
 use super::statics::StaticSettings;
 
 const CHECKED: &str = "values are checked when they are set";
@@ -51,6 +51,9 @@ pub enum ListenerError {
     /// This key overrides a setting for a listener that does not exist.
     #[error("{0} is set, but there is no listener of that name: correct the name or remove it")]
     UnknownOverride(String),
+    /// The PROXY protocol is enabled for the HTTP listener with this name.
+    #[error("the HTTP listener {0} does not support {TRUSTED_PROXIES}: remove its override")]
+    ProxiedHttp(String),
     /// A file that TLS needs is not configured.
     #[error("{needed_by}, but {key} is not set: set it to a PEM file with {content}")]
     MissingFile {
@@ -122,6 +125,10 @@ impl StaticSettings {
         let mechanisms = self.effective(Some(name), "sasl.enabled.mechanisms");
         let mechanisms = mechanisms.expect("it has a default");
         let tls = security.has_tls().then(|| self.tls(Some(name)));
+        if protocol == Protocol::Http && self.overridden(Some(name), TRUSTED_PROXIES).is_some() {
+            return Err(ListenerError::ProxiedHttp(name.to_owned()));
+        }
+        let proxies = self.effective(Some(name), TRUSTED_PROXIES);
         Ok(Listener {
             name: name.into(),
             protocol,
@@ -130,6 +137,7 @@ impl StaticSettings {
             advertised: None,
             mechanisms: items(&mechanisms).map(str::to_owned).collect(),
             tls: tls.transpose()?,
+            trusted_proxies: proxies.unwrap_or_default().parse().expect(CHECKED),
         })
     }
 

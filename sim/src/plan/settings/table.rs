@@ -136,6 +136,10 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         Not("the checkers' models of ACLs, topics, headers and quotas assume one value"),
     ),
     (
+        "proxy.protocol.trusted.addresses",
+        Not("no simulated client is behind a proxy"),
+    ),
+    (
         "authorizer.class.name",
         Not("it is another name for authorizer.enable"),
     ),
