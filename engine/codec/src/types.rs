@@ -45,6 +45,7 @@ fields!(AcquireSession {
     clean_start: bool,
     expiry_s: u32,
     will: Option<SessionWill>,
+    presence_address: Option<String>,
 });
 
 fields!(SessionWill {
@@ -59,6 +60,7 @@ fields!(SaveSession {
     subscriptions: Vec<(String, Option<Bytes>)>,
     progress: Option<Bytes>,
     end: Option<ConnectionEnd>,
+    close_reason: Option<u8>,
 });
 
 fields!(SessionInfo {

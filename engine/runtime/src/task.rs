@@ -2,7 +2,7 @@
 
 mod semaphore;
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -67,4 +67,22 @@ pub async fn yield_now() {
         Poll::Pending
     })
     .await;
+}
+
+/// Runs `tasks` concurrently, and returns their results in the order of completion.
+pub async fn join_all<T>(mut tasks: Vec<LocalBoxFuture<'_, T>>) -> Vec<T> {
+    let mut results = Vec::with_capacity(tasks.len());
+    poll_fn(|context| {
+        tasks.retain_mut(|task| {
+            let polled = task.as_mut().poll(context);
+            polled.map(|result| results.push(result)).is_pending()
+        });
+        if tasks.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
+    .await;
+    results
 }

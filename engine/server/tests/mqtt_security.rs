@@ -4,6 +4,7 @@ mod acls;
 pub mod client;
 mod login;
 mod metrics;
+mod presence;
 mod sessions;
 mod shared;
 
@@ -53,9 +54,13 @@ fn on_both(test: impl AsyncFn(&World)) {
 }
 
 fn on(nodes: u8, test: impl AsyncFn(&World)) {
+    with_settings(nodes, &[], test);
+}
+
+fn with_settings(nodes: u8, settings: &[(&str, &str)], test: impl AsyncFn(&World)) {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {
-        let cluster = start(&runtime, nodes).await;
+        let cluster = start(&runtime, nodes, settings).await;
         let brokers = cluster.brokers().iter();
         let (machines, servers) = brokers
             .map(|it| (it.machine().clone(), it.server().clone()))
@@ -71,7 +76,7 @@ fn on(nodes: u8, test: impl AsyncFn(&World)) {
     });
 }
 
-async fn start(runtime: &TestRuntime, nodes: u8) -> TestCluster {
+async fn start(runtime: &TestRuntime, nodes: u8, more: &[(&str, &str)]) -> TestCluster {
     let settings = [
         ("authorizer.enable", "true"),
         ("super.users", "User:admin"),
@@ -100,6 +105,7 @@ async fn start(runtime: &TestRuntime, nodes: u8) -> TestCluster {
         ("ssl.truststore.location", "unread.pem"),
         ("ssl.client.auth", "required"),
     ];
+    let settings = [&settings, more].concat();
     TestCluster::start_with(runtime, nodes, &settings, |config| {
         config.wrap_listener = |listener| Box::new(WithCertificate(listener));
     })

@@ -187,6 +187,10 @@ bugs! {
     PageCacheTrusted = "page-cache-trusted",
     /// KIP-497: the high watermark ignores a proposed ISR.
     PendingIsrIgnored = "pending-isr-ignored",
+    /// A new coordinator forgets which connections need a disconnect record.
+    PresenceAddressNotLoaded = "presence-address-not-loaded",
+    /// A new coordinator drops the presence records that were not published yet.
+    PresenceQueueNotLoaded = "presence-queue-not-loaded",
     /// KIP-360: the epoch of an idempotent producer is not compared.
     ProducerEpochIgnored = "producer-epoch-ignored",
     /// A clock step expires idempotent producers.
@@ -293,6 +297,10 @@ bugs! {
     WillAfterDisconnect = "will-after-disconnect",
     /// The will delay is ignored.
     WillDelayIgnored = "will-delay-ignored",
+    /// A client's own retained message supersedes its will.
+    WillSupersededByOwnMessage = "will-superseded-by-own-message",
+    /// A restarted single node accepts clients before it has published its wills.
+    WillsNotAwaited = "wills-not-awaited",
     /// KIP-890: a fenced producer's batch opens a transaction that no marker ends.
     ZombieVerified = "zombie-verified",
 }

@@ -65,6 +65,8 @@ pub struct AcquireSession {
     pub expiry_s: u32,
     /// The connection's will.
     pub will: Option<SessionWill>,
+    /// The client's IP address and port, if the connection gets presence records.
+    pub presence_address: Option<String>,
 }
 
 /// A will. Source: MQTT 5, 3.1.2.5.
@@ -92,6 +94,8 @@ pub struct SaveSession {
     pub progress: Option<Bytes>,
     /// Set in the connection's last snapshot.
     pub end: Option<ConnectionEnd>,
+    /// With `end`: the MQTT 5 reason code, if the broker has closed the connection.
+    pub close_reason: Option<u8>,
 }
 
 /// What happens to the will when a connection ends.

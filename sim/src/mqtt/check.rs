@@ -6,6 +6,7 @@ mod delivery;
 pub mod expiry;
 mod order;
 pub mod presence;
+pub mod presence_records;
 mod resends;
 mod retained;
 mod shared;

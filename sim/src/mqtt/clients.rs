@@ -59,6 +59,7 @@ pub(crate) fn start(workload: &Rc<Workload>) {
         let mut epochs = None;
         while workload.phase.get() != Phase::Done {
             mqtt::watch::observe(&workload);
+            check::presence_records::observe(&workload);
             observe_faults(&workload);
             observe_coordinators(&workload, &mut epochs);
             exec::sleep(OBSERVE_INTERVAL).await;
@@ -103,7 +104,11 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
         failure.map_or(Ok(()), Err)
     };
     wait(&|| check::takeover::check_settled(&workload.history.borrow())).await?;
-    wait(&|| check::wills::check_published(&workload.history.borrow())).await?;
+    wait(&|| check::wills::check_published(workload)).await?;
+    check::wills::check_restarts(workload)?;
+    if workload.plan.enables("mqtt.presence.enable") {
+        wait(&|| check::presence_records::check(&workload.history.borrow().mqtt)).await?;
+    }
     session_list::await_expiry(workload).await?;
     let last_client_began = exec::now();
     MqttClient::spawn(workload, "mqtt-last".to_owned(), last_client());

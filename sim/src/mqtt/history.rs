@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_protocol_mqtt::QoS;
 
+use super::check::presence_records::PresenceLog;
 use crate::history::{MQTT_TOPIC, ReadRecord, TopicPartition};
 
 pub use connection::{Connection, DRIFT_MAX, End, KEEP_ALIVE};
@@ -41,6 +42,8 @@ pub struct MqttHistory {
     pub has_routing_changes: bool,
     /// The committed messages of each partition.
     pub logs: BTreeMap<TopicPartition, CommittedLog>,
+    /// The committed presence records.
+    pub presence: PresenceLog,
     by_identity: BTreeMap<Bytes, usize>,
 }
 

@@ -31,6 +31,11 @@ pub fn settings_of(table: &[SettingsRow]) -> impl Iterator<Item = (&'static str,
 }
 
 impl Plan {
+    /// Whether the plan sets the broker setting `name` to `true`.
+    pub(crate) fn enables(&self, name: &str) -> bool {
+        self.settings.get(name).is_some_and(|it| it == "true")
+    }
+
     /// Draws the broker settings that no other part of the plan determines.
     pub(super) fn add_settings(&mut self) {
         let rng = &mut stream(self.seed, "plan.settings");

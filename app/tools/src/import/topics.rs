@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_kafka_log::metadata::{ClusterMetadata, METADATA_TOPIC, TopicMetadata};
 use highwater_metadata::settings::Configs;
 use highwater_metadata::state::{
-    Limits, OFFSETS_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC, check_topic_name,
+    Limits, OFFSETS_TOPIC, PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
+    check_topic_name,
 };
 use highwater_metadata::{PartitionState, StaticSettings, Topic};
 use highwater_types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
@@ -18,7 +19,12 @@ use crate::ToolError;
 use crate::bulk_load::BulkLoader;
 
 /// Internal topics whose records would mean nothing, or something else, to Highwater.
-const SKIPPED_TOPICS: [&str; 3] = ["__share_group_state", RETAINED_TOPIC, SESSIONS_TOPIC];
+const SKIPPED_TOPICS: [&str; 4] = [
+    "__share_group_state",
+    PRESENCE_TOPIC,
+    RETAINED_TOPIC,
+    SESSIONS_TOPIC,
+];
 
 /// An import in progress.
 pub(super) struct Importer<'a> {

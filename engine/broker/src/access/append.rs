@@ -47,7 +47,7 @@ pub enum AppendRejection {
 /// [`AppendRejection`]; nothing was appended.
 pub fn append_to_leader(
     broker: &Broker,
-    (partition, settings): (&Arc<Partition>, &TopicSettings),
+    leader: (&Arc<Partition>, &TopicSettings),
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
@@ -55,6 +55,17 @@ pub fn append_to_leader(
     if broker.disk_is_full() {
         return Err(AppendRejection::DiskFull);
     }
+    append_with_space(broker, leader, batch, original, acks)
+}
+
+/// Like [`append_to_leader`], after the free space was checked.
+fn append_with_space(
+    broker: &Broker,
+    (partition, settings): (&Arc<Partition>, &TopicSettings),
+    batch: &mut StagedBatch,
+    original: Option<Bytes>,
+    acks: Acks,
+) -> Result<Appended, AppendRejection> {
     if batch.len() > STORED_BYTES_MAX {
         return Err(AppendRejection::TooLarge(batch.len()));
     }
@@ -82,9 +93,10 @@ pub(crate) async fn handle_append(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     bytes: Bytes,
+    uses_reserve: bool,
 ) -> Response<Append> {
     let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.topic, key.partition)) {
-        Ok(mut batch) => append_and_commit(broker, key, &mut batch),
+        Ok(mut batch) => append_and_commit(broker, key, &mut batch, uses_reserve),
         Err(corrupt) => return Err(PeerRejection::Impossible(corrupt.to_string())),
     };
     drop(bytes);
@@ -97,12 +109,17 @@ pub(super) fn append_and_commit(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     batch: &mut StagedBatch,
+    uses_reserve: bool,
 ) -> impl Future<Output = Response<Append>> + use<> {
     let catalog = broker.catalog();
     let replica = catalog.with_key(key).zip(catalog.with_id(key.topic));
     let appended = replica.map(|(partition, topic)| {
-        let appended =
-            append_to_leader(broker, (partition, &topic.settings), batch, None, Acks::All);
+        let leader = (partition, &topic.settings);
+        let appended = if uses_reserve && broker.disk_space().has_reserve(broker.runtime()) {
+            append_with_space(broker, leader, batch, None, Acks::All)
+        } else {
+            append_to_leader(broker, leader, batch, None, Acks::All)
+        };
         if let (Err(_), Some(producer)) = (&appended, &batch.facts().producer) {
             partition.record_rejection(producer);
         }

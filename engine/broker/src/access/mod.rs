@@ -62,7 +62,7 @@ pub fn call_encoded(broker: &Broker, request: EncodedRequest) -> Pending<AnyResp
 /// Adds the handlers of the requests with which a [`Router`] appends and reads.
 pub(crate) fn add_handlers(broker: &Arc<Broker>, handlers: &mut Handlers) {
     handlers.add(broker, async |broker, _, it: Append| {
-        handle_append(&broker, it.partition, it.batch).await
+        handle_append(&broker, it.partition, it.batch, it.uses_reserve).await
     });
     handlers.add(broker, async |broker, _, it: AppendOnce| {
         handle_append_once(&broker, it.partition, it.batch).await

@@ -25,7 +25,25 @@ impl Router {
     /// Makes one attempt to append `batch`, from [`encode_batch`], with acks=all. Returns the
     /// response to [`Append`].
     pub async fn append(&self, partition: TopicIdPartition, batch: Bytes) -> Response<Append> {
-        let call = Append { partition, batch };
+        let call = Append {
+            partition,
+            batch,
+            uses_reserve: false,
+        };
+        self.call_leader(partition, call, RESPONSE_TIMEOUT).await
+    }
+
+    /// Like [`Router::append`], with [`Append::uses_reserve`].
+    pub async fn append_using_reserve(
+        &self,
+        partition: TopicIdPartition,
+        batch: Bytes,
+    ) -> Response<Append> {
+        let call = Append {
+            partition,
+            batch,
+            uses_reserve: true,
+        };
         self.call_leader(partition, call, RESPONSE_TIMEOUT).await
     }
 

@@ -393,11 +393,16 @@ fn send_to(
     batch: &mut StagedBatch,
 ) -> Pin<Box<dyn Future<Output = Response<Append>>>> {
     if leader == router.broker.metadata().broker() {
-        return Box::pin(append_and_commit(&router.broker, partition, batch));
+        return Box::pin(append_and_commit(&router.broker, partition, batch, false));
     }
     router.broker.runtime().mark("writer.forwarded");
     let batch = encode_batch(partition, batch);
-    let response = router.call(leader, Append { partition, batch }, REQUEST_TIMEOUT);
+    let request = Append {
+        partition,
+        batch,
+        uses_reserve: false,
+    };
+    let response = router.call(leader, request, REQUEST_TIMEOUT);
     Box::pin(async move { response.await.map_err(PeerRejection::unavailable)? })
 }
 

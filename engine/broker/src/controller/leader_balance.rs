@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::state::{BrokerStatus, Election, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_metadata::state::{
+    BrokerStatus, Election, PRESENCE_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
+};
 use highwater_types::{BrokerId, TopicId};
 
 use crate::context::BrokerContext;
@@ -65,7 +67,7 @@ impl LeaderBalancer {
         for topic in state.topics().filter(|topic| topic.internal) {
             let wanted = match &*topic.name {
                 TRANSACTIONS_TOPIC => settings.transactions.topic.replication,
-                SESSIONS_TOPIC => settings.mqtt_sessions_topic.replication,
+                PRESENCE_TOPIC | SESSIONS_TOPIC => settings.mqtt_sessions_topic.replication,
                 _ => settings.offsets_topic.replication,
             };
             let wanted = live.len().min(wanted as usize);

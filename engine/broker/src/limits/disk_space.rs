@@ -9,6 +9,9 @@ use highwater_runtime::{ResourceLimits, Runtime, error, info};
 /// consumer groups and deletion.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
+/// Below this much free space, MQTT wills and presence records wait. Clients can cause any number of
+/// them, which must not stop replication.
+const FREE_BYTES_WILLS_MIN: u64 = 40 << 20;
 /// Below this much free space, replication and offset commits stop too. The limit is lower, so that
 /// followers still get the records that leaders accepted before they stopped.
 const FREE_BYTES_REPLICATION_MIN: u64 = 32 << 20;
@@ -49,6 +52,13 @@ impl DiskSpace {
             .disk()
             .free_bytes()
             .is_ok_and(|free| free >= FREE_BYTES_RESUME + len)
+    }
+
+    /// Whether an append that may use the reserve is accepted even if [`DiskSpace::is_low`].
+    pub(crate) fn has_reserve(&self, runtime: &Runtime) -> bool {
+        let free = runtime.disk().free_bytes();
+        !self.lacks_inodes.load(Ordering::Relaxed)
+            && free.is_ok_and(|free| free >= FREE_BYTES_WILLS_MIN)
     }
 
     /// Whether segments may roll because of their age. Unlike appends, this continues when only

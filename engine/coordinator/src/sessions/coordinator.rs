@@ -1,23 +1,22 @@
 //! The state machine for the sessions of one partition.
 
-use std::collections::BTreeMap;
+mod requests;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use highwater_types::{
-    AcquireSession, BrokerId, ConnectionEnd, SaveSession, SessionInfo, SessionRequest,
-    SessionResponse,
-};
+use highwater_types::{BrokerId, ConnectionId, SessionInfo, SessionResponse};
 
+use super::presence::{DisconnectReason, PresenceQueue};
 use super::record::Key;
 use super::subscriptions::Subscriptions;
 use super::table::{Session, SessionTable, deadline_ms};
-use super::wills::{Waiter, Wills};
+use super::wills::Wills;
 use super::writer::{Effects, SessionWriter};
 use super::{Call, Event, INTERNAL_KEY_PREFIX, SessionLoader};
 use crate::clock::CoordinatorClock;
-use crate::machine::{Effect, Machine, Now, Signal, Token};
+use crate::machine::{Effect, Machine, Now, Signal};
 
 /// One event changes at most this many sessions, which bounds its append and its time.
 const SESSIONS_PER_EVENT: usize = 1_000;
@@ -29,6 +28,10 @@ const KEYS_PER_TICK: usize = 10_000;
 pub struct SessionCoordinator {
     sessions: SessionTable,
     wills: Wills,
+    presence: PresenceQueue,
+    /// The last connections that have ended and own no session. A delayed request of theirs would
+    /// create a session that stays connected.
+    ended: VecDeque<ConnectionId>,
     writer: SessionWriter,
     clock: CoordinatorClock,
 }
@@ -55,7 +58,7 @@ impl Machine for SessionCoordinator {
                 )),
                 None => self.request(now, (token, client_id), request, has_room),
             },
-            Event::BrokerLost(node, incarnation) => {
+            Event::BrokerLost(node, incarnation, live_ms) => {
                 let owned = self
                     .sessions
                     .connected
@@ -63,19 +66,35 @@ impl Machine for SessionCoordinator {
                     .into_iter()
                     .flatten();
                 for client_id in owned.take(SESSIONS_PER_EVENT).cloned().collect::<Vec<_>>() {
-                    self.disconnect(now, &client_id);
+                    if let Some(live_ms) = live_ms {
+                        self.wills
+                            .allow_superseding(&client_id, live_ms, &mut self.writer);
+                    }
+                    self.disconnect(now, &client_id, DisconnectReason::BrokerLost);
                 }
             }
             Event::WillsPrepared(prepared) => self.wills.prepared(now.mono_ms, prepared, writer),
             Event::WillsPublished(target) => self.wills.published(target, writer),
             Event::WillsFenced(target) => self.wills.fenced(target, writer),
+            Event::PresencePrepared(target, batch) => {
+                self.presence.prepared((target, batch), writer)
+            }
+            Event::PresencePublished => self.presence.published(writer),
             Event::Signal(Signal::Durable(id)) => writer.durable(id, effects),
             Event::Signal(Signal::AppendFailed(id, _)) => writer.failed(now.mono_ms, id, effects),
             Event::Signal(Signal::Tick | Signal::Reachable) => self.tick(now),
             Event::Signal(Signal::Unload) => return,
         }
         self.wills.prepare(effects);
-        let value = |key: &Key| key.value(&self.sessions.by_id, &self.wills, &self.clock);
+        self.presence.prepare(effects);
+        let value = |key: &Key| {
+            key.value(
+                &self.sessions.by_id,
+                &self.wills,
+                &self.presence,
+                &self.clock,
+            )
+        };
         self.writer.flush(now.mono_ms, value, effects);
         self.sessions.check();
     }
@@ -100,14 +119,17 @@ impl SessionCoordinator {
     pub(super) fn new(
         sessions: BTreeMap<Arc<str>, Session>,
         wills: Wills,
+        presence: PresenceQueue,
         clock: CoordinatorClock,
     ) -> Self {
         let mut this = Self {
             wills,
+            presence,
             clock,
             ..Self::default()
         };
         this.wills.resume_rounds(&mut this.writer);
+        this.presence.publish_round(&mut this.writer);
         for (client_id, session) in sessions {
             this.sessions
                 .insert(&client_id, session, this.wills.delay_s(&client_id));
@@ -133,6 +155,24 @@ impl SessionCoordinator {
     #[must_use]
     pub fn offline_count(&self) -> usize {
         self.sessions.offline_count
+    }
+
+    /// The number of presence events that wait for a round.
+    #[must_use]
+    pub fn queued_presence_count(&self) -> usize {
+        self.presence.events.len()
+    }
+
+    /// The number of connections that got no presence records since the last call.
+    pub fn take_skipped_presence_count(&mut self) -> u64 {
+        std::mem::take(&mut self.presence.skipped_count)
+    }
+
+    /// An upper bound for the wills that are due at the monotonic time `mono_ms` and not committed.
+    #[must_use]
+    pub fn due_will_count(&self, mono_ms: u64) -> usize {
+        let (timers, time_ms) = (self.sessions.timers.iter(), self.clock.time_ms(mono_ms));
+        self.wills.pending.len() + timers.take_while(|(at_ms, _)| *at_ms <= time_ms).count()
     }
 
     /// The brokers, with their incarnation ids, that have connections with a session here.
@@ -196,202 +236,15 @@ impl SessionCoordinator {
         }
     }
 
-    /// Responds while appends fail. Clients that store nothing can still connect, to a full disk
-    /// for example.
-    fn without_writing(&self, client_id: &Arc<str>, request: &SessionRequest) -> SessionResponse {
-        let is_unknown = !self.sessions.by_id.contains_key(client_id)
-            && !self.wills.is_pending(client_id)
-            && !self.writer.is_dirty(&Key::Session(Arc::clone(client_id)));
-        match request {
-            SessionRequest::Acquire(AcquireSession {
-                expiry_s: 0,
-                will: None,
-                ..
-            }) if is_unknown => SessionResponse::Acquired {
-                epoch: 1,
-                resumed: None,
-            },
-            _ => SessionResponse::Unavailable,
-        }
-    }
-
-    fn request(
-        &mut self,
-        now: Now,
-        (token, client_id): (Token, Arc<str>),
-        request: SessionRequest,
-        has_room: bool,
-    ) {
-        // One copy of the client id serves all indexes.
-        let known = self.sessions.by_id.get_key_value(&client_id);
-        let client_id = known.map_or(client_id, |(id, _)| Arc::clone(id));
-        self.advance(now, &client_id);
-        let (response, waiter) = match request {
-            SessionRequest::Acquire(acquire) => (
-                self.acquire(now, &client_id, acquire, has_room),
-                Waiter::Acquire,
-            ),
-            SessionRequest::Save(save) => (self.save(now, &client_id, save), Waiter::Save),
-            SessionRequest::Describe => {
-                let session = self.sessions.by_id.get(&client_id);
-                let described = session.map(|it| Box::new(self.describe(&client_id, it)));
-                return self
-                    .writer
-                    .respond(token, SessionResponse::Described(described));
-            }
-            SessionRequest::User => {
-                let user = self.sessions.by_id.get(&client_id).map(|it| &it.user);
-                return (self.writer).respond(token, SessionResponse::User(user.cloned()));
-            }
-        };
-        match response {
-            SessionResponse::WillPending => {
-                self.wills.wait(now.mono_ms, (token, client_id, waiter))
-            }
-            response => self.writer.respond(token, response),
-        }
-    }
-
-    fn acquire(
-        &mut self,
-        now: Now,
-        client_id: &Arc<str>,
-        acquire: AcquireSession,
-        has_room: bool,
-    ) -> SessionResponse {
-        let AcquireSession {
-            connection,
-            user,
-            previous,
-            clean_start,
-            expiry_s,
-            will,
-        } = acquire;
-        let was_stored = self
-            .sessions
-            .by_id
-            .get(client_id)
-            .is_some_and(|it| it.expiry_s > 0);
-        match self.sessions.by_id.get(client_id) {
-            Some(session) if session.owner == connection => return session.acquired(),
-            Some(session) if !user.may_take_over(&session.user) => {
-                return SessionResponse::OtherUser;
-            }
-            Some(session) if Some(session.owner) != previous => {
-                return SessionResponse::OwnedBy(session.owner);
-            }
-            _ if expiry_s > 0 && !was_stored && !has_room => {
-                return SessionResponse::TooManySessions;
-            }
-            // The owner's broker did not report the end of its connection.
-            Some(session) if session.disconnected_ms.is_none() => self.disconnect(now, client_id),
-            _ => {}
-        }
-        if clean_start {
-            self.end(client_id);
-        }
-        // Otherwise a retained "offline" could overwrite the new connection's "online".
-        if self.wills.is_pending(client_id) {
-            return SessionResponse::WillPending;
-        }
-        let old = self.sessions.remove(client_id);
-        if old.is_none() && expiry_s == 0 && will.is_none() {
-            return SessionResponse::Acquired {
-                epoch: 1,
-                resumed: None,
-            };
-        }
-        // This cancels a delayed will of the previous connection (3.1.3.2.2).
-        let has_cancelled_will = self.wills.stored.contains_key(client_id);
-        self.wills.set(client_id, will, &mut self.writer);
-        let (is_resumed, epoch) = (old.is_some(), old.as_ref().map_or(0, |it| it.epoch));
-        let (subscriptions, progress) = old
-            .map(|it| (it.subscriptions, it.progress))
-            .unwrap_or_default();
-        let session = Session {
-            owner: connection,
-            user,
-            epoch: epoch.saturating_add(1),
-            snapshot: 0,
-            expiry_s,
-            is_resumed,
-            has_cancelled_will,
-            disconnected_ms: None,
-            subscriptions,
-            progress,
-            timer: None,
-        };
-        let response = session.acquired();
-        self.store(client_id, session);
-        response
-    }
-
-    fn save(&mut self, now: Now, client_id: &Arc<str>, save: SaveSession) -> SessionResponse {
-        let owned = self
-            .sessions
-            .by_id
-            .get(client_id)
-            .filter(|it| it.owner == save.connection);
-        let is_saved = match owned {
-            Some(session) if save.number <= session.snapshot => true,
-            Some(session) if session.disconnected_ms.is_none() => {
-                self.apply(now, client_id, &save);
-                true
-            }
-            Some(_) => false,
-            // The first attempt of this request may have ended the session.
-            None => {
-                save.end.is_some()
-                    && save.expiry_s == 0
-                    && !self.sessions.by_id.contains_key(client_id)
-            }
-        };
-        match is_saved {
-            true if save.end.is_some() && self.wills.is_pending(client_id) => {
-                SessionResponse::WillPending
-            }
-            true => SessionResponse::Saved,
-            false => SessionResponse::Fenced,
-        }
-    }
-
-    fn apply(&mut self, now: Now, client_id: &Arc<str>, save: &SaveSession) {
-        let mut session = self
-            .sessions
-            .remove(client_id)
-            .expect("the caller has checked");
-        (session.snapshot, session.expiry_s) = (save.number, save.expiry_s);
-        // The copies do not keep the buffer of a whole peer connection alive.
-        if let Some(progress) = &save.progress {
-            session.progress = Bytes::copy_from_slice(progress);
-        }
-        for (filter, value) in &save.subscriptions {
-            let filter = filter.as_str().into();
-            if session.subscriptions.set(&filter, value.as_deref()) {
-                self.writer
-                    .mark_dirty(Key::Subscription(Arc::clone(client_id), filter));
-            }
-        }
-        let discards_will = match save.end {
-            Some(ConnectionEnd::WithoutWill) => true,
-            Some(ConnectionEnd::Rejected) => !session.has_cancelled_will,
-            Some(ConnectionEnd::WithWill) | None => false,
-        };
-        self.store(client_id, session);
-        if discards_will {
-            self.wills.set(client_id, None, &mut self.writer);
-        }
-        if save.end.is_some() {
-            self.disconnect(now, client_id);
-        }
-    }
-
     /// Starts the will delay and the expiry interval of a connected session.
-    fn disconnect(&mut self, now: Now, client_id: &Arc<str>) {
+    fn disconnect(&mut self, now: Now, client_id: &Arc<str>, reason: DisconnectReason) {
         let mut session = self
             .sessions
             .remove(client_id)
             .expect("the session is connected");
+        self.presence
+            .push(now, (client_id, &session), Some(reason), &mut self.writer);
+        session.presence_address = None;
         session.disconnected_ms = Some(now.wall_ms.max(0));
         session.timer = Some((self.clock.time_ms(now.mono_ms), 0));
         self.store(client_id, session);

@@ -10,6 +10,7 @@
 //! snapshot. Source: MQTT 5, 3.1.2.4, 3.1.2.5 and 4.1.
 
 mod coordinator;
+mod presence;
 mod record;
 mod subscriptions;
 mod table;
@@ -24,7 +25,9 @@ use bytes::Bytes;
 use highwater_types::{BrokerId, SessionRequest, TopicIdPartition};
 
 pub use coordinator::SessionCoordinator;
+pub use presence::{DisconnectReason, PresenceEvent};
 pub use record::SessionLoader;
+pub use wills::Will;
 
 use crate::machine::{Signal, Token};
 
@@ -48,13 +51,18 @@ pub enum Event {
     },
     /// The connections of this incarnation of a broker are gone. One event ends a bounded number of
     /// them, so repeat it while [`SessionCoordinator::owners`] lists the broker.
-    BrokerLost(BrokerId, u64),
+    /// The last field is a wall-clock time before the failure, in ms, if its wills can be superseded.
+    BrokerLost(BrokerId, u64, Option<i64>),
     /// The result of [`Call::PrepareWills`].
     WillsPrepared(Vec<PreparedWills>),
     /// The result of [`Call::PublishWills`]: the wills are committed.
     WillsPublished(TopicIdPartition),
     /// The result of [`Call::PublishWills`]: the routing has changed, and the batch will never be stored.
     WillsFenced(TopicIdPartition),
+    /// The result of [`Call::PreparePresence`]: the target and the batch.
+    PresencePrepared(TopicIdPartition, Bytes),
+    /// The result of [`Call::PublishPresence`]: the records are committed.
+    PresencePublished,
     /// A signal from the runtime.
     Signal(Signal),
 }
@@ -65,18 +73,22 @@ impl From<Signal> for Event {
     }
 }
 
-/// A step of publishing wills.
+/// A step of publishing wills or presence records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Turn wills into one idempotent batch for each target, and append nothing.
     PrepareWills {
         /// The wills, each with its client id.
-        wills: Vec<(Arc<str>, Bytes)>,
+        wills: Vec<(Arc<str>, Will)>,
         /// The targets that must get no batch, because their previous one is not committed.
         busy: Vec<TopicIdPartition>,
     },
     /// Append a prepared batch. A later coordinator may repeat this call.
     PublishWills(TopicIdPartition, Bytes),
+    /// Turn events into one idempotent batch, and append nothing.
+    PreparePresence(Vec<PresenceEvent>),
+    /// As [`Call::PublishWills`].
+    PublishPresence(TopicIdPartition, Bytes),
 }
 
 /// The wills of one [`Call::PrepareWills`] that have the same target.

@@ -5,12 +5,14 @@
 //! 0 u16 | client id     node u32 | incarnation u64 | connection u64 | epoch u32 | snapshot u64
 //!                       | expiry_s u32 | resumed u8 | cancelled a will u8
 //!                       | disconnected_ms i64 or -1 | coordinator time u64, if disconnected
-//!                       | user | progress bytes
+//!                       | user | presence address opt | progress bytes
 //! 1 u16 | client id     subscription bytes
 //!       | filter bytes
-//! 2 u16 | client id     delay_s u32 | will bytes
+//! 2 u16 | client id     delay_s u32 | will bytes | connected_ms i64 | can be superseded u8
 //! 3 u16 | partition     batch bytes | count u32 | client id*
 //! 4 u16                 coordinator time u64
+//! 5 u16 | number u64    client id | user | address | node u32 | time_ms i64 | reason u16
+//! 6 u16                 partition | batch bytes
 //!
 //! user                  0 u8: anonymous; 1 u8 | name bytes; 2 u8: the broker
 //! ```
@@ -20,15 +22,16 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{
-    BrokerId, ConnectionId, ProducerId, SessionUser, SessionWill, TopicId, TopicIdPartition, plant,
+    BrokerId, ConnectionId, ProducerId, SessionUser, TopicId, TopicIdPartition, plant,
 };
 
 use super::SessionCoordinator;
+use super::presence::{DisconnectReason, PresenceEvent, PresenceQueue};
 use super::subscriptions::Subscriptions;
 use super::table::Session;
-use super::wills::{Round, Wills};
+use super::wills::{Round, Will, Wills};
 use crate::clock::CoordinatorClock;
-use crate::coding::{Input, put_bytes, put_str};
+use crate::coding::{Input, put_bytes, put_opt, put_str};
 use crate::machine::{Loader, Now, Record, RecordError};
 
 const VERSION: u16 = 2;
@@ -42,6 +45,8 @@ pub(super) enum Key {
     Will(Arc<str>),
     Round(TopicIdPartition),
     Clock,
+    PresenceEvent(u64),
+    PresenceRound,
 }
 
 impl Key {
@@ -52,16 +57,17 @@ impl Key {
             Self::Will(id) => (2, Some(id)),
             Self::Round(_) => (3, None),
             Self::Clock => (4, None),
+            Self::PresenceEvent(_) => (5, None),
+            Self::PresenceRound => (6, None),
         };
         let mut out = BytesMut::with_capacity(4 + client_id.map_or(0, |id| id.len()));
         out.put_u16(kind);
         client_id.into_iter().for_each(|id| put_str(&mut out, id));
-        if let Self::Subscription(_, filter) = self {
-            put_bytes(&mut out, filter.as_bytes());
-        }
-        if let Self::Round(TopicIdPartition { topic, partition }) = self {
-            out.put_slice(&topic.0);
-            out.put_u32(*partition);
+        match self {
+            Self::Subscription(_, filter) => put_bytes(&mut out, filter.as_bytes()),
+            Self::Round(target) => put_partition(&mut out, *target),
+            Self::PresenceEvent(number) => out.put_u64(*number),
+            _ => {}
         }
         out.freeze()
     }
@@ -80,8 +86,10 @@ impl Key {
                 )
             }
             2 => Self::Will(input.str()?),
-            3 => Self::Round(TopicIdPartition::new(TopicId(input.id()?), input.u32()?)),
+            3 => Self::Round(partition(&mut input)?),
             4 => Self::Clock,
+            5 => Self::PresenceEvent(input.u64()?),
+            6 => Self::PresenceRound,
             kind => return Err(RecordError::Unsupported(kind)),
         };
         input.end().map(|()| key)
@@ -92,12 +100,19 @@ impl Key {
         &self,
         sessions: &BTreeMap<Arc<str>, Session>,
         wills: &Wills,
+        presence: &PresenceQueue,
         clock: &CoordinatorClock,
     ) -> Option<Bytes> {
         let mut out = BytesMut::with_capacity(128);
         out.put_u16(VERSION);
         match self {
             Self::Clock => out.put_u64(clock.checkpoint_ms),
+            Self::PresenceEvent(number) => put_event(&mut out, presence.events.get(number)?),
+            Self::PresenceRound => {
+                let (target, batch) = presence.round.as_ref()?;
+                put_partition(&mut out, *target);
+                put_bytes(&mut out, batch);
+            }
             Self::Session(id) => put_session(&mut out, sessions.get(id)?),
             Self::Subscription(id, filter) => {
                 put_bytes(&mut out, sessions.get(id)?.subscriptions.get(filter)?)
@@ -106,6 +121,8 @@ impl Key {
                 let will = wills.stored.get(id)?;
                 out.put_u32(will.delay_s);
                 put_bytes(&mut out, &will.message);
+                out.put_i64(will.connected_ms);
+                out.put_u8(will.can_be_superseded.into());
             }
             Self::Round(target) => {
                 let round = wills.rounds.get(target)?;
@@ -131,7 +148,57 @@ fn put_session(out: &mut BytesMut, session: &Session) {
     if let Some((since_ms, _)) = session.timer {
         out.put_u64(since_ms);
     }
-    match &session.user {
+    put_user(out, &session.user);
+    put_opt(out, session.presence_address.as_deref());
+    put_bytes(out, &session.progress);
+}
+
+fn put_partition(out: &mut BytesMut, key: TopicIdPartition) {
+    out.put_slice(&key.topic.0);
+    out.put_u32(key.partition);
+}
+
+fn partition(input: &mut Input) -> Result<TopicIdPartition, RecordError> {
+    Ok(TopicIdPartition::new(TopicId(input.id()?), input.u32()?))
+}
+
+fn put_event(out: &mut BytesMut, event: &PresenceEvent) {
+    put_str(out, &event.client_id);
+    put_user(out, &event.user);
+    put_str(out, &event.address);
+    out.put_u32(event.broker.0);
+    out.put_i64(event.time_ms);
+    out.put_slice(&match event.reason {
+        None => [0, 0],
+        Some(DisconnectReason::Disconnect) => [1, 0],
+        Some(DisconnectReason::ConnectionLost) => [2, 0],
+        Some(DisconnectReason::Rejected) => [3, 0],
+        Some(DisconnectReason::BrokerLost) => [4, 0],
+        Some(DisconnectReason::Closed(code)) => [5, code],
+    });
+}
+
+fn event(input: &mut Input) -> Result<PresenceEvent, RecordError> {
+    Ok(PresenceEvent {
+        client_id: input.str()?,
+        user: user(input)?,
+        address: input.str()?,
+        broker: BrokerId(input.u32()?),
+        time_ms: input.i64()?,
+        reason: match input.u16()?.to_be_bytes() {
+            [0, 0] => None,
+            [1, 0] => Some(DisconnectReason::Disconnect),
+            [2, 0] => Some(DisconnectReason::ConnectionLost),
+            [3, 0] => Some(DisconnectReason::Rejected),
+            [4, 0] => Some(DisconnectReason::BrokerLost),
+            [5, code] => Some(DisconnectReason::Closed(code)),
+            _ => return Err(RecordError::Corrupt),
+        },
+    })
+}
+
+fn put_user(out: &mut BytesMut, user: &SessionUser) {
+    match user {
         SessionUser::Anonymous => out.put_u8(0),
         SessionUser::Named(name) => {
             out.put_u8(1);
@@ -139,7 +206,6 @@ fn put_session(out: &mut BytesMut, session: &Session) {
         }
         SessionUser::Broker => out.put_u8(2),
     }
-    put_bytes(out, &session.progress);
 }
 
 fn user(input: &mut Input) -> Result<SessionUser, RecordError> {
@@ -167,6 +233,7 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
         has_cancelled_will: input.u8()? != 0,
         disconnected_ms: Some(input.i64()?).filter(|ms| *ms >= 0),
         user: SessionUser::Anonymous,
+        presence_address: None,
         progress: Bytes::new(),
         subscriptions: Subscriptions::default(),
         timer: None,
@@ -174,7 +241,9 @@ fn session(input: &mut Input) -> Result<Session, RecordError> {
     if session.disconnected_ms.is_some() {
         session.timer = Some((input.u64()?, 0));
     }
-    (session.user, session.progress) = (user(input)?, input.bytes()?);
+    (session.user, session.presence_address) = (user(input)?, input.opt()?);
+    plant!(PresenceAddressNotLoaded => session.presence_address = None);
+    session.progress = input.bytes()?;
     Ok(session)
 }
 
@@ -185,6 +254,7 @@ pub struct SessionLoader {
     /// Separate, because compaction can leave them before their session's record.
     subscriptions: BTreeMap<Arc<str>, Subscriptions>,
     wills: Wills,
+    presence: PresenceQueue,
     checkpoint_ms: u64,
 }
 
@@ -204,12 +274,20 @@ impl Loader<SessionCoordinator> for SessionLoader {
                 }
                 Key::Will(id) => drop(self.wills.stored.remove(&id)),
                 Key::Round(target) => drop(self.wills.rounds.remove(&target)),
+                Key::PresenceEvent(number) => drop(self.presence.events.remove(&number)),
+                Key::PresenceRound => self.presence.round = None,
                 Key::Clock => return Err(RecordError::Corrupt),
             }
             return Ok(());
         };
         let mut input = Input::after(VERSION, value)?;
         match key {
+            Key::PresenceEvent(number) => {
+                drop(self.presence.events.insert(number, event(&mut input)?))
+            }
+            Key::PresenceRound => {
+                self.presence.round = Some((partition(&mut input)?, input.bytes()?))
+            }
             Key::Clock => self.checkpoint_ms = input.u64()?,
             Key::Session(id) => drop(self.sessions.insert(id, session(&mut input)?)),
             Key::Subscription(id, filter) => {
@@ -217,10 +295,13 @@ impl Loader<SessionCoordinator> for SessionLoader {
                 all.set(&filter, Some(&input.bytes()?));
             }
             Key::Will(id) => {
-                let (delay_s, message) = (input.u32()?, input.bytes()?);
-                self.wills
-                    .stored
-                    .insert(id, SessionWill { delay_s, message });
+                let will = Will {
+                    delay_s: input.u32()?,
+                    message: input.bytes()?,
+                    connected_ms: input.i64()?,
+                    can_be_superseded: input.u8()? != 0,
+                };
+                self.wills.stored.insert(id, will);
             }
             Key::Round(target) => {
                 let batch = input.bytes()?;
@@ -248,7 +329,9 @@ impl Loader<SessionCoordinator> for SessionLoader {
         });
         let time_ms = disconnects.fold(self.checkpoint_ms, u64::max);
         let clock = CoordinatorClock::resume(time_ms, now.mono_ms);
-        let mut coordinator = SessionCoordinator::new(self.sessions, self.wills, clock);
+        plant!(PresenceQueueNotLoaded => self.presence.events.clear());
+        let mut coordinator =
+            SessionCoordinator::new(self.sessions, self.wills, self.presence, clock);
         // A large deletion takes several batches, and a crash can keep only the first. A later
         // session with the same client id must not inherit the rest.
         for (client_id, subscriptions) in self.subscriptions {

@@ -21,11 +21,13 @@ pub(super) struct SessionTable {
     pub(super) offline_count: usize,
 }
 
-/// A session that outlives its connection, or whose connection has a will.
+/// A session that outlives its connection, or whose connection has a will or presence records.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) owner: ConnectionId,
     pub(super) user: SessionUser,
+    /// The client's address, while the connection is open and needs a disconnect record.
+    pub(super) presence_address: Option<Arc<str>>,
     pub(super) epoch: u32,
     /// The number of the owner's newest snapshot.
     pub(super) snapshot: u64,

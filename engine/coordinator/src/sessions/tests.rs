@@ -1,5 +1,7 @@
 //! Scripts for the session coordinator, on a log in memory.
 
+mod fleet;
+
 use bytes::Bytes;
 use highwater_types::{
     AcquireSession, BrokerId, ConnectionEnd, ConnectionId, SaveSession, SessionRequest,
@@ -30,6 +32,9 @@ struct Harness {
     /// The batches of every `PublishWills`. Each is the number of its round and its wills.
     published: Vec<String>,
     rounds: u32,
+    /// How many wills all `PrepareWills` had.
+    prepared_count: usize,
+    has_presence: bool,
     response: Option<SessionResponse>,
 }
 
@@ -66,11 +71,29 @@ impl Harness {
                 }
                 Effect::Append(..) => unreachable!("sessions are not transactional"),
                 Effect::Call(Call::PrepareWills { wills, busy }) => {
-                    let prepared = wills
-                        .into_iter()
-                        .map(|will| self.prepare(will, &busy))
-                        .collect();
+                    self.prepared_count += wills.len();
+                    let mut prepared = Vec::<PreparedWills>::new();
+                    for will in wills {
+                        let next = self.prepare(will, &busy);
+                        match prepared.iter_mut().find(|it| it.target == next.target) {
+                            Some(group) => group.client_ids.extend(next.client_ids),
+                            None => prepared.push(next),
+                        }
+                    }
                     self.handle(Event::WillsPrepared(prepared));
+                }
+                Effect::Call(Call::PreparePresence(events)) => {
+                    let reasons: Vec<_> = events.iter().map(|it| it.reason).collect();
+                    self.handle(Event::PresencePrepared(
+                        FIRST,
+                        format!("{reasons:?}").into(),
+                    ));
+                }
+                Effect::Call(Call::PublishPresence(_, batch)) => {
+                    self.published.push(String::from_utf8_lossy(&batch).into());
+                    if !self.is_partition_down {
+                        self.handle(Event::PresencePublished);
+                    }
                 }
                 Effect::Call(Call::PublishWills(target, batch)) => {
                     self.published.push(String::from_utf8_lossy(&batch).into());
@@ -85,7 +108,7 @@ impl Harness {
     /// The will of the client "other" has a partition of its own, and that of "unmapped" has none.
     fn prepare(
         &mut self,
-        (client_id, will): (Arc<str>, Bytes),
+        (client_id, will): (Arc<str>, Will),
         busy: &[TopicIdPartition],
     ) -> PreparedWills {
         let target = match &*client_id {
@@ -95,7 +118,7 @@ impl Harness {
         };
         let batch = target.filter(|it| !busy.contains(it)).map(|_| {
             self.rounds += 1;
-            format!("{} {}", self.rounds, String::from_utf8_lossy(&will)).into()
+            format!("{} {}", self.rounds, String::from_utf8_lossy(&will.message)).into()
         });
         PreparedWills {
             client_ids: vec![client_id],
@@ -132,6 +155,7 @@ impl Harness {
             connection: connection(number),
             user: self.user.clone().unwrap_or(SessionUser::Anonymous),
             previous: None,
+            presence_address: self.has_presence.then(|| "10.0.0.1:7".into()),
             clean_start,
             expiry_s,
             will,
@@ -160,6 +184,7 @@ impl Harness {
             subscriptions: vec![("a/#".into(), Some(OLD_STATE.into()))],
             progress: Some(number.to_string().into()),
             end,
+            close_reason: None,
         }))
     }
 
@@ -300,6 +325,7 @@ fn neither_an_earlier_owner_nor_a_delayed_request_changes_a_session() {
         connection: connection(0),
         user: SessionUser::Anonymous,
         previous: Some(connection(1)),
+        presence_address: None,
         clean_start: true,
         expiry_s: 0,
         will: None,
@@ -336,7 +362,7 @@ fn the_will_of_a_lost_broker_is_due_after_its_delay_or_the_expiry_whichever_is_f
         let mut harness = Harness::default();
         harness.connect(1, true, expiry_s, Some(delay_s));
         harness.restart();
-        harness.handle(Event::BrokerLost(BrokerId(1), 7));
+        harness.handle(Event::BrokerLost(BrokerId(1), 7, None));
         assert_eq!(
             harness.save(1, 1, expiry_s, None),
             Some(SessionResponse::Fenced)
@@ -467,7 +493,10 @@ fn a_failed_append_is_written_again_and_its_will_waits_for_that() {
 
 #[test]
 fn every_strict_prefix_of_a_record_is_rejected() {
-    let mut harness = Harness::default();
+    let mut harness = Harness {
+        has_presence: true,
+        ..Harness::default()
+    };
     harness.connect(1, true, 9, Some(0));
     harness.save(1, 1, 9, Some(ConnectionEnd::WithWill));
     harness.pass(1_000);

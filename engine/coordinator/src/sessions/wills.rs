@@ -5,7 +5,7 @@
 //! partitions recognize as duplicates. Each target partition has its own round, so one that is
 //! unavailable delays only its own wills.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,17 +28,41 @@ const WAIT_MS: u64 = 1_000;
 /// The pause before wills without a target partition are prepared again, in ms.
 const ROUTE_BACKOFF_MS: u64 = 1_000;
 
+/// A stored will.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Will {
+    pub(super) delay_s: u32,
+    /// The encoded message.
+    pub message: Bytes,
+    /// A wall-clock time at which the connection was open, in ms.
+    pub connected_ms: i64,
+    /// Whether a retained publish since `connected_ms` supersedes the will.
+    pub can_be_superseded: bool,
+}
+
+impl Will {
+    pub(super) fn new(will: &SessionWill, connected_ms: i64) -> Self {
+        Self {
+            delay_s: will.delay_s,
+            // The request's buffer may be much larger than the will.
+            message: Bytes::copy_from_slice(&will.message),
+            connected_ms,
+            can_be_superseded: false,
+        }
+    }
+}
+
 /// The wills of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Wills {
-    pub(super) stored: BTreeMap<Arc<str>, SessionWill>,
+    pub(super) stored: BTreeMap<Arc<str>, Will>,
     /// The client ids whose wills can no longer be cancelled and are not committed. Each is in
     /// `due`, in `deferred`, in a round, or is being prepared.
     pub(super) pending: BTreeSet<Arc<str>>,
     due: BTreeSet<Arc<str>>,
     is_preparing: bool,
     /// The wills that wait for the round of their target to end, or for a target.
-    deferred: BTreeMap<Option<TopicIdPartition>, Vec<Arc<str>>>,
+    deferred: BTreeMap<Option<TopicIdPartition>, VecDeque<Arc<str>>>,
     /// When the wills without a target are due again, in monotonic ms.
     route_at_ms: Option<u64>,
     pub(super) rounds: BTreeMap<TopicIdPartition, Round>,
@@ -78,7 +102,7 @@ impl Wills {
     pub(super) fn set(
         &mut self,
         client_id: &Arc<str>,
-        will: Option<SessionWill>,
+        will: Option<Will>,
         writer: &mut SessionWriter,
     ) {
         assert!(
@@ -87,15 +111,25 @@ impl Wills {
         );
         let is_changed = match will {
             Some(will) => {
-                // The request's buffer may be much larger than the will.
-                let message = Bytes::copy_from_slice(&will.message);
-                self.stored
-                    .insert(Arc::clone(client_id), SessionWill { message, ..will });
+                self.stored.insert(Arc::clone(client_id), will);
                 true
             }
             None => self.stored.remove(client_id).is_some(),
         };
         if is_changed {
+            writer.mark_dirty(Key::Will(Arc::clone(client_id)));
+        }
+    }
+
+    /// Lets a retained publish since `live_ms` supersede the will of `client_id`, if it has one.
+    pub(super) fn allow_superseding(
+        &mut self,
+        client_id: &Arc<str>,
+        live_ms: i64,
+        writer: &mut SessionWriter,
+    ) {
+        if let Some(will) = self.stored.get_mut(client_id) {
+            (will.connected_ms, will.can_be_superseded) = (will.connected_ms.max(live_ms), true);
             writer.mark_dirty(Key::Will(Arc::clone(client_id)));
         }
     }
@@ -118,20 +152,36 @@ impl Wills {
 
     /// Has the next wills that are due prepared, unless that is in progress.
     pub(super) fn prepare(&mut self, effects: &mut Effects) {
-        if self.is_preparing || self.due.is_empty() {
+        if self.is_preparing {
             return;
         }
         let (mut wills, mut len) = (Vec::new(), 0);
         while len < ROUND_BYTES
-            && let Some(client_id) = self.due.pop_first()
+            && let Some(client_id) = self.pop_deferred().or_else(|| self.due.pop_first())
         {
-            let message = self.stored[&client_id].message.clone();
-            len += client_id.len() + message.len() + WILL_OVERHEAD_BYTES;
-            wills.push((client_id, message));
+            let will = self.stored[&client_id].clone();
+            len += client_id.len() + will.message.len() + WILL_OVERHEAD_BYTES;
+            wills.push((client_id, will));
+        }
+        if wills.is_empty() {
+            return;
         }
         self.is_preparing = true;
         let busy = self.rounds.keys().copied().collect();
         effects.push(Effect::Call(Call::PrepareWills { wills, busy }));
+    }
+
+    /// Takes a will whose target is no longer busy. Those that do not fit into the next round stay
+    /// deferred, or every round would prepare all of them again.
+    fn pop_deferred(&mut self) -> Option<Arc<str>> {
+        let mut deferred = self.deferred.iter_mut();
+        let (&target, client_ids) =
+            deferred.find(|(it, _)| it.is_some_and(|it| !self.rounds.contains_key(&it)))?;
+        let client_id = client_ids.pop_front();
+        if client_ids.is_empty() {
+            self.deferred.remove(&target);
+        }
+        client_id
     }
 
     /// Starts a round for each of `prepared` that has a batch, and defers the others.
@@ -150,10 +200,7 @@ impl Wills {
         {
             match (target, batch) {
                 (Some(target), Some(batch)) => self.start_round(target, client_ids, batch, writer),
-                // The target's round has ended meanwhile.
-                (Some(target), None) if !self.rounds.contains_key(&target) => {
-                    self.due.extend(client_ids)
-                }
+
                 _ => self.deferred.entry(target).or_default().extend(client_ids),
             }
         }
@@ -185,8 +232,7 @@ impl Wills {
         for client_id in &round.client_ids {
             self.pending.remove(client_id);
         }
-        self.due
-            .extend(self.deferred.remove(&Some(target)).unwrap_or_default());
+
         round
     }
 

@@ -20,6 +20,7 @@ use crate::delivery::filtered;
 use crate::frontend::{Hub, MqttFrontend};
 use crate::mapping::{rules, topics};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
+use crate::store::WillRecovery;
 use crate::store::takeover;
 use crate::{bridge, connection, peer, retained};
 
@@ -82,6 +83,8 @@ impl MqttFrontend {
             self.ctx.broker.runtime().spawn("mqtt mapping rules", task);
             hub.runtime()
                 .spawn("mqtt bridges", bridge::supervise(Rc::clone(hub)));
+            let task = WillRecovery::run(Arc::clone(&self.store));
+            self.ctx.broker.runtime().spawn("mqtt will recovery", task);
         }
     }
 
@@ -107,7 +110,9 @@ impl MqttFrontend {
         });
         let mut suspects = BTreeMap::new();
         self.repeat("mqtt lost brokers", &router, async move |frontend, _| {
-            frontend.store.end_lost_connections(&mut suspects).await;
+            if frontend.store.will_recovery.is_done() {
+                frontend.store.end_lost_connections(&mut suspects).await;
+            }
         });
         runtime.spawn(
             "mqtt share groups",

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
+use crate::state::PRESENCE_TOPIC;
 use crate::{MetadataState, Topic};
 use history::PENDING;
 pub use history::TopicHistory;
@@ -35,6 +36,9 @@ pub use rules::{Rule, RuleError, Rules, partition_key};
 
 /// The topic of the catch-all rule.
 pub const MESSAGES_TOPIC: &str = "mqtt.messages";
+
+/// The first level of the topic names under which [`PRESENCE_TOPIC`] is exposed.
+pub const PRESENCE_PREFIX: &str = "$presence";
 
 /// The broker setting that holds the rules.
 pub const RULES_SETTING: &str = "mqtt.mapping.rules";
@@ -139,7 +143,9 @@ impl MetadataState {
     fn topics_of(&self, rules: &Rules) -> BTreeMap<TopicId, &Arc<Topic>> {
         let mapping = self.mapping();
         let rules = rules.as_slice().iter().chain(mapping.rules().as_slice());
-        let names = rules.map(|it| &**it.topic()).chain([MESSAGES_TOPIC]);
+        let names = rules
+            .map(|it| &**it.topic())
+            .chain([MESSAGES_TOPIC, PRESENCE_TOPIC]);
         let stored = mapping.topics.keys().map(|id| self.topic_by_id(*id));
         let topics = names.map(|name| self.topic(name)).chain(stored).flatten();
         topics.map(|topic| (topic.id, topic)).collect()

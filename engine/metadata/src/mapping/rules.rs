@@ -8,10 +8,10 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use super::{MESSAGES_TOPIC, filter};
-use crate::state::check_topic_name;
+use super::{MESSAGES_TOPIC, PRESENCE_PREFIX, filter};
+use crate::state::{PRESENCE_TOPIC, check_topic_name};
 
 /// Every publish is compared with the rules in turn.
 const RULES_MAX: usize = 256;
@@ -32,6 +32,14 @@ const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 
 /// `%` comes first, so that encoding does not encode its own output.
 const ESCAPES: [(&str, &str); 3] = [("%", "%25"), (" ", "%20"), (",", "%2C")];
+
+/// The built-in rule that exposes the presence records. No other rule can match its names.
+static PRESENCE: LazyLock<Rule> = LazyLock::new(|| Rule {
+    filter: format!("{PRESENCE_PREFIX}/#"),
+    topic: PRESENCE_TOPIC.into(),
+    hashed_levels: 0,
+    is_exposure: true,
+});
 
 /// Maps the MQTT topic names that match a filter to one Kafka topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,8 +66,8 @@ pub enum RuleError {
     /// The prefix is invalid.
     #[error("{0:?} is not a prefix: it must be a topic name without + and #")]
     Prefix(String),
-    /// The filter or prefix starts with `$SYS` or `$share`.
-    #[error("{0:?} cannot be mapped: $SYS, $share and $replay are reserved")]
+    /// The filter or prefix starts with `$SYS`, `$share`, `$replay` or `$presence`.
+    #[error("{0:?} cannot be mapped: $presence, $SYS, $share and $replay are reserved")]
     Reserved(String),
     /// The Kafka topic name is invalid.
     #[error(
@@ -117,7 +125,7 @@ impl Rule {
         if !filter::is_valid(filter) || filter.contains(is_unprintable) {
             return Err(RuleError::Filter(filter.to_owned()));
         }
-        if filter::is_reserved(filter) {
+        if filter::is_reserved(filter) || PRESENCE.covers(filter) {
             return Err(RuleError::Reserved(filter.to_owned()));
         }
         let last = filter.split('/').count();
@@ -229,7 +237,7 @@ pub(crate) fn unescape(word: &str) -> String {
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (word, arrow) = match self.exposed_as() {
-            Some(name) => (&name[..name.len() - self.topic.len() - 1], "<-"),
+            Some(name) => (name.rsplit_once('/').map_or(name, |it| it.0), "<-"),
             None => (self.filter(), "->"),
         };
         let encode = |it: String, (plain, code): &(&str, &str)| it.replace(plain, code);
@@ -295,6 +303,9 @@ impl Rules {
     /// The first rule that matches the topic `name`; `None` stands for the catch-all rule.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<&Rule> {
+        if name.starts_with(PRESENCE_PREFIX) && PRESENCE.covers(name) {
+            return Some(&PRESENCE);
+        }
         self.0.iter().find(|rule| rule.covers(name))
     }
 
@@ -307,13 +318,19 @@ impl Rules {
     /// The MQTT topic name under which the Kafka `topic` is exposed, if it is.
     #[must_use]
     pub fn exposed_as(&self, topic: &str) -> Option<&str> {
-        self.0.iter().find(|it| *it.topic == *topic)?.exposed_as()
+        self.with_built_in()
+            .find(|it| *it.topic == *topic)?
+            .exposed_as()
     }
 
     /// Whether a rule, or the catch-all rule, has the Kafka `topic`.
     #[must_use]
     pub fn uses(&self, topic: &str) -> bool {
-        topic == MESSAGES_TOPIC || self.0.iter().any(|it| *it.topic == *topic)
+        topic == MESSAGES_TOPIC || self.with_built_in().any(|it| *it.topic == *topic)
+    }
+
+    fn with_built_in(&self) -> impl Iterator<Item = &Rule> {
+        self.0.iter().chain([&*PRESENCE])
     }
 
     /// Whether publishes are stored in the Kafka `topic`.
@@ -332,7 +349,7 @@ impl Rules {
 
     /// Whether a name that matches `filter` may map to `topic`. Errs towards `true`.
     pub(super) fn may_map(&self, filter: &str, topic: &str) -> bool {
-        for rule in self.0.iter() {
+        for rule in self.with_built_in() {
             if *rule.topic == *topic && filter::overlaps(&rule.filter, filter) {
                 return true;
             }

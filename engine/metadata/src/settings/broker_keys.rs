@@ -301,10 +301,11 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     )
     .at_start(),
     key("mqtt.num.partitions", int(1), Some("1"), "The number of partitions with which MQTT creates `mqtt.messages` and the topics of mapping rules."),
+    key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync.").at_start(),
     key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
-    key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("16777216"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),
+    key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("4194304"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),
     key(
         "mqtt.sys.interval.ms",
         int(100),
@@ -318,6 +319,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The listeners for MQTT over WebSocket; the default name is `MQTT_WS`, and `MQTT_WSS` has TLS. Port 0 picks a free port.",
     )
     .at_start(),
+    key("mqtt.will.skip.superseded", bool(), Some("false"), "Whether the retained will of a client of a failed broker is dropped if another client has set the retained message of its topic name since the failure. This deviates from the MQTT standard. Use the same value on all brokers.").at_start(),
     key("node.id", int(0), Some("1"), "The broker's id in its cluster. It must not change.")
         .aliases(&["broker.id"])
         .at_start(),

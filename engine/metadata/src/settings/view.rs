@@ -246,6 +246,10 @@ pub struct CleanerSettings {
 pub struct MqttSettings {
     /// `mqtt.client.id.header`.
     pub client_id_header: bool,
+    /// `mqtt.presence.enable`.
+    pub has_presence: bool,
+    /// `mqtt.will.skip.superseded`.
+    pub skips_superseded_wills: bool,
     /// `mqtt.max.filter.levels`.
     pub filter_levels_max: usize,
     /// `mqtt.max.queued.bytes`.
@@ -384,6 +388,8 @@ impl Layers<'_> {
             group_size_max: narrow(self.number("group.max.size")),
             internal_listener,
             mqtt: MqttSettings {
+                has_presence: flag("mqtt.presence.enable"),
+                skips_superseded_wills: flag("mqtt.will.skip.superseded"),
                 client_id_header: flag("mqtt.client.id.header"),
                 filter_levels_max: count("mqtt.max.filter.levels") as usize,
                 queued_bytes_max: count("mqtt.max.queued.bytes") as usize,
@@ -400,6 +406,14 @@ impl Layers<'_> {
                 replication: narrow(self.number("mqtt.sessions.topic.replication.factor")),
                 configs: vec![
                     ("segment.bytes", text("mqtt.sessions.topic.segment.bytes")),
+                    // Tombstones are too small to fill a segment or to reach the dirty ratio.
+                    (
+                        "max.compaction.lag.ms",
+                        count("log.cleaner.max.compaction.lag.ms")
+                            .min(3_600_000)
+                            .max(count("log.cleaner.min.compaction.lag.ms"))
+                            .to_string(),
+                    ),
                     // A QoS 2 step that its coordinator forgot would repeat a message.
                     ("durability", "fsync".to_owned()),
                 ],

@@ -86,6 +86,17 @@ pub const RETAINED_TOPIC: &str = "__mqtt_retained";
 /// The topic that stores MQTT's sessions and wills. It is always internal and compacted.
 pub const SESSIONS_TOPIC: &str = "__mqtt_sessions";
 
+/// The internal topic with the connects and disconnects of MQTT clients.
+pub const PRESENCE_TOPIC: &str = "__mqtt_presence";
+
+/// The defaults of [`PRESENCE_TOPIC`], which is a bounded history. A Kafka consumer may create it.
+const PRESENCE_CONFIGS: &[(&str, &str)] = &[
+    ("cleanup.policy", "delete"),
+    ("retention.bytes", "33554432"),
+    ("segment.bytes", "4194304"),
+    ("segment.compression", "zstd"),
+];
+
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
@@ -152,6 +163,7 @@ impl MetadataState {
             TRANSACTIONS_TOPIC,
             RETAINED_TOPIC,
             SESSIONS_TOPIC,
+            PRESENCE_TOPIC,
         ]
         .contains(&new.name.as_str());
         let ops: Vec<ConfigOp> = new
@@ -161,9 +173,13 @@ impl MetadataState {
             .collect();
         let changes = checked_changes(&Configs::new(), &ops, rules.settings, internal)?;
         let mut configs = overrides_after(Configs::new(), &changes)?;
-        if internal {
-            let policy = configs.entry("cleanup.policy".to_owned());
-            policy.or_insert_with(|| "compact".to_owned());
+        let defaults = match &*new.name {
+            PRESENCE_TOPIC => PRESENCE_CONFIGS,
+            _ if internal => &[("cleanup.policy", "compact")],
+            _ => &[],
+        };
+        for &(key, value) in defaults {
+            configs.entry(key.to_owned()).or_insert(value.to_owned());
         }
         capacity.admit(&placement, internal)?;
         let topic = Topic {
@@ -225,7 +241,7 @@ impl MetadataState {
         let count = match new.partitions {
             -1 if new.name == OFFSETS_TOPIC => rules.offsets_topic_partitions,
             -1 if new.name == TRANSACTIONS_TOPIC => rules.transactions_topic_partitions,
-            -1 if new.name == RETAINED_TOPIC => 1,
+            -1 if [RETAINED_TOPIC, PRESENCE_TOPIC].contains(&&*new.name) => 1,
             -1 => rules.partitions_default,
             count => u32::try_from(count).unwrap_or(0),
         };
@@ -265,7 +281,7 @@ impl MetadataState {
 /// and of MQTT must be at least as durable as every topic that it refers to.
 pub(super) fn default_durability_of(name: &str, default: Durability) -> Durability {
     match name {
-        TRANSACTIONS_TOPIC | RETAINED_TOPIC | SESSIONS_TOPIC => Durability::Fsync,
+        TRANSACTIONS_TOPIC | RETAINED_TOPIC | SESSIONS_TOPIC | PRESENCE_TOPIC => Durability::Fsync,
         _ => default,
     }
 }

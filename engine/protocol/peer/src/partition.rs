@@ -13,6 +13,8 @@ message! {
         pub partition: TopicIdPartition,
         /// One stored batch, with the CRCs of this partition and any base offset.
         pub batch: Bytes,
+        /// Whether the batch may use the disk's reserve, because no client can send it again.
+        pub uses_reserve: bool,
     } -> AppendOutcome;
 
     /// Like [`Append`], for a caller that does not retry and needs the offset. The response

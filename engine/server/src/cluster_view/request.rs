@@ -2,15 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use highwater_metadata::MetadataState;
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_protocol_peer::Request as PeerRequest;
 use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::task::join_all;
 use highwater_types::{BrokerId, Offset, TopicIdPartition};
 
 use super::ViewError;
@@ -244,24 +243,6 @@ pub(super) async fn join<A, B>(a: impl Future<Output = A>, b: impl Future<Output
     ];
     join_all(tasks).await;
     first.zip(second).expect("both futures have completed")
-}
-
-/// Runs `tasks` concurrently, and returns their results in the order of completion.
-async fn join_all<T>(mut tasks: Vec<LocalBoxFuture<'_, T>>) -> Vec<T> {
-    let mut results = Vec::with_capacity(tasks.len());
-    poll_fn(|context| {
-        tasks.retain_mut(|task| {
-            let polled = task.as_mut().poll(context);
-            polled.map(|result| results.push(result)).is_pending()
-        });
-        if tasks.is_empty() {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
-    results
 }
 
 #[cfg(test)]

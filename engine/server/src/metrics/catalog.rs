@@ -110,6 +110,14 @@ metrics! {
         "Messages with QoS 1 or 2 that connected subscribers have not acknowledged yet.";
     MqttRetained: Gauge "mqtt_retained_messages" []
         "Retained messages of the cluster. 0 on all brokers but the leader of `__mqtt_retained`.";
+    MqttPresenceRecords: Counter "mqtt_presence_records_total" []
+        "Presence records that the coordinators of this broker have published.";
+    MqttPresenceQueued: Gauge "mqtt_presence_queued_records" []
+        "Presence records that wait for `__mqtt_presence`.";
+    MqttPresenceSkipped: Counter "mqtt_presence_skipped_total" []
+        "Connections without presence records, because too many records were queued.";
+    MqttWillsSuperseded: Counter "mqtt_superseded_wills_total" []
+        "Wills that `mqtt.will.skip.superseded` has dropped.";
     MqttPublishes: Counter "mqtt_publishes_total" [direction qos]
         "PUBLISH packets that were `received` or `sent`, including retransmissions.";
     MqttDropped: Counter "mqtt_dropped_messages_total" [reason]

@@ -78,6 +78,10 @@ pub(super) fn add_mqtt(
     scrape.count(M::MqttSessions, &[&"connected"], totals.connected_sessions);
     scrape.count(M::MqttSessions, &[&"offline"], totals.offline_sessions);
     scrape.count(M::MqttSubscriptions, &[], totals.subscriptions);
+    scrape.count(M::MqttPresenceRecords, &[], totals.presence_records);
+    scrape.count(M::MqttPresenceQueued, &[], totals.presence_queued);
+    scrape.count(M::MqttPresenceSkipped, &[], totals.presence_skipped);
+    scrape.count(M::MqttWillsSuperseded, &[], totals.superseded_wills);
     scrape.count(M::MqttInFlight, &[], totals.in_flight);
     scrape.count(M::MqttRetained, &[], totals.retained.unwrap_or(0));
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

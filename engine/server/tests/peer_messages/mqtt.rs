@@ -20,6 +20,7 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
         user: SessionUser::Named("u".into()),
         previous: Some(CONNECTION),
         clean_start: true,
+        presence_address: Some("a".into()),
         expiry_s: 9,
         will: Some(SessionWill {
             delay_s: 4,
@@ -33,6 +34,7 @@ pub(super) fn sessions() -> Vec<Vec<Sample>> {
         subscriptions: Vec::new(),
         progress: Some(progress.clone()),
         end: Some(ConnectionEnd::WithWill),
+        close_reason: Some(0x8d),
     };
     let resumed = Some((subscriptions.clone(), progress.clone()));
     let info = SessionInfo {

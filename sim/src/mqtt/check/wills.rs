@@ -9,7 +9,11 @@ use super::{is_exact, takeover};
 use crate::check::CheckInput;
 use crate::exemption::Exemption;
 use crate::history::{Failure, History, RECOVERY_TIME};
-use crate::mqtt::history::{Connection, DRIFT_MAX, End, KEEP_ALIVE, Message};
+use crate::mqtt::history::{Connection, DRIFT_MAX, End, KEEP_ALIVE, Message, Origin};
+use crate::workload::Workload;
+
+const RESTART: &str =
+    "wills after a restart: a single node publishes its due wills before any new message";
 
 /// Checks when the will of connection `index` was published, if at all.
 pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
@@ -55,7 +59,9 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
 ///
 /// # Errors
 /// A liveness failure that names the will.
-pub fn check_published(history: &History) -> Result<(), Failure> {
+pub fn check_published(workload: &Workload) -> Result<(), Failure> {
+    let history = &*workload.history.borrow();
+    let skips_superseded = workload.plan.enables("mqtt.will.skip.superseded");
     for (index, connection) in history.mqtt.connections.iter().enumerate() {
         let will = connection.will.map(|will| &history.mqtt.messages[will]);
         let (Some(will), Some((end, ended))) = (will, connection.end) else {
@@ -66,12 +72,67 @@ pub fn check_published(history: &History) -> Result<(), Failure> {
             && will.committed.is_none()
             && is_exact(history, will.place)
             && !may_be_cancelled(history, index)
+            && !(skips_superseded && may_be_superseded(history, connection, will))
         {
             let failure = Failure::liveness(
                 "will delivery: a connection that ends without DISCONNECT has its will published",
                 format!("{will} is missing; connection {index} ended at {ended:.3?} with {end:?}"),
             );
             return Err(failure.since(ended));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the broker of `connection` may have failed, and another client has set the retained
+/// message that its `will` would replace.
+fn may_be_superseded(history: &History, connection: &Connection, will: &Message) -> bool {
+    let mqtt = &history.mqtt;
+    let supersedes = |message: &Message| {
+        let Some((_, committed)) = message.committed else {
+            return false;
+        };
+        // A Kafka producer chooses its timestamps.
+        mqtt.sender(message).is_none_or(|sender| {
+            sender.client_id != connection.client_id
+                && committed + mqtt.clock_error + DRIFT_MAX >= connection.opened
+        })
+    };
+    let mut retained = mqtt
+        .messages
+        .iter()
+        .filter(|it| it.retain && it.topic == will.topic);
+    will.retain && mqtt.closed_by(connection).is_none() && retained.any(supersedes)
+}
+
+/// Checks that no message of a later incarnation of a single node precedes a will without a delay.
+///
+/// # Errors
+/// A violation, unless the broker has reported that it could not publish its wills in time.
+pub fn check_restarts(workload: &Workload) -> Result<(), Failure> {
+    let history = &*workload.history.borrow();
+    let mqtt = &history.mqtt;
+    if !mqtt.is_single_node || workload.marks.count("mqtt.wills-not-recovered") > 0 {
+        return Ok(());
+    }
+    for (_, log) in mqtt.logs.iter().filter(|(it, _)| is_exact(history, **it)) {
+        // The last connection that has published so far.
+        let mut newest = 0;
+        for message in log.messages.iter().map(|(_, it)| &mqtt.messages[*it]) {
+            match message.origin {
+                Origin::Publish(index) => newest = newest.max(index),
+                Origin::Will(index) if index < newest => {
+                    let (own, other) = (&mqtt.connections[index], &mqtt.connections[newest]);
+                    if own.incarnation != other.incarnation
+                        && own.accepted.is_some_and(|at| at < other.opened)
+                        && own.will_delay.min(own.expiry_max()).is_zero()
+                    {
+                        let what = format!("{message} follows a message of connection {newest}");
+                        return Err(Failure::safety(RESTART, what).since(other.opened));
+                    }
+                }
+                _ => {}
+            }
         }
     }
     Ok(())

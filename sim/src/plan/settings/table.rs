@@ -71,6 +71,10 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "mqtt.sessions.topic.segment.bytes log.segment.bytes",
         OneOf(&["4096", "32768"]),
     ),
+    (
+        "mqtt.presence.enable mqtt.will.skip.superseded",
+        OneOf(&["true"]),
+    ),
     ("offsets.commit.timeout.ms", OneOf(&["2000"])),
     (
         "peer.compression",

@@ -3,7 +3,7 @@
 import time
 from dataclasses import replace
 
-from harness.checks import equal
+from harness.checks import equal, eventually
 from harness.mqtt.wire import Message
 
 from .failures import others
@@ -150,3 +150,35 @@ def an_isolated_node_closes_its_connections_and_the_others_publish_their_wills(w
     equal(lose_node_1(world, isolate).closed_with(), 0x89, "DISCONNECT")
     world.cluster.link("heal")
     expect_no_repeat_from_node_1(world)
+
+
+@case("wills", nodes=(1,), faults=True)
+def a_restarted_single_node_publishes_its_wills_before_any_new_message(world):
+    for number in range(100):
+        world.connect(will=will(number, retain=True))
+    world.cluster.kill(1)
+    world.cluster.start(1)
+    online = [replace(will(number, retain=True), payload=b"online") for number in range(100)]
+    # Without a client id, the CONNECT needs no session coordinator.
+    device = world.socket()
+    device.connect("")
+    device.publish(*online)
+    equal([one.value for one in world.kafka().records()], [b"offline"] * 100 + [b"online"] * 100, "values")
+    world.subscriber("w/#").expect(online, ordered=False)
+
+
+@case("wills", nodes=(3,), settings=(*ONE_COORDINATOR, "mqtt.will.skip.superseded=true"), processes=True)
+def a_killed_nodes_retained_will_is_skipped_if_another_client_has_replaced_the_message(world):
+    def online(name):
+        return replace(will(name, retain=True), payload=b"online")
+
+    lead_everything(world, 1)
+    world.connect(node=2).publish(online("silent"))
+    time.sleep(0.01)
+    world.connect(node=1, will=will("silent", retain=True))
+    for name in ("returns", "absent"):
+        world.connect(node=1, will=will(name, retain=True)).publish(online(name))
+    world.cluster.kill(1)
+    world.connect(node=2).publish(online("returns"))
+    eventually(lambda: published(world), "the wills", 40, 1)
+    world.subscriber("w/#").expect([online("returns"), will("absent", retain=True), will("silent", retain=True)], ordered=False)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordinator::machine::{Machine, Signal};
-use highwater_runtime::task::{oneshot, select_biased};
+use highwater_runtime::task::{oneshot, select_biased, yield_now};
 
 use super::{Phase, Service, Shard, State};
 
@@ -26,6 +26,7 @@ impl<S: Service> Shard<S> {
     /// Ticks the machine at each of its deadlines, until this broker no longer serves the
     /// partition.
     pub(super) async fn run_timers(self: Arc<Self>) {
+        let mut has_ticked = false;
         loop {
             let now_ms = self.now().mono_ms;
             let (sleep_ms, woken) = {
@@ -42,7 +43,11 @@ impl<S: Service> Shard<S> {
                 state.wake = Some(sender);
                 (state.sleeps_until_ms.saturating_sub(now_ms), woken)
             };
-            if sleep_ms == 0 {
+            if std::mem::replace(&mut has_ticked, sleep_ms == 0) && sleep_ms == 0 {
+                // Many timers that are due at once take many ticks, which must not block the core.
+                has_ticked = false;
+                yield_now().await;
+            } else if sleep_ms == 0 {
                 self.event(Signal::Tick.into());
             } else {
                 let sleep = self.runtime.sleep(Duration::from_millis(sleep_ms));

@@ -29,6 +29,14 @@ pub struct MqttTotals {
     pub retained: Option<u64>,
     /// The messages sent to subscribers that Kafka clients have produced.
     pub kafka_records_out: u64,
+    /// The presence records that the coordinators of this broker have put into rounds.
+    pub presence_records: u64,
+    /// The presence records that wait for a round.
+    pub presence_queued: u64,
+    /// The connections that got no presence records.
+    pub presence_skipped: u64,
+    /// The wills that `mqtt.will.skip.superseded` has dropped.
+    pub superseded_wills: u64,
 }
 
 impl MqttFrontend {
@@ -51,11 +59,19 @@ impl MqttFrontend {
     /// The current sessions and messages. Visits the session coordinators of this broker.
     pub fn totals(&self) -> MqttTotals {
         let (cores, mut offline_sessions) = (&self.ctx.sys.cores, 0);
-        let count = |it: &SessionCoordinator| offline_sessions += it.offline_count() as u64;
+        let (counters, mut presence_queued) = (&self.store.coordinators.service().counters, 0);
+        let count = |it: &SessionCoordinator| {
+            offline_sessions += it.offline_count() as u64;
+            presence_queued += it.queued_presence_count() as u64;
+        };
         self.store.coordinators.read_loaded(count);
         MqttTotals {
             connected_sessions: self.ctx.sys.client_count(),
             offline_sessions,
+            presence_records: counters.presence_records.get(),
+            presence_queued,
+            presence_skipped: counters.presence_skipped.get(),
+            superseded_wills: counters.superseded_wills.get(),
             subscriptions: cores.sum(|core| &core.subscriptions),
             in_flight: cores.sum(|core| &core.in_flight),
             retained: (self.retained.message_count()).filter(|_| !self.ctx.broker.lease_expired()),

@@ -149,6 +149,15 @@ impl MqttFrontend {
                 .ok_or_else(|| BrowseError::Denied(rejected(why)))
         };
         check_acls()?;
+        if !self
+            .store
+            .will_recovery
+            .wait(self.ctx.broker.runtime())
+            .await
+        {
+            let why = "this broker is still publishing the wills from before its restart";
+            return Err(BrowseError::not_stored(why));
+        }
         if self.ctx.is_unavailable() {
             let why = "this broker is stopping, or has no contact with the controller";
             return Err(BrowseError::not_stored(why));

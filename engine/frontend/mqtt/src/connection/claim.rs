@@ -44,7 +44,10 @@ pub(crate) async fn establish(
 ) -> Result<(Box<Driver>, bool), ReasonCode> {
     let (frontend, runtime, is_assigned) =
         (&hub.frontend, hub.runtime(), connect.client_id.is_empty());
-    if frontend.ctx.is_unavailable() || !hub.delivery.ensure_topics().await {
+    if !frontend.store.will_recovery.wait(runtime).await
+        || frontend.ctx.is_unavailable()
+        || !hub.delivery.ensure_topics().await
+    {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
     // A bridge keeps its session when its local.user changes.
@@ -55,7 +58,9 @@ pub(crate) async fn establish(
     };
     plant!(MqttSessionOwnerIgnored => let user = highwater_types::SessionUser::Broker);
     let registration = take_over(hub, (client_id, &user), is_assigned, peer).await?;
-    let stores = options.expiry_s > 0 || connect.will.is_some();
+    // The local session of an outbound bridge has no socket, and so no port.
+    let has_presence = frontend.ctx.settings.has_presence && peer.port() != 0;
+    let stores = options.expiry_s > 0 || connect.will.is_some() || has_presence;
     let (mut handle, mut resumed) = (None, None);
     if stores || !is_assigned {
         let client_id = Arc::clone(&registration.client_id);
@@ -65,6 +70,8 @@ pub(crate) async fn establish(
             Box::pin(hub.session_handle((client_id, user), options.expiry_s)),
         );
         let mut new = new.await.flatten().ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
+        let address = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        new.presence_address = has_presence.then(|| address.to_string());
         resumed = match acquire(hub, (connect, &identity), &mut new, &registration).await {
             Ok(resumed) => resumed,
             Err((reason, why)) => {

@@ -218,7 +218,10 @@ impl Connection {
         let snapshot = snapshot.flatten();
         let is_complete = snapshot.is_some();
         plant!(LastSnapshotSkipped => let snapshot = None);
-        let request = handle.request(snapshot.unwrap_or_default(), Some(will));
+        let mut request = handle.request(snapshot.unwrap_or_default(), Some(will));
+        if let End::Closed(reason) = end {
+            request.close_reason = Some(reason.0);
+        }
         // There is no timeout: without this request the session would stay connected.
         let saved = handle.save(&hub.router, &request).await;
         let is_saved = saved.is_ok() && is_complete;

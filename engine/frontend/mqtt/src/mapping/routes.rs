@@ -5,7 +5,9 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_broker::access::await_routing_epoch;
 use highwater_metadata::MetadataState;
-use highwater_metadata::mapping::{Layout, MESSAGES_TOPIC, Rule, Rules, partition_key};
+use highwater_metadata::mapping::{
+    Layout, MESSAGES_TOPIC, PRESENCE_PREFIX, Rule, Rules, partition_key,
+};
 use highwater_record::partition_for_key;
 use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 
@@ -45,7 +47,7 @@ impl Routes {
     /// Whether the topic `name` belongs to an exposed Kafka topic, to which clients cannot publish.
     #[inline]
     pub(crate) fn is_exposed(&self, name: &str) -> bool {
-        self.has_exposure
+        (self.has_exposure || name.starts_with(PRESENCE_PREFIX))
             && self
                 .table
                 .rules

@@ -32,6 +32,8 @@ pub(crate) struct SessionHandle {
     /// For how many seconds the session outlives its connection.
     pub(crate) expiry_s: Cell<u32>,
     snapshots: Cell<u64>,
+    /// Set this before [`SessionHandle::acquire`] if the connection gets presence records.
+    pub(crate) presence_address: Option<String>,
 }
 
 /// The parts of a session that have changed.
@@ -72,6 +74,7 @@ impl SessionHandle {
             epoch: 0,
             expiry_s: Cell::new(expiry_s),
             snapshots: Cell::new(0),
+            presence_address: None,
         })
     }
 
@@ -88,6 +91,7 @@ impl SessionHandle {
             connection,
             user: self.user.clone(),
             previous: None,
+            presence_address: self.presence_address.take(),
             clean_start,
             expiry_s,
             will,
@@ -123,6 +127,7 @@ impl SessionHandle {
             subscriptions: snapshot.subscriptions,
             progress: snapshot.progress,
             end,
+            close_reason: None,
         }
     }
 

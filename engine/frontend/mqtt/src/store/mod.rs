@@ -2,14 +2,18 @@
 //!
 //! ```text
 //!  connection --SessionHandle: acquire, save--> leader of the client id's partition --> its log
-//!                                                  '--> WillPublisher --> mqtt.messages
+//!                                                  '--> RoundPublisher --> wills, presence records
 //! ```
 
 pub(crate) mod backlog;
 pub(crate) mod format;
 mod handle;
+mod presence;
 pub(crate) mod registry;
+mod rounds;
+mod superseded;
 pub(crate) mod takeover;
+mod will_recovery;
 mod wills;
 
 use std::collections::BTreeMap;
@@ -25,12 +29,15 @@ use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::info;
+use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
 use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest, plant};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
 
 pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
+use rounds::{Outcome, RoundPublisher};
+pub(crate) use will_recovery::WillRecovery;
 use wills::WillPublisher;
 
 /// The connections of a broker count as lost once it has been fenced for this long. It has closed
@@ -41,6 +48,10 @@ const FENCED_GRACE: Duration = Duration::from_secs(10);
 /// that of the previous coordinator.
 const RESTARTED_GRACE: Duration = Duration::from_secs(1);
 
+/// How much longer than `broker.session.timeout.ms` it may take a coordinator to notice a failed
+/// broker, which may have been the controller and the previous coordinator.
+const FAILOVER_MAX: Duration = Duration::from_secs(10);
+
 /// A page of sessions ends after this many, or after this many bytes.
 const PAGE_SESSIONS: usize = 4_096;
 const PAGE_BYTES: usize = 1 << 20;
@@ -49,6 +60,7 @@ const PAGE_BYTES: usize = 1 << 20;
 pub(crate) struct SessionStore {
     broker: Arc<Broker>,
     pub(crate) coordinators: Coordinators<Sessions>,
+    pub(crate) will_recovery: WillRecovery,
     sessions_max: usize,
     connections: AtomicU64,
 }
@@ -56,7 +68,17 @@ pub(crate) struct SessionStore {
 /// The coordinator service for sessions.
 pub(crate) struct Sessions {
     wills: WillPublisher,
+    rounds: RoundPublisher,
     security: Arc<Security>,
+    pub(crate) counters: SessionCounters,
+}
+
+/// What the coordinators of this broker count: see [`crate::MqttTotals`].
+#[derive(Default)]
+pub(crate) struct SessionCounters {
+    pub(crate) presence_records: Counter,
+    pub(crate) presence_skipped: Counter,
+    pub(crate) superseded_wills: Counter,
 }
 
 impl Service for Sessions {
@@ -79,14 +101,33 @@ impl Service for Sessions {
         Some(Signal::Tick.into())
     }
 
+    fn collect_counts(&self, machine: &mut SessionCoordinator) {
+        let skipped = machine.take_skipped_presence_count();
+        self.counters.presence_skipped.add(skipped);
+    }
+
     async fn call(&self, broker: &Arc<Broker>, _: LeaderEpoch, call: &Call) -> Option<Event> {
         match call {
+            Call::PreparePresence(events) => {
+                let (target, batch) = presence::prepare(broker, &self.rounds, events).await?;
+                self.counters.presence_records.add(events.len() as u64);
+                Some(Event::PresencePrepared(target, batch))
+            }
+            Call::PublishPresence(target, batch) => {
+                self.rounds.publish(broker, *target, batch).await?;
+                Some(Event::PresencePublished)
+            }
             Call::PrepareWills { wills, busy } => self
                 .wills
-                .prepare((broker, &self.security), wills, busy)
+                .prepare((broker, self), wills, busy)
                 .await
                 .map(Event::WillsPrepared),
-            Call::PublishWills(target, batch) => self.wills.publish(broker, *target, batch).await,
+            Call::PublishWills(target, batch) => {
+                Some(match self.rounds.publish(broker, *target, batch).await? {
+                    Outcome::Fenced => Event::WillsFenced(*target),
+                    Outcome::InSequence | Outcome::Done => Event::WillsPublished(*target),
+                })
+            }
         }
     }
 }
@@ -95,10 +136,13 @@ impl SessionStore {
     pub(crate) fn new(broker: &Arc<Broker>, security: &Arc<Security>) -> Self {
         let service = Sessions {
             wills: WillPublisher::default(),
+            rounds: RoundPublisher::default(),
+            counters: SessionCounters::default(),
             security: Arc::clone(security),
         };
         Self {
             coordinators: Coordinators::new(Arc::clone(broker), service),
+            will_recovery: WillRecovery::new(broker),
             sessions_max: broker.settings().mqtt.sessions_max,
             broker: Arc::clone(broker),
             connections: AtomicU64::new(0),
@@ -192,6 +236,18 @@ impl SessionStore {
         }
     }
 
+    /// With `mqtt.will.skip.superseded`: a wall-clock time before the last heartbeat of a broker that
+    /// has not been live `since` this monotonic time.
+    fn superseding_from_ms(&self, since: Duration) -> Option<i64> {
+        let (runtime, settings) = (self.broker.runtime(), self.broker.settings());
+        let timeout = Duration::from_millis(settings.session_timeout_ms);
+        let age_ms = (runtime.mono() - since + timeout + FAILOVER_MAX).as_millis() as i64;
+        settings
+            .mqtt
+            .skips_superseded_wills
+            .then(|| runtime.wall_ms() - age_ms)
+    }
+
     /// Ends the connections of the brokers that are lost, which starts their wills. `suspects`
     /// holds since when each broker has not been live, between calls.
     pub(crate) async fn end_lost_connections(
@@ -226,8 +282,9 @@ impl SessionStore {
                     "{}: broker {node} has restarted or is fenced, so the MQTT clients that were connected to it count as disconnected",
                     shard.partition().name()
                 );
+                let live_ms = self.superseding_from_ms(since);
                 while owners().contains(&owner) && self.grace(node, incarnation).is_some() {
-                    shard.event(Event::BrokerLost(node, incarnation));
+                    shard.event(Event::BrokerLost(node, incarnation, live_ms));
                     yield_now().await;
                 }
             }

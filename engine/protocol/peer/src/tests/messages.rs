@@ -254,6 +254,7 @@ pub(super) fn samples() -> Vec<Sample> {
         exchange(compacted, [compacted_records]),
         exchange(
             Append {
+                uses_reserve: true,
                 partition,
                 batch: batch.clone(),
             },

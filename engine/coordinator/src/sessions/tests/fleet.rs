@@ -1,0 +1,88 @@
+//! Presence events, and many sessions that end at once.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::sessions::presence::QUEUED_MAX;
+
+fn with_blocked_presence() -> Harness {
+    Harness {
+        has_presence: true,
+        is_partition_down: true,
+        ..Harness::default()
+    }
+}
+
+#[test]
+fn presence_events_keep_their_order_across_restarts() {
+    let mut harness = with_blocked_presence();
+    harness.connect(1, true, 0, None);
+    harness.save(1, 1, 0, Some(ConnectionEnd::WithoutWill));
+    harness.connect(2, true, 0, None);
+    harness.is_partition_down = false;
+    harness.restart();
+    harness.handle(Event::BrokerLost(BrokerId(1), 7, None));
+    harness.restart();
+    assert_eq!(
+        harness.published,
+        [
+            "[None]",
+            "[None]",
+            "[Some(Disconnect), None]",
+            "[Some(BrokerLost)]"
+        ]
+    );
+}
+
+#[test]
+fn a_full_queue_skips_whole_connections() {
+    let mut harness = with_blocked_presence();
+    for number in 0..QUEUED_MAX as u64 / 2 + 10 {
+        assert_eq!(harness.connect(number, true, 0, None), Some(false));
+    }
+    // The first connect is in a round.
+    assert_eq!(harness.machine.queued_presence_count(), QUEUED_MAX + 1);
+    assert_eq!(harness.machine.take_skipped_presence_count(), 9);
+}
+
+#[test]
+fn a_request_that_arrives_after_the_end_of_its_connection_creates_no_session() {
+    let mut harness = with_blocked_presence();
+    harness.save(1, 1, 0, Some(ConnectionEnd::Rejected));
+    assert_eq!(harness.connect(1, true, 0, None), None);
+    assert_eq!(harness.log, []);
+}
+
+#[test]
+fn a_fleet_ends_with_linear_work_and_leaves_only_tombstones() {
+    const WILLS: usize = 19_000;
+    let mut harness = Harness {
+        is_partition_down: true,
+        ..Harness::default()
+    };
+    for number in 0..WILLS as u64 {
+        harness.client_id = format!("device{number}").leak();
+        harness.connect(number, false, 60, Some(0));
+        harness.save(number, 1, 60, None);
+    }
+    harness.restart();
+    while harness.machine.owners().next().is_some() {
+        harness.handle(Event::BrokerLost(BrokerId(1), 7, None));
+    }
+    assert_eq!(harness.machine.due_will_count(0), WILLS);
+    while harness.machine.due_will_count(0) > 0 {
+        harness.handle(Event::WillsPublished(FIRST));
+    }
+    let prepared = harness.prepared_count;
+    assert!(prepared <= 2 * WILLS, "{prepared} wills were prepared");
+
+    harness.pass(60_000);
+    assert_eq!(harness.machine.stored_count(), 0);
+    let compacted: BTreeMap<_, _> = harness.log.iter().map(|it| (&it.key, &it.value)).collect();
+    let clock = record::Key::Clock.encode();
+    assert!(
+        compacted
+            .iter()
+            .all(|(key, value)| value.is_none() || **key == clock)
+    );
+}

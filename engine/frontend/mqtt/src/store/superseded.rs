@@ -1,0 +1,83 @@
+//! Finds the retained wills that `mqtt.will.skip.superseded` drops.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_record::FrameView;
+use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
+use highwater_types::{Position, TopicIdPartition, plant};
+
+use crate::mapping::topics;
+use crate::peer::RetainedQuery;
+
+/// How long the wills of one round wait for the retained messages.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The lookups that are in flight at once.
+const LOOKUPS_MAX: usize = 64;
+
+/// A retained will of a lost broker's client.
+pub(super) struct Candidate<'a> {
+    pub(super) client_id: &'a Arc<str>,
+    pub(super) name: &'a str,
+    /// A retained message from this wall-clock time on supersedes the will.
+    pub(super) since_ms: i64,
+}
+
+/// Returns the client ids of the superseded `candidates`, whose names all map to `source`. A will
+/// whose retained message cannot be read in time is not among them.
+pub(super) async fn find(
+    router: &Router,
+    source: TopicIdPartition,
+    candidates: &[Candidate<'_>],
+) -> BTreeSet<Arc<str>> {
+    let (runtime, mut found) = (router.broker().runtime(), BTreeSet::new());
+    let search = async {
+        for chunk in candidates.chunks(LOOKUPS_MAX) {
+            while await_copy(router, source, chunk[0].name).await.is_none() {
+                runtime.sleep(topics::RETRY_BACKOFF).await;
+            }
+            let lookups = chunk
+                .iter()
+                .map(|it| Box::pin(look_up(router, it)) as LocalBoxFuture<'_, _>);
+            found.extend(join_all(lookups.collect()).await.into_iter().flatten());
+        }
+    };
+    timeout(runtime, LOOKUP_TIMEOUT, search).await;
+    found
+}
+
+/// Waits until the retained messages reflect all that is committed in `source`.
+async fn await_copy(router: &Router, source: TopicIdPartition, name: &str) -> Option<()> {
+    let query = RetainedQuery {
+        filter: name.to_owned(),
+        after: name.to_owned(),
+        starts: vec![(source, router.committed_end(source).await?)],
+        awaited: vec![source.topic],
+    };
+    let retained = topics::retained_partition(router.broker())?;
+    let response = router.call_leader(retained, query, LOOKUP_TIMEOUT).await;
+    response.ok().map(drop)
+}
+
+/// Returns the client id of `will` if it is superseded.
+async fn look_up(router: &Router, will: &Candidate<'_>) -> Option<Arc<str>> {
+    let query = RetainedQuery {
+        filter: will.name.to_owned(),
+        after: String::new(),
+        starts: Vec::new(),
+        awaited: Vec::new(),
+    };
+    let retained = topics::retained_partition(router.broker())?;
+    let page = router
+        .call_leader(retained, query, LOOKUP_TIMEOUT)
+        .await
+        .ok()?;
+    let message = FrameView::decode(&page.frames, Position(0)).ok()??;
+    // The time of the failure is an estimate, so the client's own last messages can be later.
+    let is_own = message.mqtt()?.client_id == Some(will.client_id.as_bytes());
+    plant!(WillSupersededByOwnMessage => let is_own = false);
+    (!is_own && message.timestamp >= will.since_ms).then(|| Arc::clone(will.client_id))
+}
