@@ -209,6 +209,9 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
             ("log.cleaner.delete.retention.ms", "1000".to_owned()),
         ]);
     }
+    if plan.mqtt.is_some() {
+        pairs.push(("mqtt.shared.by.name.groups", "by-*".to_owned()));
+    }
     if plan.has_replicated_defaults() {
         pairs.extend([
             ("mqtt.sessions.topic.num.partitions", "2".to_owned()),

@@ -17,6 +17,7 @@ use crate::counters::BrokerCounters;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
 use crate::peer::{Caller, Peers};
+use crate::read_cache::ReadCache;
 
 /// What the services of one broker share. It refers to no service, so there are no reference
 /// cycles, and the data directory is released when the last service is dropped.
@@ -37,6 +38,7 @@ pub(crate) struct BrokerContext {
     pub(crate) address: String,
     /// The advertised address of each Kafka listener.
     pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) read_cache: ReadCache,
     pub(crate) counters: BrokerCounters,
     pub(crate) disk_space: DiskSpace,
     stopping: AtomicBool,
@@ -71,6 +73,7 @@ impl BrokerContext {
             peers,
             address,
             endpoints: config.endpoints.clone(),
+            read_cache: ReadCache::default(),
             counters: BrokerCounters::default(),
             disk_space: DiskSpace::default(),
             stopping: AtomicBool::new(false),

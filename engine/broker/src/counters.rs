@@ -8,7 +8,7 @@ use highwater_partition::PartitionCounters;
 use highwater_runtime::Lock;
 use highwater_runtime::metrics::Counter;
 
-/// The counters of a broker's core, since its start. None is written per request.
+/// The counters of a broker's core, since its start. None is written per client request.
 #[derive(Debug, Default)]
 pub struct BrokerCounters {
     /// Those of the partitions.
@@ -19,6 +19,8 @@ pub struct BrokerCounters {
     pub packer: PackerCounters,
     /// Those of the key index.
     pub key_index: KeyIndexCounters,
+    /// The bytes of records that front ends have read from leaders, for lack of a local replica.
+    pub leader_read_bytes: Counter,
     /// How long opening and recovering the logs took at startup, in microseconds.
     pub recovery_us: Counter,
     /// The bytes of torn writes that this recovery truncated.

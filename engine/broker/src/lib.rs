@@ -37,6 +37,7 @@
 //! | 0 | `catalog` | the topics and their local replicas |
 //! | 0 | `limits` | disk space, request and response memory |
 //! | 0 | `record_cache` | recently read batches, for reads of single records |
+//! | 0 | `read_cache` | recent reads from leaders on other brokers, shared by all cores |
 //! | 0 | `accepted` | the TLS handshake of a client connection |
 //! | 0 | `proxy_protocol` | the header with which a load balancer passes on the address of a client |
 //! | 0 | `config` | the startup configuration |
@@ -70,6 +71,7 @@ mod peer;
 mod proxy_protocol;
 mod publisher;
 mod quotas;
+mod read_cache;
 mod record_cache;
 mod recovery;
 mod repair;

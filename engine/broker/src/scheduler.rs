@@ -162,6 +162,7 @@ impl Scheduler {
                 .for_each(|partition| partition.roll_by_time(now_ms, may_roll));
         }
         if due(&mut done.idle, IDLE_INTERVAL) {
+            ctx.read_cache.release_idle();
             self.logs.release_idle();
             self.key_index.clean_up();
             self.follower_sessions.release_idle();

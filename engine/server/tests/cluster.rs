@@ -11,6 +11,7 @@ mod fenced;
 mod forwarded;
 mod grown;
 mod health;
+mod leader_reads;
 mod majority;
 mod members;
 mod metrics;

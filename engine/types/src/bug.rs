@@ -211,6 +211,8 @@ bugs! {
     Qos2SentBeforeSave = "qos2-sent-before-save",
     /// Each connection gets a token bucket of its own.
     QuotaPerConnection = "quota-per-connection",
+    /// A read before the cached records of a remote partition returns those records.
+    ReadCacheSkipsGap = "read-cache-skips-gap",
     /// KAFKA-9835: records above the high watermark are served.
     ReadsUncommitted = "reads-uncommitted",
     /// Recovery does not verify checksums.
@@ -254,9 +256,19 @@ bugs! {
     ShareAssignedBeforeSave = "share-assigned-before-save",
     /// A member that leaves takes its unacknowledged QoS 1 messages with it.
     ShareDropsUnacknowledged = "share-drops-unacknowledged",
+    /// A group by name reads the new partition of a topic name before the old one.
+    ShareIgnoresRouting = "share-ignores-routing",
+    /// A topic name moves to a new member while the old one has unacknowledged messages of it.
+    ShareNameMovesEarly = "share-name-moves-early",
+    /// A message that a member returns is assigned after the later messages of its topic name.
+    ShareNameReordered = "share-name-reordered",
+    /// A restarted single node assigns the QoS 0 messages after its saved position again.
+    ShareRepeatsQos0 = "share-repeats-qos0",
     /// The unacknowledged messages of a member that disconnects go to the others, although its
     /// session keeps them.
     ShareReturnsSent = "share-returns-sent",
+    /// A new dispatcher reuses the serials of assignments that were not saved.
+    ShareReusesSerials = "share-reuses-serials",
     /// A snapshot of the metadata lacks the ACLs.
     SnapshotOmitsAcls = "snapshot-omits-acls",
     /// A member may commit any partition with an old member epoch.

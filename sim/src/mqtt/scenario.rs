@@ -123,7 +123,7 @@ fn publish(fields: Fields<'_>) -> Result<PublishPlan, String> {
 fn subscribe(fields: Fields<'_>) -> Result<SubscribePlan, String> {
     let receive_max = fields.number("receive_max")?.unwrap_or(u64::MAX);
     let qos = qos(fields.number("group_qos")?.unwrap_or(1))?;
-    let group = fields.number_in("group", 0..=1)?;
+    let group = fields.number_in("group", 0..=2)?;
     let plan = SubscribePlan {
         share: group.map(|group| SharedSubscriptionPlan {
             group: group as usize,

@@ -22,6 +22,9 @@ const SESSIONS_PERMILLE: u32 = 600;
 /// A session expiry in seconds that is longer than any clock step.
 const LONG_EXPIRY_S: u64 = 1_000_000;
 
+/// The group that is in `mqtt.shared.by.name.groups`.
+pub const BY_NAME_GROUP: usize = 2;
+
 /// How an MQTT client uses a stored session.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionPlan {
@@ -35,7 +38,7 @@ pub struct SessionPlan {
 /// A client's membership in a shared subscription group.
 #[derive(Clone, Copy, Debug)]
 pub struct SharedSubscriptionPlan {
-    /// The group: 0 or 1.
+    /// The group: 0, 1 or [`BY_NAME_GROUP`].
     pub group: usize,
     /// The QoS of the subscription.
     pub qos: QoS,
@@ -62,8 +65,14 @@ impl Plan {
         if chance(rng, 500) {
             let qos = QoS::from_level([0, 1, 1, 2, 2][pick(rng, 0, 4) as usize]);
             let qos = qos.expect("the levels are valid");
+            let is_by_name = chance(&mut stream(self.seed, "plan.mqtt-by-name"), 400);
+            let main_group = if is_by_name { BY_NAME_GROUP } else { 0 };
             for number in 0..pick(rng, 2, 3) {
-                let group = usize::from(number == 2 && chance(rng, 300));
+                let group = if number == 2 && chance(rng, 300) {
+                    1
+                } else {
+                    main_group
+                };
                 let member =
                     MqttClientPlan::draw_member(number, SharedSubscriptionPlan { group, qos }, rng);
                 mqtt.clients.push(member);

@@ -133,6 +133,19 @@ impl Router {
         replies
     }
 
+    /// Asks the leader of `partition` once for its log start offset.
+    pub async fn log_start(&self, partition: TopicIdPartition, limit: Duration) -> Option<Offset> {
+        let query = SeekQuery {
+            topic: partition.topic,
+            partitions: vec![(partition.partition, SeekTarget::Offset(Offset::ZERO))],
+            is_backward: false,
+            // A query that may wait reads no timestamp from disk.
+            wait_ms: 1,
+        };
+        let mut results = self.call_leader(partition, query, limit).await.ok()?;
+        Some(results.pop()??.offset)
+    }
+
     /// Sends `request`, which appends to `partition`, once to the leader.
     ///
     /// # Errors

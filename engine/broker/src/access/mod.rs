@@ -11,6 +11,7 @@
 
 mod append;
 mod browse;
+mod cached_read;
 mod controller;
 mod read;
 mod read_by_key;

@@ -86,6 +86,30 @@ impl Records {
         })
     }
 
+    /// The part of the verified `batches` that a read of `bytes_max` bytes at `from` returns.
+    pub(super) fn part_of(batches: &Bytes, seed: CrcSeed, from: Offset, bytes_max: u32) -> Self {
+        let (mut part, mut end) = (0..0, from);
+        while let Ok(Some(head)) = BatchHead::parse(&batches[part.end..], Position(0), seed)
+            && (part.is_empty() || part.len() + head.len() <= bytes_max as usize)
+        {
+            part.end += head.len();
+            end = end.max(head.end_offset());
+            if end == from {
+                part.start = part.end;
+            }
+        }
+        let bytes = batches.slice(part);
+        Self {
+            bytes,
+            from,
+            ..Self::none_before(end)
+        }
+    }
+
+    pub(super) fn batches(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// No records, from a read that continues at `end`.
     #[must_use]
     pub fn none_before(end: Offset) -> Self {
@@ -191,14 +215,14 @@ impl Router {
             return self.check_routing_epoch(records).await;
         }
         broker.runtime().mark("access.read-from-leader");
-        let records = self
-            .read_from_leader(partition, from, bytes_max, wait)
-            .await?;
-        self.check_routing_epoch(records).await
+        Box::pin(self.read_cached(partition, from, bytes_max, wait)).await
     }
 
     /// Returns `records` once the local metadata has reached their routing epochs.
-    async fn check_routing_epoch(&self, mut records: Records) -> Result<Records, ReadFailure> {
+    pub(super) async fn check_routing_epoch(
+        &self,
+        mut records: Records,
+    ) -> Result<Records, ReadFailure> {
         if records.routing_epoch > routing_epoch::current(&self.broker) {
             records.bytes = Bytes::copy_from_slice(&records.bytes);
             if !await_routing_epoch(&self.broker, records.routing_epoch).await {
@@ -241,11 +265,17 @@ impl Router {
     /// before this call is below it. While a transaction is open, returns the last stable offset
     /// instead, because [`Router::read`] stops there. After `None`, retry with a backoff.
     pub async fn committed_end(&self, partition: TopicIdPartition) -> Option<Offset> {
+        let cache = &self.broker.ctx.read_cache;
+        let cached_end = self.cache_source(partition).and_then(|it| cache.end(it));
         let call = CommittedEnd(partition);
         let (end, epoch) = self
             .call_leader(partition, call, RESPONSE_TIMEOUT)
             .await
             .ok()?;
+        // A reader that starts at `end` must not get records that the partition has lost.
+        if cached_end > Some(end) {
+            cache.clear();
+        }
         await_routing_epoch(&self.broker, epoch)
             .await
             .then_some(end)

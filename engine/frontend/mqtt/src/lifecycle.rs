@@ -224,10 +224,11 @@ impl Frontend for MqttFrontend {
         });
         handlers.add(
             &self,
-            async |this, _, it: peer::SharedSubscriptionRequest| {
-                SharedSubscriptionDispatchers::handle(&this.shares, &it).await
-            },
+            async |this, _, it: peer::SharedSubscriptionRequest| this.shares.handle(&it).await,
         );
+        handlers.add(&self, async |this, _, it: peer::WatchMembers| {
+            Ok(this.shares.handle_watch(it).await)
+        });
         self.add_browse_handlers(handlers);
         self.add_admin_handlers(handlers);
     }

@@ -291,7 +291,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("mqtt.max.queued.bytes", int(1 << 20), Some("67108864"), "The memory of one core for messages that wait for MQTT subscribers. Raise it if many clients receive different large messages over slow links.").at_start(),
     key("mqtt.max.sessions", int(0), Some("1000000"), "The maximum number of stored MQTT sessions that this broker coordinates. Beyond it, a CONNECT that would create one is rejected.").at_start(),
-    key("mqtt.max.shared.groups", int(0), Some("4096"), "The maximum number of active shared subscription groups that this broker coordinates. Each reads all MQTT messages.").at_start(),
+    key("mqtt.max.shared.groups", int(0), Some("16384"), "The maximum number of active shared subscription groups that this broker coordinates.").at_start(),
     key("mqtt.max.subscriptions", int(0), Some("10000"), "The maximum number of subscriptions of one MQTT session.").at_start(),
     key(
         "mqtt.max.topic.bytes",
@@ -306,6 +306,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
     key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("4194304"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),
+    key("mqtt.shared.by.name.groups", Kind::List, None, "The shared subscription groups that give all messages of one topic name to one member, in order. An entry that ends with `*` is a prefix of group names.").at_start(),
     key(
         "mqtt.sys.interval.ms",
         int(100),

@@ -196,6 +196,8 @@ pub struct BrokerSettings {
     pub mqtt_bridges: Vec<crate::bridges::BridgeDefinition>,
     /// `mqtt.bridge.files.dir`.
     pub mqtt_bridge_files_dir: Option<String>,
+    /// `mqtt.shared.by.name.groups`, separated by commas.
+    pub mqtt_shared_by_name_groups: String,
     /// `mqtt.sys.interval.ms`.
     pub mqtt_sys_interval_ms: u64,
     /// `mqtt.max.keep.alive.seconds`; 0 is no limit.
@@ -425,6 +427,10 @@ impl Layers<'_> {
             mqtt_mapping_rules: text(RULES_SETTING)
                 .parse()
                 .expect("values are checked when they are set"),
+            mqtt_shared_by_name_groups: self
+                .broker_value("mqtt.shared.by.name.groups")
+                .map(|it| it.value)
+                .unwrap_or_default(),
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
             mqtt_keep_alive_s_max: count("mqtt.max.keep.alive.seconds") as u16,
             journal_bytes: count("journal.bytes"),

@@ -192,6 +192,8 @@ metrics! {
         "How long opening and recovering the logs took at startup.";
     RecoveryTruncated: Gauge "log_recovery_truncated_bytes" []
         "Bytes of torn writes that were truncated at startup.";
+    LeaderReadBytes: Counter "log_leader_read_bytes_total" []
+        "Bytes of records that this broker read from leaders for MQTT, because it has no in-sync replica.";
     Truncated: Counter "log_truncated_records_total" []
         "Records that followers on this broker truncated because they diverged from the leader.";
     CompactionPasses: Counter "compaction_passes_total" []

@@ -60,6 +60,7 @@ pub(super) fn add_counters(scrape: &mut Scrape, counters: &BrokerCounters) {
         (M::DiskFailures, &partitions.disk_failures),
         (M::Truncated, &partitions.truncated_records),
         (M::RecoveryTruncated, &counters.recovery_truncated_bytes),
+        (M::LeaderReadBytes, &counters.leader_read_bytes),
         (M::CompactionPasses, &cleaner.passes),
         (M::CompactionFailures, &cleaner.failures),
         (M::CompactionRead, &cleaner.read_bytes),

@@ -111,21 +111,48 @@ fn a_core_with_many_shared_subscriptions_allows_a_session_only_a_few() {
         let filters: Vec<_> = (0..1_024).map(|it| format!("$share/g/{it}")).collect();
         let filters: Vec<_> = filters.iter().map(String::as_str).collect();
         let mut clients = Vec::new();
-        for (id, count) in [
-            ("a", 1_024),
-            ("b", 1_024),
-            ("c", 1_024),
-            ("d", 1_024),
-            ("e", 17),
-        ] {
+        for (number, count) in [1_024; 16].into_iter().chain([17]).enumerate() {
+            let id = &number.to_string();
             let mut client = world.connect(1, clean("admin", id)).await;
             let response = client.subscribe(&filters[..count], 1).await;
             assert_eq!(
                 response.matches("97").count(),
-                usize::from(id == "e"),
+                usize::from(count == 17),
                 "{id}"
             );
             clients.push(client);
         }
+    });
+}
+
+#[test]
+fn a_thousand_idle_groups_stay_alive_and_read_nothing_for_themselves() {
+    super::on(3, async |world| {
+        let mut clients = Vec::new();
+        for number in 0..10 {
+            let filters: Vec<_> = (0..100)
+                .map(|it| format!("$share/g/{number}/{it}"))
+                .collect();
+            let filters: Vec<_> = filters.iter().map(String::as_str).collect();
+            let mut client = world.connect(1, clean("admin", "")).await;
+            assert_eq!(
+                client.subscribe(&filters, 1).await.matches("01").count(),
+                100
+            );
+            clients.push(client);
+        }
+        world.publish(&["unrelated"; 10], 1, false).await;
+        world.pass(12).await;
+        world.publish(&["0/0", "9/99"], 1, false).await;
+        assert_eq!(
+            [clients[0].next().await, clients[9].next().await],
+            ["0/0", "9/99"]
+        );
+        assert!(
+            world
+                .machines
+                .iter()
+                .all(|it| it.marked("mqtt.share-catch-up") == 0)
+        );
     });
 }

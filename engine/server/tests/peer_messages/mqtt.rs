@@ -198,7 +198,23 @@ pub(super) fn others() -> Vec<Vec<Sample>> {
         exchange(SkipCopy { partition, before }, [Some(Offset(7))]),
         exchange(
             join,
-            [SharedSubscriptionResponse::Assigned(vec![assignment])],
+            [SharedSubscriptionResponse::Assigned {
+                dispatcher: 9,
+                assignments: vec![assignment],
+            }],
+        ),
+        exchange(
+            WatchMembers {
+                watcher: 8,
+                heartbeats: vec![MemberHeartbeat {
+                    dispatcher: 9,
+                    member: 1,
+                    epoch: 2,
+                    received_below: 5,
+                }],
+                wait_ms: 7,
+            },
+            [vec![1]],
         ),
         exchange(sessions, [page]),
         exchange(tree, [level]),

@@ -1,5 +1,7 @@
 //! Shared subscriptions: each matching message reaches one member of a group. Source: MQTT 5, 4.8.2.
 
+mod by_name;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,6 +14,10 @@ use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History};
 use crate::mqtt::clients::{SHARED_FILTERS, SHARED_TOPICS};
 use crate::mqtt::history::{Connection, Delivery, Message, Session, Subscription};
+use crate::mqtt::session_plan::BY_NAME_GROUP;
+
+/// How late the simulator may record a new leader of `__mqtt_sessions`.
+const OBSERVATION_DELAY: Duration = Duration::from_millis(250);
 
 /// Checks the deliveries of every group, and counts the exemptions of [`check_caught_up`].
 pub fn check(history: &History, exemptions: &Exemptions) -> Result<(), Failure> {
@@ -24,6 +30,9 @@ pub fn check(history: &History, exemptions: &Exemptions) -> Result<(), Failure> 
                     .try_for_each(|one| group.check_receipt(message, one))?;
                 group.check_repetitions(message, receipts, exemptions)?;
             }
+        }
+        if group.filter == SHARED_FILTERS[BY_NAME_GROUP] {
+            by_name::check(&group)?;
         }
         for message in group.missing() {
             exemptions.excuses(Exemption::SharedMemberGone, group.may_be_lost(message));
@@ -62,6 +71,8 @@ struct Member<'a> {
 struct Receipt<'a> {
     member: Member<'a>,
     delivery: &'a Delivery,
+    /// The position of `delivery` in the member's session.
+    position: usize,
     /// Whether the message must go to another member once this one has left.
     is_open: bool,
     /// Whether the broker certainly got an acknowledgement before the member left.
@@ -111,6 +122,7 @@ impl<'a> Group<'a> {
                     None => all.push(Receipt {
                         member,
                         delivery,
+                        position,
                         is_open,
                         is_confirmed,
                     }),
@@ -197,7 +209,15 @@ impl<'a> Group<'a> {
                 && (last_connection.end.is_some() || subscription.unsubscribe.is_some())
         };
         let returned_count = receipts.iter().filter(is_returned).count();
-        let is_disturbed = !self.history.mqtt.disturbances.is_undisturbed(time);
+        // A group that is not by name hands out QoS 1 messages before it saves them, and its old
+        // dispatcher cannot save once the group has moved.
+        let has_moved = self.filter != SHARED_FILTERS[BY_NAME_GROUP]
+            && !self
+                .history
+                .mqtt
+                .coordinator_changes
+                .is_undisturbed(time.start..time.end + OBSERVATION_DELAY);
+        let is_disturbed = has_moved || !self.history.mqtt.disturbances.is_undisturbed(time);
         let property = if once_count > 1 {
             "shared at most once: a QoS 0 or QoS 2 message reaches one member, once"
         } else if receipts.len() > 1 + returned_count

@@ -21,7 +21,8 @@ pub(super) const FILTERS: [&str; 12] = [
 ];
 
 /// The filter of each shared subscription group.
-pub(crate) const SHARED_FILTERS: [&str; 2] = ["$share/g0/a/#", "$share/g1/a/#"];
+pub(crate) const SHARED_FILTERS: [&str; 3] =
+    ["$share/g0/a/#", "$share/g1/a/#", "$share/by-name/a/#"];
 
 /// The topics of the shared subscription groups.
 pub(crate) const SHARED_TOPICS: &str = "a/#";

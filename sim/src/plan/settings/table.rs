@@ -90,7 +90,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          offsets.topic.segment.bytes producer.id.expiration.ms quota.window.num
          replica.lag.time.max.ms sasl.initial.users super.users transaction.state.log.min.isr
          transaction.state.log.replication.factor transaction.state.log.segment.bytes
-         transactional.id.expiration.ms",
+         transactional.id.expiration.ms mqtt.shared.by.name.groups",
         Planned,
     ),
     (

@@ -1,6 +1,7 @@
 """mosquitto_pub, mosquitto_sub, mosquitto_rr, and a mosquitto broker that bridges to this one."""
 
 import contextlib
+import select
 import shutil
 import subprocess
 from functools import partial
@@ -53,6 +54,23 @@ def pub_reaches_sub_and_kafka_in_every_version_and_qos(world):
                 equal([sub.stdout.readline().decode() for _ in lines],
                       [f"lines/{qos} {qos} {line.decode()}\n" for line in lines], f"output for {version}")
     equal([one.value for one in world.kafka().records() if one.key != b"ready"], lines * 9, "values")
+
+
+@case("mosquitto", nodes=(3,), settings=("mqtt.shared.by.name.groups=*",))
+def subs_of_a_group_by_name_get_whole_topics_in_order(world):
+    options = ("-t", "$share/g/dev/+", "-q", "1", "-v")
+    with subscribed(world, "-i", "a", *options) as first, subscribed(world, "-i", "b", *options) as second:
+        equal(first.stdout.readline(), b"ready ready\n", "the message for the second subscriber")
+        world.connect().publish(*[Message(f"dev/{name}", b"%d" % number) for number in range(10) for name in range(21)])
+        output = {sub.stdout: b"" for sub in (first, second)}
+        while sum(one.count(b"\n") for one in output.values()) < 210:
+            readable = select.select(list(output), [], [], 30)[0]
+            assert readable, f"messages are missing: {output}"
+            output[readable[0]] += readable[0].read1()
+    for text in output.values():
+        lines = [line.split() for line in text.splitlines()]
+        orders = {b"".join(number for topic, number in lines if topic == name) for name, _ in lines}
+        equal(orders, {b"0123456789"}, "payloads of each topic")
 
 
 @claim

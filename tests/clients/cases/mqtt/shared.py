@@ -1,6 +1,7 @@
 """Shared subscriptions. With three nodes, consecutive members are on different nodes."""
 
 import select
+import time
 from dataclasses import replace
 
 from harness.checks import equal, same
@@ -10,7 +11,7 @@ from harness.mqtt.wire import Message
 
 from .cross import keyed
 from .interruptions import EVERY, FAILOVER, KILL, ONE_COORDINATOR, across, lead_everything
-from .kafka import ANY_PARTITION
+from .kafka import ANY_PARTITION, MESSAGES
 from .sessions import NO_LOCAL, end_signal, ids
 from .world import case
 
@@ -210,3 +211,49 @@ def the_other_members_take_over_from_a_member_whose_node_is_killed(world):
     while len(without_repeats(got)) < len(sent):
         got.append(next_of_any(members)[1])
     same(in_order(without_repeats(got)), sent, "messages of the other members")
+
+
+BY_NAME = ("mqtt.shared.by.name.groups=other,work*",)
+
+
+def owners_of_names(members, sent):
+    """Receives `sent`, and checks that each topic name reaches one member in order. Returns that member's index by name."""
+    got = [next_of_any(members) for _ in sent]
+    owners = {one.topic: index for index, one in got}
+    for name, owner in owners.items():
+        same([one for one in got if one[1].topic == name], [(owner, one) for one in sent if one.topic == name], name)
+    return owners
+
+
+@case("shared", settings=BY_NAME)
+def a_group_by_name_moves_only_the_names_of_a_member_that_joins(world):
+    sent = [Message(f"jobs/{number % 40}", b"%d" % number, 1) for number in range(200)]
+    members, owners = [world.subscriber(GROUP, receive_maximum=3)], []
+    for _ in range(2):
+        members.append(world.subscriber(GROUP))
+        world.connect().publish(*sent)
+        owners.append(owners_of_names(members, sent))
+    equal(set(owners[1].values()), {0, 1, 2}, "members with a name")
+    equal({new for name, new in owners[1].items() if new != owners[0][name]}, {2}, "members that names moved to")
+
+
+@case("shared", settings=BY_NAME)
+def a_group_by_name_sends_the_unacknowledged_messages_of_a_lost_member_first(world):
+    leaving, sent = world.subscriber(GROUP, receive_maximum=7), jobs(100)
+    holding(world, leaving, *sent[:7])
+    members = [world.subscriber(GROUP) for _ in range(2)]
+    world.connect().publish(*sent[7:])
+    leaving.drop()
+    owners_of_names(members, sent)
+
+
+@case("shared", nodes=(1,), faults=True)
+def an_idle_group_reports_no_deleted_messages_after_a_crash(world):
+    world.session("idle", GROUP)
+    world.connect().publish(*[Message("unrelated")] * 20)
+    equal(world.kafka().delete_records(MESSAGES, 20), 20, "log start offset")
+    # The dispatcher learns the log start offset within 2 s, and checks the group within 4 s more.
+    time.sleep(8)
+    KILL(world)
+    equal(shares(world, [world.resume("idle")]), [[]], "messages of the group")
+    assert "were deleted before" not in world.brokers[0].log.read_text()

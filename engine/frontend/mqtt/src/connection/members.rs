@@ -16,9 +16,9 @@ use crate::shared_subscription::{JoinError, Membership};
 /// which are keys of `__mqtt_sessions`.
 const MEMBERSHIPS_MAX: usize = 1_024;
 const SHARED_FILTER_BYTES_MAX: usize = 4_096;
-/// Once a core has this many shared subscriptions, of about 16 KiB each, a session may have only
+/// Once a core has this many shared subscriptions, a session may have only
 /// [`SMALL_MEMBERSHIPS_MAX`].
-const HUB_MEMBERSHIPS_MAX: usize = 4_096;
+const HUB_MEMBERSHIPS_MAX: usize = 16_384;
 const SMALL_MEMBERSHIPS_MAX: usize = 16;
 /// How long joining or leaving a shared subscription may take.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,7 +65,7 @@ impl Connection {
             filter,
             options,
             properties,
-            (&hub.delivery, &hub.frontend.store),
+            &hub.watchers,
         );
         self.memberships.borrow_mut().push(Rc::clone(&membership));
         membership
@@ -86,7 +86,7 @@ impl Connection {
         })
         .await;
         let (runtime, old) = (hub.runtime(), self.find_membership(filter));
-        let count_max = memberships_max(Rc::strong_count(&hub.memberships) - 1);
+        let count_max = memberships_max(self.hub.watchers.member_count());
         let fits =
             self.memberships.borrow().len() < count_max && filter.len() <= SHARED_FILTER_BYTES_MAX;
         let membership = match &old {

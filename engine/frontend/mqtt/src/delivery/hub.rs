@@ -59,8 +59,6 @@ pub(crate) struct DeliveryHub {
     pub(crate) topic_creation: Semaphore,
     mailbox: Arc<Mailbox>,
     pub(crate) subscribers: RefCell<BTreeMap<u64, Rc<Subscriber>>>,
-    /// Each shared subscription on this core holds a clone, which counts them.
-    pub(crate) memberships: Rc<()>,
     next_id: Cell<u64>,
     /// Whether the task of [`DeliveryHub::run_checks`] is running.
     is_checking: Cell<bool>,
@@ -87,7 +85,6 @@ impl DeliveryHub {
             topic_creation: Semaphore::new(1),
             mailbox,
             subscribers: RefCell::default(),
-            memberships: Rc::default(),
             next_id: Cell::new(0),
             is_checking: Cell::new(false),
         })

@@ -16,6 +16,7 @@ use crate::context::MqttContext;
 use crate::delivery::DeliveryHub;
 use crate::mapping::{check_name, topics};
 use crate::publish::{Blocked, Publisher};
+use crate::shared_subscription::Watchers;
 use crate::store::SessionHandle;
 
 /// The MQTT state of one core. It must stay on the core that created it.
@@ -26,6 +27,7 @@ pub struct Hub {
     pub(crate) delivery: Rc<DeliveryHub>,
     /// Separate, so that wrong passwords delay no client of another kind of listener.
     pub(crate) logins: Admission,
+    pub(crate) watchers: Rc<Watchers>,
     pub(crate) connects: Admission,
     pub(crate) subscribes: Admission,
     /// Separate, because a CONNECT may wait for the client's previous connection.
@@ -46,6 +48,7 @@ impl Hub {
             logins: Admission::default(),
             frontend: Arc::clone(frontend),
             router,
+            watchers: Watchers::new(&frontend.store),
             connects: Admission::default(),
             subscribes: Admission::default(),
             disconnects: Admission::default(),

@@ -35,14 +35,6 @@ pub(crate) fn mapped_partitions(broker: &Broker) -> Vec<(TopicIdPartition, Arc<T
     all
 }
 
-/// The keys of [`mapped_partitions`].
-pub(crate) fn message_partitions(broker: &Broker) -> Vec<TopicIdPartition> {
-    mapped_partitions(broker)
-        .into_iter()
-        .map(|it| it.0)
-        .collect()
-}
-
 /// Whether a topic with this `history` may hold a message for a subscription to one of `filters`.
 pub(crate) fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
     let may_match = |filter: &&str| history.may_match(topic_filter(filter));

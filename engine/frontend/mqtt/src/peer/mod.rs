@@ -16,8 +16,8 @@ pub use browse::{
 };
 pub use filtered::{FilteredRead, FilteredRecords};
 pub use shared_subscription::{
-    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
-    SharedSubscriptionRequest, SharedSubscriptionResponse,
+    Assignment, MemberHeartbeat, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
+    SharedSubscriptionRequest, SharedSubscriptionResponse, WatchMembers,
 };
 
 message! {

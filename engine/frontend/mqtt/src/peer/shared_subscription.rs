@@ -15,6 +15,31 @@ message! {
         /// What the member asks for.
         pub action: SharedSubscriptionAction,
     } -> SharedSubscriptionResponse;
+
+    /// Waits until some of the members on one core must poll, and returns their ids.
+    key 230, version 1: WatchMembers {
+        /// The id that these members pass to [`SharedSubscriptionAction::Poll`].
+        pub watcher: u64,
+        /// Every few seconds, and after a failed request, one for each member. Otherwise empty.
+        pub heartbeats: Vec<MemberHeartbeat>,
+        /// How long the receiver may wait, in ms.
+        pub wait_ms: u32,
+    } -> Vec<u64>;
+}
+
+encoded! {
+    /// Shows that a member is alive.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct MemberHeartbeat {
+        /// The id of the dispatcher that responded to the member's last poll.
+        pub dispatcher: u64,
+        /// See [`MemberReport::member`].
+        pub member: u64,
+        /// See [`MemberReport::epoch`].
+        pub epoch: u32,
+        /// See [`MemberReport::received_below`].
+        pub received_below: u64,
+    }
 }
 
 encoded! {
@@ -47,8 +72,9 @@ pub enum SharedSubscriptionAction {
         /// The current end offset of each partition. A new group starts there.
         starts: Vec<(TopicIdPartition, Offset)>,
     },
-    /// Waits up to this many milliseconds for assignments that the member has not received.
-    Poll(u32),
+    /// Asks for the assignments that the member has not received, without waiting. The
+    /// [`WatchMembers`] request of this watcher announces the next ones.
+    Poll(u64),
     /// The member's connection has ended, and its stored session expires in this many seconds.
     Disconnect(u32),
     /// The member's subscription or session has ended.
@@ -59,7 +85,7 @@ pub enum SharedSubscriptionAction {
 
 tagged!(SharedSubscriptionAction {
     1 Join { member, starts },
-    2 Poll(wait_ms),
+    2 Poll(watcher),
     3 Disconnect(expiry_s),
     4 Leave,
     5 Return,
@@ -87,8 +113,13 @@ encoded! {
 /// The response to a [`SharedSubscriptionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SharedSubscriptionResponse {
-    /// Success. Only a poll returns assignments, in the order of their serials.
-    Assigned(Vec<Assignment>),
+    /// Success.
+    Assigned {
+        /// The id of the dispatcher on its broker.
+        dispatcher: u64,
+        /// Only a poll returns assignments, in the order of their serials.
+        assignments: Vec<Assignment>,
+    },
     /// The member's session has a later connection, or the dispatcher has removed the member and may
     /// have ended the group. Close the connection.
     Fenced,
@@ -97,7 +128,7 @@ pub enum SharedSubscriptionResponse {
 }
 
 tagged!(SharedSubscriptionResponse {
-    1 Assigned(assignments),
+    1 Assigned { dispatcher, assignments },
     2 Fenced,
     3 QuotaExceeded,
 });

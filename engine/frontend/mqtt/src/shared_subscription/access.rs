@@ -16,7 +16,7 @@ use crate::peer::SharedSubscriptionMember;
 pub(super) struct MemberAccess<'a> {
     ctx: &'a MqttContext,
     filter: &'a str,
-    /// `None` if authorization is off.
+    /// Taken at the first check.
     acls: Option<AclSnapshot>,
     /// By member id; `None` for a member that may not have the subscription.
     identities: BTreeMap<u64, Option<Identity>>,
@@ -24,11 +24,10 @@ pub(super) struct MemberAccess<'a> {
 
 impl<'a> MemberAccess<'a> {
     pub(super) fn new(ctx: &'a MqttContext, filter: &'a str) -> Self {
-        let has_authorizer = ctx.security.settings().has_authorizer;
         Self {
             ctx,
             filter,
-            acls: has_authorizer.then(|| AclSnapshot::new(ctx)),
+            acls: None,
             identities: BTreeMap::new(),
         }
     }
@@ -40,9 +39,10 @@ impl<'a> MemberAccess<'a> {
         (id, member): (u64, &SharedSubscriptionMember),
         message: Option<(&str, TopicId)>,
     ) -> bool {
-        let Some(acls) = &self.acls else {
+        if !self.ctx.security.settings().has_authorizer {
             return true;
-        };
+        }
+        let acls = &*self.acls.get_or_insert_with(|| AclSnapshot::new(self.ctx));
         let identity = self.identities.entry(id).or_insert_with(|| {
             let who = self.ctx.security.identity(&member.user, member.host);
             let (_, decision) = acls.subscribe((&who, &member.client_id), self.filter);

@@ -1,36 +1,41 @@
 //! Decides which member of a shared subscription gets each record. Source: MQTT 5, 4.8.2.
 //!
 //! ```text
-//!  record --> assigned --durable--> handed to the member --> sent --> acknowledged
+//!  backlog --> assigned --> handed to the member --> sent --> acknowledged
 //!     ^----- returned: if it is known not to be sent, or at QoS 1 when the session ends
 //! ```
 //! A QoS 2 record that may have been sent is never returned, so no two members get it.
+//! [`GroupConfig`] says which assignments are durable before they are handed out.
 
 mod assign;
+mod config;
 mod format;
 mod member;
+mod poll;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, TopicIdPartition, plant};
 
+use super::backlog::Backlog;
 use crate::mapping::offsets::StartOffsets;
-use crate::peer::{Assignment, MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
+use crate::peer::{MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
+pub(super) use config::GroupConfig;
 use member::{Assigned, Member, Offer};
 
-/// Every round of assignments writes all members, which limits their number.
+/// Every snapshot has all members, which limits their number.
 const MEMBERS_MAX: usize = 1_024;
 
-/// A member that has not polled for this long gets no assignments.
+/// A member without a heartbeat for this long gets no assignments.
 const SILENT: Duration = Duration::from_secs(4);
 
-/// A member without a stored session is removed after this long without a poll.
+/// A member without a stored session is removed after this long without a heartbeat.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the session of a member that does not poll is looked up: while it has assignments or
+/// How often the session of a member without heartbeats is looked up: while it has assignments or
 /// may be connected, and otherwise.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,13 +48,21 @@ const EXPIRY_MARGIN_S: u32 = 86_400;
 /// The state of one shared subscription.
 #[derive(Debug, Default)]
 pub(super) struct SharedSubscription {
-    /// The next offset to offer in each partition.
-    pub(super) cursors: StartOffsets,
-    /// Earlier records are not delivered at QoS 0, because no member was connected.
+    pub(super) config: GroupConfig,
+    pub(super) backlog: Backlog,
+    /// Earlier records are not delivered at QoS 0: no member was connected, or one may have them.
     qos0_starts: StartOffsets,
-    /// The records to assign again, and those that wait for a member that may read them.
-    returned: BTreeMap<(TopicIdPartition, Offset), Offer>,
+    /// Whether the previous dispatcher may have handed out QoS 0 records that it has not saved. Call
+    /// [`SharedSubscription::skip_qos0_below`] with the log end offsets before anything else.
+    pub(super) has_unsaved_qos0: bool,
+    /// The records to assign again, and those that wait for a certain member, by their sequence.
+    waiting: BTreeMap<u64, Offer>,
+    next_sequence: u64,
     members: BTreeMap<u64, Member>,
+    /// In a group by name, the member that last got each name hash. No other has assignments with it.
+    last_assignees: BTreeMap<u32, u64>,
+    /// See [`assign::RESERVED_SERIALS`].
+    serials_left: u64,
     last_served: u64,
     ticked_at: Option<Duration>,
     /// Increases with each change that must be durable before a member learns of it.
@@ -67,8 +80,32 @@ pub(super) struct StoredMember {
 }
 
 impl SharedSubscription {
+    pub(super) fn new(config: GroupConfig) -> Self {
+        Self {
+            config,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn has_member(&self, id: u64) -> bool {
         self.members.contains_key(&id)
+    }
+
+    /// Whether the group takes the records of another read.
+    pub(super) fn wants_records(&self) -> bool {
+        !self.members.is_empty() && self.backlog.has_room()
+    }
+
+    pub(super) fn skip_qos0_below(&mut self, ends: &StartOffsets) {
+        self.qos0_starts.raise(ends.iter());
+    }
+
+    /// Continues at `end` at the latest, because `partition` has lost its later records.
+    pub(super) fn truncate_to(&mut self, partition: TopicIdPartition, end: Offset) {
+        self.backlog.truncate_to(partition, end);
+        self.qos0_starts
+            .set(partition, self.qos0_starts.of(partition).min(end));
+        self.is_dirty = true;
     }
 
     pub(super) fn has_connected_members(&self) -> bool {
@@ -114,10 +151,10 @@ impl SharedSubscription {
             _ => {}
         }
         if self.members.is_empty() {
-            (self.cursors, self.returned) = (ends.clone(), BTreeMap::new());
+            (self.backlog, self.waiting) = (Backlog::new(ends.clone()), BTreeMap::new());
         }
         if !self.has_connected_members() {
-            self.qos0_starts = ends.clone();
+            self.skip_qos0_below(ends);
         }
         let member = self
             .members
@@ -126,6 +163,7 @@ impl SharedSubscription {
         member.properties.clone_from(properties);
         (member.epoch, member.is_connected) = (report.epoch, true);
         member.next_serial = member.next_serial.max(report.received_below);
+        self.reserve_serials();
         self.version += 1;
         self.report(now, report)
     }
@@ -145,14 +183,16 @@ impl SharedSubscription {
             return Err(SharedSubscriptionResponse::Fenced);
         }
         (member.seen_at, member.is_responsive) = (now, true);
-        // A repeated report finds none of these, and so leaves later assignments alone.
-        let mut returns_unsent = false;
+        // A repeated report finds none of these, and so leaves later assignments alone. The denied
+        // serial itself is unknown if the previous dispatcher has not saved it.
+        let returns_unsent = report.denied.iter().any(|it| *it >= report.sent_below)
+            && (member.assigned.range(report.sent_below..).next())
+                .is_some_and(|(serial, _)| *serial < report.received_below);
         for serial in &report.denied {
             if let Some(mut denied) = member.assigned.remove(serial) {
                 denied.offer.denied_to.push(report.member);
-                self.returned.insert(denied.record, denied.offer);
+                self.waiting.insert(denied.offer.sequence, denied.offer);
                 self.version += 1;
-                returns_unsent |= *serial >= report.sent_below;
             }
         }
         let before = member.assigned.len();
@@ -197,8 +237,15 @@ impl SharedSubscription {
             .map(|it| it.assigned.split_off(&serial))
             .unwrap_or_default();
         self.version += u64::from(!unsent.is_empty());
-        self.returned
-            .extend(unsent.into_values().map(|it| (it.record, it.offer)));
+        self.assign_again(unsent.into_values());
+    }
+
+    fn assign_again(&mut self, assignments: impl Iterator<Item = Assigned>) {
+        for Assigned { offer, .. } in assignments {
+            let sequence = offer.sequence;
+            plant!(ShareNameReordered => let sequence = sequence + (1 << 40));
+            self.waiting.insert(sequence, offer);
+        }
     }
 
     /// Like [`SharedSubscription::take_back`], for a `serial` from the last snapshot of a connection that
@@ -220,8 +267,7 @@ impl SharedSubscription {
             .assigned
             .into_iter()
             .filter(|(serial, it)| it.granted == 1 || *serial >= member.handed_below);
-        self.returned
-            .extend(again.map(|(_, it)| (it.record, it.offer)));
+        self.assign_again(again.map(|(_, it)| it));
         self.version += 1;
     }
 
@@ -237,8 +283,9 @@ impl SharedSubscription {
         }
     }
 
-    /// Handles the members that have stopped polling.
+    /// Handles the members whose heartbeats have stopped.
     pub(super) fn tick(&mut self, now: Duration) {
+        self.index_names();
         // The members could not reach a dispatcher that was paused.
         if self
             .ticked_at
@@ -319,44 +366,5 @@ impl SharedSubscription {
             self.take_back_unsaved(id, stored.sent_below);
             self.version += 1;
         }
-    }
-
-    /// Whether the member `id` has assignments up to `saved_version` that it was never handed.
-    pub(super) fn has_new_assignments(&self, id: u64, saved_version: u64) -> bool {
-        let first = self
-            .members
-            .get(&id)
-            .and_then(|it| it.assigned.range(it.handed_below..).next());
-        first.is_some_and(|(_, it)| it.version <= saved_version)
-    }
-
-    /// The assignments up to `saved_version` that the member has not received.
-    pub(super) fn hand_out(
-        &mut self,
-        report: &MemberReport,
-        saved_version: u64,
-    ) -> Vec<Assignment> {
-        let Some(member) = self
-            .members
-            .get_mut(&report.member)
-            .filter(|it| it.epoch == report.epoch && it.is_connected)
-        else {
-            return Vec::new();
-        };
-        let durable = member
-            .assigned
-            .range(report.received_below..)
-            .take_while(|(_, it)| it.version <= saved_version);
-        let assignment = |(&serial, it): (&u64, &Assigned)| Assignment {
-            serial,
-            partition: it.record.0,
-            offset: it.record.1,
-            qos: it.granted,
-        };
-        let assignments: Vec<_> = durable.map(assignment).collect();
-        member.handed_below = member
-            .handed_below
-            .max(assignments.last().map_or(0, |it| it.serial + 1));
-        assignments
     }
 }

@@ -4,27 +4,26 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::Arc;
+
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
-use highwater_runtime::task::{Either, select_biased};
+use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_types::plant;
 
-use super::key_of;
+use super::watcher::{Watcher, Watchers};
 use crate::delivery::{DeliveryHub, Subscriber};
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::topics::RETRY_BACKOFF;
 use crate::peer::{
-    Assignment, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
+    Assignment, MemberHeartbeat, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
     SharedSubscriptionRequest, SharedSubscriptionResponse,
 };
 use crate::session::{Reference, Ticket};
-use crate::store::SessionStore;
 
-/// How long a poll waits for assignments, in ms. The polls are also the member's heartbeats.
-const POLL_WAIT_MS: u32 = 2_000;
+/// How long a member with room in its window waits before it reports acknowledgements.
+const REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// How long the dispatcher may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -44,8 +43,7 @@ pub(crate) struct Membership {
     pub(crate) sent_below: Cell<u64>,
     /// Set when the ACLs no longer allow the subscription. The connection then ends it.
     pub(crate) is_revoked: Cell<bool>,
-    store: Arc<SessionStore>,
-    epoch: u32,
+    pub(super) epoch: u32,
     properties: SharedSubscriptionMember,
     received_below: Cell<u64>,
     /// How many assignments wait in the session's queue.
@@ -53,11 +51,14 @@ pub(crate) struct Membership {
     unacknowledged: RefCell<BTreeSet<u64>>,
     /// See [`MemberReport::denied`]. No assignments are taken until these are returned.
     denied: RefCell<BTreeSet<u64>>,
-    is_stopped: Cell<bool>,
+    pub(super) is_stopped: Cell<bool>,
+    /// The id of the dispatcher that responded to the last poll.
+    dispatcher: Cell<Option<u64>>,
+    /// Whether the watcher has asked for a poll since the last one began.
+    is_notified: Cell<bool>,
     /// Wakes the task of [`Membership::run`].
     waker: Cell<Option<Waker>>,
-    /// See [`DeliveryHub::memberships`].
-    _counted: Rc<()>,
+    watchers: Rc<Watchers>,
 }
 
 /// Why a member was not added.
@@ -77,7 +78,7 @@ impl Membership {
         filter: &str,
         options: (SubscriptionOptions, Option<u32>),
         properties: SharedSubscriptionMember,
-        (hub, store): (&DeliveryHub, &Arc<SessionStore>),
+        watchers: &Rc<Watchers>,
     ) -> Rc<Self> {
         Rc::new(Self {
             id,
@@ -85,7 +86,7 @@ impl Membership {
             options: Cell::new(options),
             sent_below: Cell::new(sent_below),
             is_revoked: Cell::new(false),
-            store: Arc::clone(store),
+
             epoch,
             properties,
             received_below: Cell::new(sent_below),
@@ -94,7 +95,9 @@ impl Membership {
             denied: RefCell::default(),
             is_stopped: Cell::new(false),
             waker: Cell::new(None),
-            _counted: Rc::clone(&hub.memberships),
+            dispatcher: Cell::new(None),
+            is_notified: Cell::new(false),
+            watchers: Rc::clone(watchers),
         })
     }
 
@@ -138,6 +141,22 @@ impl Membership {
         self.wake();
     }
 
+    /// Makes the member poll.
+    pub(super) fn notify(&self) {
+        self.is_notified.set(true);
+        self.wake();
+    }
+
+    /// Returns `None` until a poll has succeeded.
+    pub(super) fn heartbeat(&self) -> Option<MemberHeartbeat> {
+        Some(MemberHeartbeat {
+            dispatcher: self.dispatcher.get()?,
+            member: self.id,
+            epoch: self.epoch,
+            received_below: self.received_below.get(),
+        })
+    }
+
     fn wake(&self) {
         self.waker.take().into_iter().for_each(Waker::wake);
     }
@@ -167,7 +186,7 @@ impl Membership {
             )
             .await
         {
-            SharedSubscriptionResponse::Assigned(_) => Ok(()),
+            SharedSubscriptionResponse::Assigned { .. } => Ok(()),
             SharedSubscriptionResponse::QuotaExceeded => Err(JoinError::QuotaExceeded),
             SharedSubscriptionResponse::Fenced => Err(JoinError::Fenced),
         }
@@ -213,8 +232,8 @@ impl Membership {
 
     /// Queues the member's assignments until it is fenced or revoked.
     async fn run(
-        &self,
-        hub: &DeliveryHub,
+        self: &Rc<Self>,
+        hub: &Rc<DeliveryHub>,
         subscriber: &Subscriber,
         join_at: Option<Rc<StartOffsets>>,
     ) {
@@ -241,7 +260,7 @@ impl Membership {
                     .call_until_reply(hub, SharedSubscriptionAction::Return)
                     .await
                 {
-                    SharedSubscriptionResponse::Assigned(_) => {
+                    SharedSubscriptionResponse::Assigned { .. } => {
                         self.denied.borrow_mut().retain(|it| !denied.contains(it))
                     }
                     SharedSubscriptionResponse::QuotaExceeded => {
@@ -251,28 +270,42 @@ impl Membership {
                 }
                 continue;
             }
-            // The dispatcher must learn of acknowledgements before the member's window is full.
             let reported = self.outstanding_count();
-            let is_urgent = 2 * reported >= self.properties.window.into();
-            let has_progress = self.until(|| {
-                is_urgent && self.outstanding_count() < reported || !self.denied.borrow().is_empty()
-            });
-            match select_biased(
-                self.call(hub, SharedSubscriptionAction::Poll(POLL_WAIT_MS)),
-                has_progress,
-            )
-            .await
-            {
-                Either::First(Some(SharedSubscriptionResponse::Assigned(assignments))) => {
-                    self.queue(subscriber, &assignments)
+            match Box::pin(self.poll(hub)).await {
+                Some(SharedSubscriptionResponse::Assigned {
+                    dispatcher,
+                    assignments,
+                }) => {
+                    self.dispatcher.set(Some(dispatcher));
+                    self.queue(subscriber, &assignments);
+                    self.until_poll_is_due(hub, reported + assignments.len())
+                        .await;
                 }
-                Either::First(Some(SharedSubscriptionResponse::Fenced)) => return,
-                Either::First(Some(SharedSubscriptionResponse::QuotaExceeded)) => {
+                Some(SharedSubscriptionResponse::Fenced) => return,
+                Some(SharedSubscriptionResponse::QuotaExceeded) => {
                     runtime.sleep(REJOIN_BACKOFF).await
                 }
-                Either::First(None) => runtime.sleep(RETRY_BACKOFF).await,
-                Either::Second(()) => {}
+                None => runtime.sleep(RETRY_BACKOFF).await,
             }
+        }
+    }
+
+    async fn poll(self: &Rc<Self>, hub: &Rc<DeliveryHub>) -> Option<SharedSubscriptionResponse> {
+        let watcher = self.watchers.of(hub, &self.filter).await?;
+        watcher.add(hub, self);
+        self.is_notified.set(false);
+        self.call(hub, &watcher, SharedSubscriptionAction::Poll(watcher.id))
+            .await
+    }
+
+    /// Waits for a notification, or until one of the `assigned_count` assignments is complete.
+    async fn until_poll_is_due(&self, hub: &DeliveryHub, assigned_count: usize) {
+        let is_due = || self.is_notified.get() || !self.denied.borrow().is_empty();
+        self.until(|| is_due() || self.outstanding_count() < assigned_count)
+            .await;
+        // The dispatcher must learn of acknowledgements before the member's window is full.
+        if 2 * assigned_count < self.properties.window.into() {
+            timeout(hub.runtime(), REPORT_DELAY, self.until(is_due)).await;
         }
     }
 
@@ -332,7 +365,9 @@ impl Membership {
         action: SharedSubscriptionAction,
     ) -> SharedSubscriptionResponse {
         while !hub.ctx.broker.is_stopping() {
-            if let Some(reply) = self.call(hub, action.clone()).await {
+            if let Some(watcher) = Box::pin(self.watchers.of(hub, &self.filter)).await
+                && let Some(reply) = Box::pin(self.call(hub, &watcher, action.clone())).await
+            {
                 return reply;
             }
             hub.runtime().sleep(RETRY_BACKOFF).await;
@@ -343,10 +378,10 @@ impl Membership {
     async fn call(
         &self,
         hub: &DeliveryHub,
+        watcher: &Watcher,
         action: SharedSubscriptionAction,
     ) -> Option<SharedSubscriptionResponse> {
-        let key = key_of(&self.filter);
-        let partition = self.store.coordinators.create_partition(&key).await.ok()?;
+        let _permit = watcher.requests.acquire().await;
         let report = MemberReport {
             member: self.id,
             epoch: self.epoch,
@@ -361,7 +396,7 @@ impl Membership {
             action,
         };
         hub.router
-            .call_leader(partition, call, RESPONSE_TIMEOUT)
+            .call_leader(watcher.partition, call, RESPONSE_TIMEOUT)
             .await
             .ok()
     }

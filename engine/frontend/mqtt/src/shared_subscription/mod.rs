@@ -1,16 +1,22 @@
 //! Shared subscriptions, `$share/GROUP/FILTER`. Source: MQTT 5, 4.8.2.
 //!
 //! ```text
-//!  log --> Dispatcher --saves its assignments--> session coordinator
-//!              '-- offsets, in response to polls --> Membership --> the session reads the records
+//!  log --> Readers --matching offsets--> Dispatcher --snapshots--> session coordinator
+//!                                         |      '--notifications--> Watcher, for a core's members
+//!                                         '--offsets, in response to polls--> Membership
 //! ```
 //! The dispatcher runs on the broker that coordinates the group's key, and stores the group as a
-//! session with that key. So it is fenced, replicated and expires like a client's session.
+//! session with that key. So it is fenced, replicated and expires like a client's session. The
+//! member's session reads the records that are assigned to it.
 
 mod access;
+mod backlog;
 mod dispatcher;
 mod group;
 mod membership;
+mod notifications;
+mod readers;
+mod watcher;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,14 +29,22 @@ use highwater_partition::ReadySet;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{TopicId, TopicIdPartition};
+use highwater_types::{LeaderEpoch, TopicId, TopicIdPartition};
 
 use crate::context::MqttContext;
-use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse};
+use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse, WatchMembers};
 use crate::store::SessionStore;
 use dispatcher::Dispatcher;
-
 pub(crate) use membership::{JoinError, Membership};
+use notifications::Notifications;
+use readers::Readers;
+pub(crate) use watcher::Watchers;
+
+/// How often the members' timeouts are checked, and changes that can wait are saved.
+const TICK: Duration = Duration::from_millis(500);
+
+/// The stored cursors of each group are checked at one of this many ticks.
+const CURSOR_CHECK_TICKS: u64 = 8;
 
 /// The dispatcher of a group without connected members runs again after this long, in ms, to end
 /// the group if their sessions have ended. Only so many start at each interval.
@@ -38,52 +52,115 @@ const DORMANT_MS: u64 = 300_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const SWEEP_GROUPS_MAX: usize = 256;
 
+/// A partition of `__mqtt_sessions` in one leader epoch.
+type Coordinator = (u32, LeaderEpoch);
+
 /// The dispatchers that run on this broker.
 pub(crate) struct SharedSubscriptionDispatchers {
+    services: Arc<Services>,
+    running: Lock<Running>,
+    changed: Arc<ReadySet>,
+}
+
+/// What every dispatcher uses.
+struct Services {
     ctx: Arc<MqttContext>,
     store: Arc<SessionStore>,
-    /// By filter.
-    running: Lock<BTreeMap<String, Arc<Dispatcher>>>,
+    notifications: Notifications,
+}
+
+#[derive(Default)]
+struct Running {
+    by_filter: BTreeMap<String, Arc<Dispatcher>>,
+    by_id: BTreeMap<u64, Arc<Dispatcher>>,
+    last_id: u64,
     /// The dispatchers whose tasks the background core must start.
-    starting: Lock<Vec<Arc<Dispatcher>>>,
-    changed: Arc<ReadySet>,
+    starting: Vec<Arc<Dispatcher>>,
 }
 
 impl SharedSubscriptionDispatchers {
     pub(crate) fn new(ctx: &Arc<MqttContext>, store: &Arc<SessionStore>) -> Arc<Self> {
-        Arc::new(Self {
+        let services = Arc::new(Services {
             ctx: Arc::clone(ctx),
             store: Arc::clone(store),
+            notifications: Notifications::default(),
+        });
+        Arc::new(Self {
+            services,
             running: Lock::default(),
-            starting: Lock::default(),
             changed: ReadySet::new(),
         })
     }
 
-    /// Starts the tasks of new dispatchers on the calling core, until the broker stops.
-    pub(crate) async fn run(shares: Arc<SharedSubscriptionDispatchers>, router: Rc<Router>) {
-        let runtime = shares.ctx.broker.runtime();
+    /// Runs the dispatchers and their readers on the calling core, until the broker stops.
+    pub(crate) async fn run(self: Arc<Self>, router: Rc<Router>) {
+        let (broker, readers) = (&self.services.ctx.broker, Readers::new(&self, router));
+        let runtime = broker.runtime();
         let mut sweep_at = runtime.mono() + SWEEP_INTERVAL;
-        while !shares.ctx.broker.is_stopping() {
-            if runtime.mono() >= sweep_at {
-                sweep_at = runtime.mono() + SWEEP_INTERVAL;
-                Self::start_dormant(&shares);
+        let (mut tick_at, mut tick_count) = (Duration::ZERO, 0);
+        while !broker.is_stopping() {
+            let now = runtime.mono();
+            if now >= sweep_at {
+                sweep_at = now + SWEEP_INTERVAL;
+                self.start_dormant();
+                self.services.notifications.expire();
             }
-            drop(shares.changed.take());
-            for dispatcher in std::mem::take(&mut *shares.starting.lock()) {
-                let (shares, router) = (Arc::clone(&shares), Rc::clone(&router));
+            if now >= tick_at {
+                (tick_at, tick_count) = (now + TICK, tick_count + 1);
+                self.tick(&readers, now, tick_count);
+            }
+            drop(self.changed.take());
+            let starting = std::mem::take(&mut self.running.lock().starting);
+            for dispatcher in starting {
+                let (this, readers) = (Arc::clone(&self), Rc::clone(&readers));
                 runtime.spawn("mqtt share dispatcher", async move {
-                    dispatcher.run(&shares, &router).await;
-                    shares.running.lock().remove(&dispatcher.filter);
+                    dispatcher.run(&readers).await;
+                    let mut running = this.running.lock();
+                    running.by_filter.remove(&dispatcher.filter);
+                    running.by_id.remove(&dispatcher.id);
                 });
             }
-            timeout(runtime, SWEEP_INTERVAL, shares.changed.notified()).await;
+            let wake_at = if self.running.lock().by_id.is_empty() {
+                sweep_at
+            } else {
+                tick_at
+            };
+            timeout(runtime, wake_at - now, self.changed.notified()).await;
+        }
+        self.all().iter().for_each(|it| it.stop());
+    }
+
+    fn tick(&self, readers: &Rc<Readers>, now: Duration, tick_count: u64) {
+        readers.update_partitions();
+        let mut is_current = BTreeMap::new();
+        for dispatcher in self.all() {
+            if !*is_current
+                .entry(dispatcher.coordinator)
+                .or_insert_with_key(|it| self.services.is_current(*it))
+            {
+                dispatcher.stop();
+                continue;
+            }
+            if (dispatcher.id + tick_count).is_multiple_of(CURSOR_CHECK_TICKS) {
+                dispatcher.check_cursors(readers, now);
+            }
+            dispatcher.tick(&readers.router, now);
         }
     }
 
-    fn start_dormant(shares: &SharedSubscriptionDispatchers) {
-        let mono_ms = shares.ctx.broker.runtime().mono().as_millis() as u64;
-        for shard in shares.store.coordinators.shards().unwrap_or_default() {
+    fn all(&self) -> Vec<Arc<Dispatcher>> {
+        self.running.lock().by_id.values().cloned().collect()
+    }
+
+    fn start_dormant(&self) {
+        let mono_ms = self.services.ctx.broker.runtime().mono().as_millis() as u64;
+        for shard in self
+            .services
+            .store
+            .coordinators
+            .shards()
+            .unwrap_or_default()
+        {
             let dormant = shard.read(|it| {
                 let filters = it
                     .idle_internal_keys(mono_ms, DORMANT_MS)
@@ -91,7 +168,7 @@ impl SharedSubscriptionDispatchers {
                 filters.map(str::to_owned).collect::<Vec<_>>()
             });
             for filter in dormant.unwrap_or_default() {
-                shares.get_or_start(&filter, shares.ctx.settings.shared_groups_max);
+                self.get_or_start(&filter, (shard.partition().key().partition, shard.epoch()));
             }
         }
     }
@@ -103,43 +180,86 @@ impl SharedSubscriptionDispatchers {
 
     /// Handles a member's request.
     pub(crate) async fn handle(
-        shares: &SharedSubscriptionDispatchers,
+        &self,
         call: &SharedSubscriptionRequest,
     ) -> Response<SharedSubscriptionRequest> {
-        if !is_coordinator(shares, &call.filter) {
-            return Err(PeerRejection::unavailable(
-                "this broker does not coordinate the shared subscription",
-            ));
-        }
-        let Some(dispatcher) =
-            shares.get_or_start(&call.filter, shares.ctx.settings.shared_groups_max)
-        else {
+        let coordinator = match self
+            .services
+            .store
+            .coordinators
+            .shard(&key_of(&call.filter))
+        {
+            Ok(Some(shard)) => (shard.partition().key().partition, shard.epoch()),
+            _ => {
+                let why = "this broker does not coordinate the shared subscription";
+                return Err(PeerRejection::unavailable(why));
+            }
+        };
+        let Some(dispatcher) = self.get_or_start(&call.filter, coordinator) else {
             return Ok(SharedSubscriptionResponse::QuotaExceeded);
         };
-        let reply = dispatcher.handle(shares, call).await;
+        if dispatcher.coordinator != coordinator {
+            dispatcher.stop();
+        }
+        let reply = dispatcher.handle(call).await;
         reply.ok_or_else(|| PeerRejection::unavailable("the dispatcher has stopped or cannot save"))
     }
 
-    fn get_or_start(&self, filter: &str, count_max: usize) -> Option<Arc<Dispatcher>> {
-        let mut running = self.running.lock();
-        if !running.contains_key(filter) && running.len() < count_max {
-            let dispatcher = Arc::new(Dispatcher::new(filter));
-            running.insert(filter.to_owned(), Arc::clone(&dispatcher));
-            self.starting.lock().push(dispatcher);
+    /// Handles [`WatchMembers`].
+    pub(crate) async fn handle_watch(&self, call: WatchMembers) -> Vec<u64> {
+        let (runtime, notifications) = (
+            self.services.ctx.broker.runtime(),
+            &self.services.notifications,
+        );
+        let now = runtime.mono();
+        let must_poll = call.heartbeats.into_iter().filter(|heartbeat| {
+            let dispatcher = self
+                .running
+                .lock()
+                .by_id
+                .get(&heartbeat.dispatcher)
+                .cloned();
+            !dispatcher.is_some_and(|it| it.heartbeat(now, heartbeat))
+        });
+        notifications.add(must_poll.map(|it| (call.watcher, it.member)));
+        notifications
+            .take(
+                runtime,
+                call.watcher,
+                Duration::from_millis(call.wait_ms.into()),
+            )
+            .await
+    }
+
+    fn get_or_start(&self, filter: &str, coordinator: Coordinator) -> Option<Arc<Dispatcher>> {
+        let running = &mut *self.running.lock();
+        if !running.by_filter.contains_key(filter)
+            && running.by_id.len() < self.services.ctx.settings.shared_groups_max
+        {
+            running.last_id += 1;
+            let dispatcher = Dispatcher::new(running.last_id, filter, coordinator, &self.services);
+            running
+                .by_filter
+                .insert(filter.to_owned(), Arc::clone(&dispatcher));
+            running.by_id.insert(dispatcher.id, Arc::clone(&dispatcher));
+            running.starting.push(dispatcher);
             self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
         }
-        running.get(filter).cloned()
+        running.by_filter.get(filter).cloned()
+    }
+}
+
+impl Services {
+    /// Whether this broker still leads the partition in that epoch.
+    fn is_current(&self, (partition, epoch): Coordinator) -> bool {
+        self.store
+            .coordinators
+            .shard_at(partition)
+            .is_ok_and(|it| it.epoch() == epoch)
     }
 }
 
 /// The key under which the group of the shared `filter` is stored.
 fn key_of(filter: &str) -> String {
     format!("{INTERNAL_KEY_PREFIX}{filter}")
-}
-
-fn is_coordinator(shares: &SharedSubscriptionDispatchers, filter: &str) -> bool {
-    matches!(
-        shares.store.coordinators.shard(&key_of(filter)),
-        Ok(Some(_))
-    )
 }

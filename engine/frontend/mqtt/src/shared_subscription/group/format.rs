@@ -5,10 +5,12 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_coordinator::coding::{Input, put_bytes};
 use highwater_coordinator::machine::RecordError;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, plant};
 
-use super::SharedSubscription;
+use super::assign::RESERVED_SERIALS;
 use super::member::{Assigned, Member, Offer};
+use super::{Backlog, GroupConfig, SharedSubscription};
+use crate::mapping::offsets::StartOffsets;
 use crate::peer::SharedSubscriptionMember;
 use crate::session::coding::{
     list, offsets, partition, put_list, put_offsets, put_partition, text,
@@ -16,13 +18,14 @@ use crate::session::coding::{
 use crate::store::format::{host, put_host};
 
 impl SharedSubscription {
-    pub(in crate::shared_subscription) fn encode(&self) -> Bytes {
+    /// `cursors` is the result of [`Backlog::first_unassigned`].
+    pub(in crate::shared_subscription) fn encode(&self, cursors: &StartOffsets) -> Bytes {
         let mut out = BytesMut::new();
-        put_offsets(&mut out, self.cursors.iter());
+        put_offsets(&mut out, cursors.iter());
         put_offsets(&mut out, self.qos0_starts.iter());
-        put_list(&mut out, &self.returned, |out, (record, offer)| {
-            put_record(out, *record, offer.qos)
-        });
+        out.put_u8((self.has_connected_members() && !self.config.saves_first(0, 0)).into());
+        out.put_u64(self.next_sequence);
+        put_list(&mut out, self.waiting.values(), put_offer);
         put_list(&mut out, &self.members, |out, (id, member)| {
             let SharedSubscriptionMember {
                 client_id,
@@ -39,12 +42,14 @@ impl SharedSubscription {
             out.put_u8(*qos);
             out.put_u16(*window);
             out.put_i64(expiry_s.map_or(-1, i64::from));
-            out.put_u64(member.next_serial);
+            let reserved = RESERVED_SERIALS;
+            plant!(ShareReusesSerials => let reserved = 0);
+            out.put_u64(member.next_serial + reserved);
             out.put_u32(member.epoch);
             out.put_u8(member.is_connected.into());
             put_list(out, &member.assigned, |out, (serial, assigned)| {
                 out.put_u64(*serial);
-                put_record(out, assigned.record, assigned.offer.qos);
+                put_offer(out, &assigned.offer);
                 out.put_u8(assigned.granted);
             });
         });
@@ -54,21 +59,29 @@ impl SharedSubscription {
     /// Empty `bytes` are a new group. The members' timeouts start at `now`.
     pub(in crate::shared_subscription) fn decode(
         bytes: &Bytes,
+        config: GroupConfig,
         now: Duration,
     ) -> Result<Self, RecordError> {
         if bytes.is_empty() {
-            return Ok(Self::default());
+            return Ok(Self::new(config));
         }
         let input = &mut Input(bytes.clone());
-        let group = Self {
-            cursors: offsets(input)?,
+        let mut group = Self {
+            config,
+            backlog: Backlog::new(offsets(input)?),
             qos0_starts: offsets(input)?,
-            returned: list(input, record)?.into_iter().collect(),
+            has_unsaved_qos0: input.u8()? != 0,
+            next_sequence: input.u64()?,
+            waiting: list(input, offer)?
+                .into_iter()
+                .map(|it| (it.sequence, it))
+                .collect(),
             members: list(input, |input| member(input, now))?
                 .into_iter()
                 .collect(),
             ..Self::default()
         };
+        group.index_names();
         input.end().map(|()| group)
     }
 }
@@ -86,11 +99,10 @@ fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError
     let mut member = Member::new(properties, input.u64()?, now);
     (member.epoch, member.is_connected) = (input.u32()?, input.u8()? != 0);
     for _ in 0..input.u32()? {
-        let (serial, (record, offer), granted) = (input.u64()?, record(input)?, input.u8()?);
+        let (serial, offer, granted) = (input.u64()?, offer(input)?, input.u8()?);
         member.assigned.insert(
             serial,
             Assigned {
-                record,
                 offer,
                 granted,
                 version: 0,
@@ -100,15 +112,20 @@ fn member(input: &mut Input, now: Duration) -> Result<(u64, Member), RecordError
     Ok((id, member))
 }
 
-fn put_record(out: &mut BytesMut, (partition, offset): (TopicIdPartition, Offset), qos: u8) {
-    put_partition(out, partition);
-    out.put_u64(offset.0);
-    out.put_u8(qos);
+fn put_offer(out: &mut BytesMut, offer: &Offer) {
+    out.put_u64(offer.sequence);
+    put_partition(out, offer.record.0);
+    out.put_u64(offer.record.1.0);
+    out.put_u32(offer.name_hash);
+    out.put_u8(offer.qos);
 }
 
-fn record(input: &mut Input) -> Result<((TopicIdPartition, Offset), Offer), RecordError> {
-    Ok((
-        (partition(input)?, Offset(input.u64()?)),
-        Offer::new(input.u8()?),
-    ))
+fn offer(input: &mut Input) -> Result<Offer, RecordError> {
+    Ok(Offer {
+        sequence: input.u64()?,
+        record: (partition(input)?, Offset(input.u64()?)),
+        name_hash: input.u32()?,
+        qos: input.u8()?,
+        denied_to: Vec::new(),
+    })
 }

@@ -6,10 +6,15 @@ use std::time::Duration;
 use highwater_types::{Offset, TopicIdPartition};
 
 use crate::peer::SharedSubscriptionMember;
+use crate::shared_subscription::backlog::hash;
 
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) properties: SharedSubscriptionMember,
+    /// The hash of its client id.
+    pub(super) client_hash: u32,
+    /// The watcher to notify, once, of its next assignment.
+    pub(super) watcher: Option<u64>,
     pub(super) epoch: u32,
     pub(super) is_connected: bool,
     pub(super) next_serial: u64,
@@ -25,6 +30,10 @@ pub(super) struct Member {
 /// What the group knows of a record.
 #[derive(Debug)]
 pub(super) struct Offer {
+    /// Increases in the order in which the group has read its records.
+    pub(super) sequence: u64,
+    pub(super) record: (TopicIdPartition, Offset),
+    pub(super) name_hash: u32,
     /// The record's own QoS.
     pub(super) qos: u8,
     /// The ids of the members that may not read it. They are not saved: a member returns the record
@@ -32,19 +41,12 @@ pub(super) struct Offer {
     pub(super) denied_to: Vec<u64>,
 }
 
-impl Offer {
-    pub(super) fn new(qos: u8) -> Self {
-        let denied_to = Vec::new();
-        Self { qos, denied_to }
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Assigned {
-    pub(super) record: (TopicIdPartition, Offset),
     pub(super) offer: Offer,
     /// The QoS of this delivery.
     pub(super) granted: u8,
+    /// The version of the group that must be durable before the member gets the assignment.
     pub(super) version: u64,
 }
 
@@ -56,6 +58,8 @@ impl Member {
         now: Duration,
     ) -> Self {
         Self {
+            client_hash: hash(&properties.client_id),
+            watcher: None,
             properties,
             epoch: 0,
             is_connected: true,
@@ -71,6 +75,17 @@ impl Member {
     /// Whether the member is owed a record of this `qos`, now or when it is back.
     pub(super) fn awaits(&self, qos: u8) -> bool {
         self.is_connected || qos.min(self.properties.qos) > 0
+    }
+
+    /// The assignments from `serial` on that the member may get once `saved_version` is durable.
+    pub(super) fn ready_from(
+        &self,
+        serial: u64,
+        saved_version: u64,
+    ) -> impl Iterator<Item = (&u64, &Assigned)> {
+        self.assigned
+            .range(serial..)
+            .take_while(move |(_, it)| it.version <= saved_version)
     }
 
     pub(super) fn has_room(&self) -> bool {

@@ -1,8 +1,12 @@
 //! Scripts for the assignments of a shared subscription.
 
+mod by_name;
+mod failover;
+
 use highwater_types::TopicId;
 
 use super::*;
+use crate::shared_subscription::backlog::MatchedRecords;
 
 const PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 const START: Duration = Duration::ZERO;
@@ -24,7 +28,7 @@ fn join(
     expiry_s: Option<u32>,
 ) -> Result<(), SharedSubscriptionResponse> {
     let properties = SharedSubscriptionMember {
-        client_id: "c".into(),
+        client_id: format!("c{}", report.member),
         user: "u".into(),
         host: [10, 0, 0, 7].into(),
         qos: 2,
@@ -34,10 +38,49 @@ fn join(
     group.join(START, report, &properties, &StartOffsets::default())
 }
 
+/// Only the member with that id may read a topic name that is a number.
+fn assign(group: &mut SharedSubscription) {
+    group.assign(|(id, _), (name, _)| name.parse().unwrap_or(id) == id);
+}
+
+/// Adds a record to the backlog. Returns whether the group has taken it from there.
+fn offer(group: &mut SharedSubscription, offset: u64, qos: u8, name: &str) -> bool {
+    let mut read = MatchedRecords::default();
+    read.push(Offset(offset), qos, name, true);
+    group.backlog.push(PARTITION, read, Offset(offset + 1));
+    assign(group);
+    group.backlog.front().is_none()
+}
+
+fn waiting(group: &SharedSubscription) -> Vec<u64> {
+    group.waiting.values().map(|it| it.record.1.0).collect()
+}
+
+/// What the next dispatcher loads if `group` is saved now.
+fn reloaded(group: &SharedSubscription) -> SharedSubscription {
+    let bytes = group.encode(&group.backlog.first_unassigned(&StartOffsets::default()));
+    SharedSubscription::decode(&bytes, group.config, START).expect("it was encoded")
+}
+
+fn group_of(members: &[u64], config: GroupConfig) -> SharedSubscription {
+    let mut group = SharedSubscription::new(config);
+    for member in members {
+        join(&mut group, &report(*member, 1, 0, &[]), Some(9)).expect("it is new");
+    }
+    group
+}
+
+/// Reports that `member` has completed its assignments below `serial`.
+fn complete(group: &mut SharedSubscription, member: u64, serial: u64) {
+    group
+        .report(START, &report(member, 1, serial, &[]))
+        .expect("it is a member");
+}
+
 /// The offsets that `member` is handed after the returned records are assigned.
 fn handed(group: &mut SharedSubscription, member: u64) -> Vec<u64> {
-    group.assign_returned();
-    let assignments = group.hand_out(&report(member, 1, 0, &[]), u64::MAX);
+    assign(group);
+    let assignments = group.hand_out(&report(member, 1, 0, &[]), 0, u64::MAX);
     assignments.iter().map(|it| it.offset.0).collect()
 }
 
@@ -45,10 +88,10 @@ fn handed(group: &mut SharedSubscription, member: u64) -> Vec<u64> {
 fn loaded_group(expiry_s: Option<u32>) -> SharedSubscription {
     let mut group = SharedSubscription::default();
     join(&mut group, &report(1, 1, 0, &[]), expiry_s).expect("it is new");
-    (0..4).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1 + at as u8 % 2, |_| true)));
-    assert!(!group.offer((PARTITION, Offset(4)), 1, |_| true));
-    assert_eq!(group.hand_out(&report(1, 1, 0, &[]), 1), []);
-    let mut group = SharedSubscription::decode(&group.encode(), START).expect("it was encoded");
+    (0..4).for_each(|at| assert!(offer(&mut group, at, 1 + at as u8 % 2, "a")));
+    assert!(!offer(&mut group, 4, 1, "a"));
+    assert_eq!(group.hand_out(&report(1, 1, 0, &[]), 0, 0), []);
+    let mut group = reloaded(&group);
     join(&mut group, &report(2, 1, 0, &[]), Some(9)).expect("it is new");
     group
 }
@@ -59,7 +102,7 @@ fn members_get_records_in_turn() {
     for member in [1, 2] {
         join(&mut group, &report(member, 1, 0, &[]), None).expect("it is new");
     }
-    (0..5).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), 1, |_| true)));
+    (0..5).for_each(|at| assert!(offer(&mut group, at, 1, "a")));
     assert_eq!(
         [1, 2].map(|member| handed(&mut group, member)),
         [vec![0, 2, 4], vec![1, 3]]
@@ -124,10 +167,7 @@ fn a_resumed_session_fences_the_reports_of_its_earlier_connection() {
     let mut group = loaded_group(Some(9));
     join(&mut group, &report(1, 2, 3, &[0, 1, 2]), Some(9)).expect("it is later");
     group.leave(START, &report(1, 1, 0, &[]));
-    assert_eq!(
-        group.returned.keys().map(|it| it.1.0).collect::<Vec<_>>(),
-        [3]
-    );
+    assert_eq!(waiting(&group), [3]);
     assert_eq!(
         join(&mut group, &report(1, 1, 0, &[]), Some(9)),
         Err(SharedSubscriptionResponse::Fenced)
@@ -138,18 +178,17 @@ fn a_resumed_session_fences_the_reports_of_its_earlier_connection() {
 fn a_member_that_resumes_after_a_crash_returns_no_qos_0_record_that_it_was_handed() {
     let mut group = SharedSubscription::default();
     join(&mut group, &report(1, 1, 0, &[]), Some(9)).expect("it is new");
-    (0..2).for_each(|at| assert!(group.offer((PARTITION, Offset(at)), at as u8, |_| true)));
+    (0..2).for_each(|at| assert!(offer(&mut group, at, at as u8, "a")));
     assert_eq!(handed(&mut group, 1), [0, 1]);
-    assert!(group.offer((PARTITION, Offset(2)), 0, |_| true));
+    assert!(offer(&mut group, 2, 0, "a"));
     join(&mut group, &report(1, 2, 0, &[]), Some(9)).expect("its epoch is newer");
-    let returned: Vec<u64> = group.returned.keys().map(|(_, offset)| offset.0).collect();
-    assert_eq!(returned, [1, 2]);
+    assert_eq!(waiting(&group), [1, 2]);
 }
 
 #[test]
 fn a_record_waits_for_a_member_that_may_read_it_while_the_others_continue() {
     let mut group = loaded_group(Some(9));
-    let mut offer = |at, reader| group.offer((PARTITION, Offset(at)), 1, |(id, _)| id == reader);
+    let mut offer = |at, reader| offer(&mut group, at, 1, &format!("{reader}"));
     assert!(offer(4, 1) && offer(5, 2) && offer(6, 0));
     let waiting = (7..5_000).take_while(|at| offer(*at, 1)).count();
     assert_eq!(waiting, assign::WAITING_MAX - 1);
@@ -165,14 +204,15 @@ fn a_denied_record_goes_to_another_member_and_is_dropped_once_all_have_returned_
     let mut group = loaded_group(Some(9));
     let denied = |member, sent_below| MemberReport {
         denied: vec![sent_below],
+        received_below: 4,
         ..report(member, 1, sent_below, &[])
     };
     group.report(START, &denied(1, 2)).expect("it is a member");
     let assigned = [1, 2].map(|member| handed(&mut group, member)).concat();
     assert_eq!(assigned, [3, 2]);
     group.report(START, &denied(1, 2)).expect("it is a member");
-    assert!(group.returned.is_empty(), "a repeated report has no effect");
+    assert!(group.waiting.is_empty(), "a repeated report has no effect");
     group.report(START, &denied(2, 0)).expect("it is a member");
     assert_eq!([1, 2].map(|it| handed(&mut group, it)).concat(), [3]);
-    assert!(group.returned.is_empty());
+    assert!(group.waiting.is_empty());
 }

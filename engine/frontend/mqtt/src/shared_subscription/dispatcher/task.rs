@@ -1,0 +1,193 @@
+//! Loads and saves a shared subscription. The task of an idle group has no timer.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_runtime::error;
+use highwater_runtime::task::{select_biased, timeout};
+use highwater_types::{ConnectionEnd, SessionUser, plant};
+
+use super::{CALL_TIMEOUT, Dispatcher, State};
+use crate::filter::group_name;
+use crate::mapping::offsets::StartOffsets;
+use crate::mapping::rules;
+use crate::mapping::topics::RETRY_BACKOFF;
+use crate::shared_subscription::access::MemberAccess;
+use crate::shared_subscription::group::{GroupConfig, SharedSubscription};
+use crate::shared_subscription::key_of;
+use crate::shared_subscription::readers::Readers;
+use crate::store::{SessionHandle, Snapshot};
+
+/// A dispatcher stops after this long without a connected member.
+const IDLE: Duration = Duration::from_secs(5);
+
+/// A group without messages saves its cursors this often, if they have moved. The next dispatcher
+/// must search the log from there.
+const CURSOR_SAVE_INTERVAL: Duration = Duration::from_secs(300);
+
+impl Dispatcher {
+    /// Loads the group and runs it, until it is idle or another broker coordinates it.
+    pub(in crate::shared_subscription) async fn run(
+        self: &Arc<Self>,
+        readers: &Rc<Readers>,
+    ) -> Option<()> {
+        let (runtime, router) = (self.runtime(), &readers.router);
+        // The group must not expire before its first save has set the real interval.
+        let key = (key_of(&self.filter).into(), SessionUser::Broker);
+        let mut handle = Box::pin(SessionHandle::new(&self.services.store, key, u32::MAX)).await?;
+        if Box::pin(self.load(router, &mut handle)).await.is_some() {
+            readers.add(self);
+            select_biased(
+                self.save_changes(readers, &handle),
+                self.start_catch_ups(readers),
+            )
+            .await;
+        }
+        self.stop();
+        let snapshot = {
+            let state = &mut *self.state.lock();
+            let snapshot = self.snapshot(state, readers, &handle);
+            let group = state.group.take().unwrap_or_default();
+            self.services.notifications.add(group.watchers());
+            snapshot.unwrap_or_default()
+        };
+        readers.remove(self);
+        let released = Box::pin(handle.release(router, snapshot, ConnectionEnd::WithoutWill));
+        timeout(runtime, CALL_TIMEOUT, released).await
+    }
+
+    async fn load(&self, router: &Router, handle: &mut SessionHandle) -> Option<()> {
+        let (broker, runtime) = (&self.services.ctx.broker, self.runtime());
+        let is_wanted = || self.services.is_current(self.coordinator);
+        let resumed = handle
+            .acquire(router, (false, None), is_wanted)
+            .await
+            .ok()?;
+        let config = GroupConfig::new(
+            group_name(&self.filter),
+            &broker.settings().mqtt_shared_by_name_groups,
+            broker.is_alone(),
+        );
+        let group =
+            SharedSubscription::decode(&resumed.unwrap_or_default().1, config, runtime.mono());
+        let mut group = group.unwrap_or_else(|why| {
+            error!(
+                runtime,
+                "the shared subscription {} starts again at the end of the log: {why}", self.filter
+            );
+            SharedSubscription::new(config)
+        });
+        // If the loop below takes long, the next tick restarts the members' timeouts.
+        group.tick(runtime.mono());
+        plant!(ShareRepeatsQos0 => group.has_unsaved_qos0 = false);
+        while group.has_unsaved_qos0 {
+            let partitions = self.matchable_partitions();
+            let ends = rules::fetch_end_offsets(router, &partitions, CALL_TIMEOUT).await;
+            if ends.len() == partitions.len() {
+                group.skip_qos0_below(&ends.into_iter().collect());
+                break;
+            }
+            runtime.sleep(RETRY_BACKOFF).await;
+            is_wanted().then_some(())?;
+        }
+        let state = &mut *self.state.lock();
+        state.saved_cursors = group.backlog.first_unassigned(&StartOffsets::default());
+        (state.active_at, state.saved_at) = (runtime.mono(), runtime.mono());
+        state.group = Some(group);
+        state.waiters.clear();
+        Some(())
+    }
+
+    /// Saves the group whenever that is due, until the dispatcher stops or is fenced.
+    async fn save_changes(&self, readers: &Readers, handle: &SessionHandle) -> Option<()> {
+        loop {
+            let due = self.until(|state| {
+                let version = state.group.as_ref()?.version;
+                (version > state.saved_version || state.is_save_due).then_some(())?;
+                Some((version, self.snapshot(state, readers, handle)?))
+            });
+            let (version, snapshot) = due.await?;
+            Box::pin(handle.save(&readers.router, &handle.request(snapshot, None)))
+                .await
+                .ok()?;
+            self.state.lock().saved_version = version;
+            self.update(|_| ());
+        }
+    }
+
+    fn snapshot(
+        &self,
+        state: &mut State,
+        readers: &Readers,
+        handle: &SessionHandle,
+    ) -> Option<Snapshot> {
+        let group = state.group.as_mut()?;
+        (group.is_dirty, state.is_save_due) = (false, false);
+        state.saved_cursors = group.backlog.first_unassigned(&readers.positions());
+        state.saved_at = self.runtime().mono();
+        handle.expiry_s.set(group.expiry_s());
+        Some(Snapshot {
+            progress: Some(group.encode(&state.saved_cursors)),
+            ..Snapshot::default()
+        })
+    }
+
+    /// Makes the next tick save the cursors of a group without messages, if the stored ones are old.
+    pub(in crate::shared_subscription) fn check_cursors(&self, readers: &Readers, now: Duration) {
+        let state = &mut *self.state.lock();
+        let Some(group) = &mut state.group else {
+            return;
+        };
+        let is_old = now >= state.saved_at + CURSOR_SAVE_INTERVAL;
+        let cursors = group.backlog.first_unassigned(&readers.positions());
+        group.is_dirty |= cursors.iter().any(|(partition, cursor)| {
+            let saved = state.saved_cursors.of(partition);
+            saved < cursor && (is_old || readers.is_near_log_start(partition, saved..cursor))
+        });
+    }
+
+    /// Handles the members' timeouts, and starts saving the changes that could wait.
+    pub(in crate::shared_subscription) fn tick(
+        self: &Arc<Self>,
+        router: &Rc<Router>,
+        now: Duration,
+    ) {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let Some(group) = &mut state.group else {
+            return;
+        };
+        let mut access = MemberAccess::new(&self.services.ctx, &self.filter);
+        group.tick(now);
+        group.remove_offline(|member| !access.allows(member, None));
+        if group.has_connected_members() {
+            state.active_at = now;
+        }
+        state.is_stopping |= now >= state.active_at + IDLE;
+        state.is_save_due |= group.is_dirty;
+        let members = if state.is_checking_members {
+            Vec::new()
+        } else {
+            group.members_to_check(now)
+        };
+        state.is_checking_members |= !members.is_empty();
+        let has_work =
+            state.is_stopping || state.is_save_due || group.version > state.saved_version;
+        drop(guard);
+        if has_work {
+            self.update(|_| ());
+        }
+        if !members.is_empty() {
+            let (this, router) = (Arc::clone(self), Rc::clone(router));
+            self.runtime().spawn("mqtt share members", async move {
+                for (id, client_id) in members {
+                    // After a failure the member is due again later.
+                    this.check_member(&router, id, &client_id).await;
+                }
+                this.state.lock().is_checking_members = false;
+            });
+        }
+    }
+}
