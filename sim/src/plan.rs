@@ -34,6 +34,7 @@ pub use crate::keyed::plan::{
     CompactionPlan, KeyedPlan, ReaderPlan, TRANSACTIONAL_IDS, TransactionPlan, TransactionVersion,
     WriterPlan,
 };
+pub use crate::mqtt::bridge_plan::BridgePlan;
 pub use crate::mqtt::plan::{MqttClientPlan, MqttPlan, PublishPlan, SubscribePlan};
 pub use crate::mqtt::qos2_step::Qos2Step;
 pub use crate::mqtt::session_plan::{SessionPlan, SharedSubscriptionPlan};
@@ -246,6 +247,7 @@ impl Plan {
         plan.add_keyed();
         plan.add_mqtt_sessions();
         plan.add_mqtt_expiry();
+        plan.add_mqtt_replays();
         plan.add_client_behaviour();
         plan.add_consumer_group();
         plan.add_staged();
@@ -253,6 +255,7 @@ impl Plan {
         plan.add_mark_faults();
         plan.add_secure();
         plan.add_settings();
+        plan.add_server_keep_alive();
         plan.add_vanishing_clients();
         plan.add_compression();
         plan

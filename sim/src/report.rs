@@ -294,6 +294,8 @@ pub const RARELY: &[&str] = &[
     "log.awaits-space",
     "mqtt.connect-awaits-will",
     "mqtt.pubrel-resent",
+    "mqtt.replay",
+    "workload.bridge-forwarded",
     "mqtt.qos2-stored-before",
     "mqtt.qos2-unconfirmed",
     "mqtt.reference-deleted",

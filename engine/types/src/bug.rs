@@ -64,6 +64,12 @@ bugs! {
     BoundaryIgnoredByCatchUp = "boundary-ignored-by-catch-up",
     /// The copier of retained messages reads past a routing boundary.
     BoundaryIgnoredByCopier = "boundary-ignored-by-copier",
+    /// A bridge acknowledges an inbound message before it is committed.
+    BridgeAcksBeforeCommit = "bridge-acks-before-commit",
+    /// A bridge starts a new local session for each connection.
+    BridgeDropsBacklog = "bridge-drops-backlog",
+    /// A bridge forwards the messages that it has received.
+    BridgeLoops = "bridge-loops",
     /// A lagging subscriber resumes one offset too late.
     CatchUpSkipsRecord = "catch-up-skips-record",
     /// KAFKA-10471, KAFKA-15375: the clean-shutdown marker survives the next startup.
@@ -222,6 +228,10 @@ bugs! {
     RecreatedTopicKeepsLog = "recreated-topic-keeps-log",
     /// Replay accepts a commit from before its journal file was reused.
     RecycledCommitAccepted = "recycled-commit-accepted",
+    /// A stored session keeps its saved positions when a replay starts.
+    ReplayPositionNotSaved = "replay-position-not-saved",
+    /// A replay also rewinds the session's other subscriptions.
+    ReplayRewindsOthers = "replay-rewinds-others",
     /// Unacknowledged messages are resent in reverse order.
     ResendOutOfOrder = "resend-out-of-order",
     /// A resend has no DUP flag.

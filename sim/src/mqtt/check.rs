@@ -1,12 +1,14 @@
 //! The MQTT checkers. They compare what the clients saw with everything that was committed in
 //! `mqtt.messages`, which `mqtt/watch.rs` records.
 
+pub(super) mod bridge;
 mod cross_protocol;
 mod delivery;
 pub mod expiry;
 mod order;
 pub mod presence;
 pub mod presence_records;
+mod replay;
 mod resends;
 mod retained;
 mod shared;
@@ -25,8 +27,13 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     let history = evidence.history;
     stored::check(evidence)?;
     cross_protocol::check(evidence)?;
+    bridge::check(evidence)?;
     for session in &history.mqtt.sessions {
         resends::check_not_replaced(history, session)?;
+        if session.has_replay() {
+            replay::check(history, evidence.exemptions, session)?;
+            continue;
+        }
         // A lost message is not resent.
         if is_all_exact(history) {
             resends::check(history, evidence.exemptions, session)?;
@@ -52,6 +59,7 @@ pub fn check_caught_up(workload: &Workload, since: Duration) -> Result<(), Failu
     let history = workload.history.borrow();
     // A duplicate would otherwise be reported as a wrong delivery.
     stored::check_unique(&history)?;
+    bridge::check_caught_up(workload, since)?;
     for session in &history.mqtt.sessions {
         if history.mqtt.connections[session.last_connection()]
             .end

@@ -4,6 +4,8 @@ mod client;
 mod connection;
 mod message;
 mod publisher;
+mod remote_broker;
+mod replays;
 mod routing;
 mod session_list;
 mod subscriber;
@@ -50,6 +52,9 @@ pub(crate) fn start(workload: &Rc<Workload>) {
             routing::NAME.to_owned(),
             routing::run(Rc::clone(workload), pause_max),
         );
+    }
+    if let Some(bridge) = plan.bridge {
+        remote_broker::start(workload, bridge);
     }
     for (number, client) in plan.clients.iter().enumerate() {
         MqttClient::spawn(workload, format!("mqtt{number}"), client.clone());
@@ -155,6 +160,7 @@ fn last_client() -> MqttClientPlan {
         }),
         subscribe: Some(SubscribePlan {
             to_all: true,
+            replays: false,
             share: None,
             receive_max: u16::MAX,
             read_pause_max: Duration::ZERO,

@@ -1,5 +1,6 @@
 //! The history of the MQTT clients, and the committed content of `mqtt.messages`.
 
+mod bridge;
 mod connection;
 mod disturbances;
 mod session;
@@ -13,6 +14,7 @@ use highwater_protocol_mqtt::QoS;
 use super::check::presence_records::PresenceLog;
 use crate::history::{MQTT_TOPIC, ReadRecord, TopicPartition};
 
+pub use bridge::{BridgeHistory, Forwarded};
 pub use connection::{Connection, DRIFT_MAX, End, KEEP_ALIVE};
 pub use disturbances::Disturbances;
 pub use session::{Delivery, Request, Session, Subscription};
@@ -28,6 +30,8 @@ pub struct MqttHistory {
     pub connections: Vec<Connection>,
     /// Every session, in the order of the first CONNACK packets.
     pub sessions: Vec<Session>,
+    /// What the remote broker of the bridge saw.
+    pub bridge: BridgeHistory,
     /// When faults were active.
     pub disturbances: Disturbances,
     /// When a partition of `__mqtt_sessions` got a new leader epoch, with or without a fault.
@@ -99,6 +103,8 @@ pub enum Origin {
     Publish(usize),
     /// The will of this connection.
     Will(usize),
+    /// The remote broker of the bridge.
+    Bridge,
     /// A Kafka producer.
     Kafka,
 }
@@ -108,6 +114,8 @@ pub enum Origin {
 pub struct CommittedLog {
     /// The offset and message of each record that subscribers may receive, in offset order.
     pub messages: Vec<(i64, usize)>,
+    /// The timestamp of every record, by offset.
+    pub timestamps: BTreeMap<i64, i64>,
     /// The offset after the last known record.
     pub end: i64,
     /// Whether records were deleted on all replicas before the simulator read them.
@@ -164,11 +172,11 @@ impl MqttHistory {
         expiry.is_some_and(|expiry| message.sent + expiry <= at + self.clock_error)
     }
 
-    /// The connection that sent `message`, unless a Kafka producer did.
+    /// The connection that sent `message`, if an MQTT client did.
     pub fn sender(&self, message: &Message) -> Option<&Connection> {
         match message.origin {
             Origin::Publish(index) | Origin::Will(index) => Some(&self.connections[index]),
-            Origin::Kafka => None,
+            Origin::Bridge | Origin::Kafka => None,
         }
     }
 }

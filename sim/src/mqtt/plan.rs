@@ -7,6 +7,8 @@ use highwater_protocol_mqtt::{QoS, Version};
 use highwater_sim_runtime::{chance, stream};
 use rand_chacha::ChaCha8Rng;
 
+use crate::mqtt::bridge_plan::BridgePlan;
+use crate::mqtt::history::KEEP_ALIVE;
 use crate::plan::cluster::{draw_message, draw_target};
 use crate::plan::{
     Action, Plan, SessionPlan, SharedSubscriptionPlan, Step, Target, TopicPlan, pick, pick_ms,
@@ -14,6 +16,9 @@ use crate::plan::{
 
 /// The share of seeds that have MQTT clients, in permille.
 const MQTT_PERMILLE: u32 = 300;
+
+/// The setting that makes a broker announce a Server Keep Alive.
+pub(super) const KEEP_ALIVE_LIMIT: &str = "mqtt.max.keep.alive.seconds";
 
 /// The client id that several clients use.
 pub(super) const CONTESTED_ID: &str = "shared";
@@ -45,6 +50,8 @@ pub struct MqttPlan {
     pub routing_pause_max: Option<Duration>,
     /// The clients.
     pub clients: Vec<MqttClientPlan>,
+    /// The bridge to a simulated remote broker, if there is one.
+    pub bridge: Option<BridgePlan>,
 }
 
 impl MqttPlan {
@@ -102,6 +109,8 @@ pub struct SubscribePlan {
     /// Whether each session has a single filter: that of `share`, or else `#` at QoS 2. Otherwise
     /// it subscribes to and unsubscribes from random filters at random times.
     pub to_all: bool,
+    /// Whether most subscriptions are replays. It needs MQTT 5, and excludes `share`.
+    pub replays: bool,
     /// The shared subscription group that each session joins.
     pub share: Option<SharedSubscriptionPlan>,
     /// The receive maximum, which only MQTT 5 has.
@@ -142,6 +151,7 @@ impl Plan {
             routing_pause_max: chance(routing, 400).then(|| pick_ms(routing, 500, 5_000)),
             topic,
             hubs: pick(rng, 1, 3) as u16,
+            bridge: BridgePlan::draw(self.seed),
             message_expiry_s: MqttPlan::LONG_MESSAGE_EXPIRY_S,
             clients,
         });
@@ -153,6 +163,41 @@ impl Plan {
                 self.steps.push(Step { at, action });
             }
             self.steps.sort_by_key(|step| step.at);
+        }
+    }
+
+    /// Adds clients that start replays to a share of the plans with MQTT clients.
+    pub(crate) fn add_mqtt_replays(&mut self) {
+        let rng = &mut stream(self.seed, "plan.mqtt.replays");
+        let Some(mqtt) = self.mqtt.as_mut().filter(|_| chance(rng, 350)) else {
+            return;
+        };
+        for number in 0..pick(rng, 1, 2) {
+            let client = MqttClientPlan::draw(1, rng);
+            mqtt.clients.push(MqttClientPlan {
+                client_id: format!("replayer{number}"),
+                version: Some(Version::V5),
+                session: chance(rng, 700).then_some(SessionPlan {
+                    expiry: None,
+                    discard_permille: 50,
+                }),
+                subscribe: client.subscribe.map(|it| SubscribePlan {
+                    to_all: false,
+                    replays: true,
+                    ..it
+                }),
+                ..client
+            });
+        }
+    }
+
+    /// In a share of the plans, makes the brokers impose the keep alive on the MQTT 5 clients. The
+    /// tenants' clients need a longer one.
+    pub(crate) fn add_server_keep_alive(&mut self) {
+        let rng = &mut stream(self.seed, "plan.mqtt.keep-alive");
+        if self.mqtt.is_some() && !self.has_mqtt_tenants() && chance(rng, 200) {
+            self.settings
+                .insert(KEEP_ALIVE_LIMIT, KEEP_ALIVE.as_secs().to_string());
         }
     }
 }
@@ -170,6 +215,7 @@ impl MqttClientPlan {
         };
         let subscribe = SubscribePlan {
             to_all: chance(rng, 250),
+            replays: false,
             share: None,
             receive_max: [1, 2, 10, u16::MAX][pick(rng, 0, 3) as usize],
             read_pause_max: if chance(rng, 300) {

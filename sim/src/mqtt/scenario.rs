@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, Version};
 
+use crate::mqtt::bridge_plan::BridgePlan;
 use crate::plan::{
     MqttClientPlan, MqttPlan, Plan, PublishPlan, SessionPlan, SharedSubscriptionPlan,
     SubscribePlan, TopicPlan,
@@ -35,12 +36,19 @@ pub(crate) fn add_clients(plan: &mut Plan, client: &Fields<'_>) -> Result<(), St
         publish: client.table("publish")?.map(publish).transpose()?,
         subscribe: client.table("subscribe")?.map(subscribe).transpose()?,
     };
+    if template
+        .subscribe
+        .is_some_and(|it| it.replays && (version != Some(Version::V5) || it.share.is_some()))
+    {
+        return Err("replays need version = \"5\", and no group".to_owned());
+    }
     let mqtt = plan.mqtt.get_or_insert_with(|| MqttPlan {
         topic: plan.topics[0].clone(),
         hubs: HUBS,
         routing_pause_max: None,
         message_expiry_s: MqttPlan::LONG_MESSAGE_EXPIRY_S,
         clients: Vec::new(),
+        bridge: None,
     });
     let client_id = client.text("client_id")?;
     for _ in 0..client.number("count")?.unwrap_or(1) {
@@ -83,6 +91,7 @@ pub(crate) fn configure(
     if let Some(hubs) = fields.number_in("hubs", 1..=8)? {
         mqtt.hubs = hubs as u16;
     }
+    mqtt.bridge = fields.table("bridge")?.map(BridgePlan::parse).transpose()?;
     if let Some(expiry) = seconds(&fields, "message_expiry_s")? {
         mqtt.message_expiry_s = expiry.as_secs() as u32;
     }
@@ -130,6 +139,7 @@ fn subscribe(fields: Fields<'_>) -> Result<SubscribePlan, String> {
             qos,
         }),
         to_all: fields.flag("all")?.unwrap_or(false),
+        replays: fields.flag("replays")?.unwrap_or(false),
         receive_max: receive_max.clamp(1, u16::MAX.into()) as u16,
         read_pause_max: fields.time("pause")?.unwrap_or_default(),
     };

@@ -79,10 +79,11 @@ fn read(
         partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
     let (disk, dir) = (node.disk(), place.to_string());
     let to = partition.offsets().high_watermark.0;
-    let mut found = Vec::new();
+    let (mut found, mut timestamps) = (Vec::new(), Vec::new());
     read_batches(&disk, &dir, &segments, seed, cursor, to, |_, stored| {
         let frames = stored.frames().map_while(Result::ok);
         found.extend(frames.filter_map(|frame| {
+            timestamps.push((frame.offset.wire(), frame.timestamp));
             Some((frame.offset.wire(), history.find(frame.key?, frame.value?)?))
         }));
     });
@@ -95,5 +96,6 @@ fn read(
         }
         message.committed.get_or_insert((offset, exec::now()));
     }
+    log.timestamps.extend(timestamps);
     log.end = cursor.offset as i64;
 }

@@ -94,7 +94,13 @@ mod tests {
     #[test]
     fn a_broker_setting_varies_between_seeds_unless_it_is_listed_as_not_drawn() {
         let seeds = (0..100).chain(CLUSTER_SEEDS..CLUSTER_SEEDS + 100);
-        let all = Vec::from_iter(seeds.map(|seed| crate::process::settings(&Plan::draw(seed), 1)));
+        let all = Vec::from_iter(seeds.map(Plan::draw).map(|plan| {
+            let mut settings = crate::process::settings(&plan, 1);
+            // An admin client sets this one during the run.
+            let bridge = plan.mqtt.and_then(|it| it.bridge);
+            settings.extend(bridge.map(|it| ("mqtt.bridges", it.definition("remote"))));
+            settings
+        }));
         let constant = settings_of(BROKER_SETTINGS).filter(|(name, draw)| {
             let values = BTreeSet::from_iter(all.iter().map(|settings| settings.get(name)));
             values.len() == 1 && !matches!(draw, Draw::Not(_))

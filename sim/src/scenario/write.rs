@@ -9,7 +9,7 @@ use super::{CODEC_NAMES, at};
 use crate::groups;
 use crate::history::{MQTT_TOPIC, topic_name};
 use crate::plan::{
-    Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
+    BridgePlan, Durability, KeyedPlan, MqttClientPlan, Plan, ProducerPlan, SecurePlan, TopicPlan,
     TransactionVersion, WriterPlan,
 };
 use crate::workload::CODECS;
@@ -36,7 +36,8 @@ impl Document {
                 Table::new("[mqtt]")
                     .plain("hubs", mqtt.hubs)
                     .optional("routing_changes", mqtt.routing_pause_max, Table::time)
-                    .plain("message_expiry_s", mqtt.message_expiry_s),
+                    .plain("message_expiry_s", mqtt.message_expiry_s)
+                    .optional("bridge", mqtt.bridge, BridgePlan::write),
             );
         }
         tables.extend(plan.keyed.iter().map(keyed_settings));
@@ -239,6 +240,7 @@ fn mqtt_client(plan: &MqttClientPlan) -> Table {
         table = table
             .plain("subscribe.receive_max", subscribe.receive_max)
             .time("subscribe.pause", subscribe.read_pause_max)
+            .plain("subscribe.replays", subscribe.replays)
             .plain("subscribe.all", subscribe.to_all);
         if let Some(share) = subscribe.share {
             table = table

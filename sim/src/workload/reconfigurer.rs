@@ -153,6 +153,15 @@ impl Reconfigurer {
         .await
     }
 
+    pub(crate) async fn set_bridges(&mut self, bridges: String) -> Result<(), ClientError> {
+        self.alter(
+            (BROKER, ""),
+            ("mqtt.bridges", Some(bridges)),
+            "workload.bridge-added",
+        )
+        .await
+    }
+
     async fn add_partition(&mut self) -> Result<(), ClientError> {
         let group = self.workload.plan.clients.consumer_group.iter();
         let topic = self.draw_topic(group.map(|_| topic_name(CONSUMER_GROUP_TOPIC)).collect());

@@ -33,15 +33,24 @@ impl MqttConnection {
         version: Version,
         limit: Duration,
     ) -> Result<Self, ClientError> {
-        let (reader, writer) = connector.connect(address, limit).await?;
-        Ok(Self {
+        let halves = connector.connect(address, limit).await?;
+        Ok(Self::new(connector, halves, version))
+    }
+
+    /// Wraps an open connection, such as one that a listener has accepted.
+    pub fn new(
+        connector: &Connector,
+        (reader, writer): (Reader, Writer),
+        version: Version,
+    ) -> Self {
+        Self {
             version,
             connector: connector.clone(),
             reader,
             writer,
             input: BytesMut::new(),
             output: BytesMut::new(),
-        })
+        }
     }
 
     /// Queues `packet` for the next [`MqttConnection::flush`].

@@ -41,7 +41,9 @@ pub fn check_caught_up(
     let (history, index) = (workload.history.borrow(), session.last_connection());
     for place in history.mqtt.logs.keys() {
         let mut reader = Reader::new(&history, session, *place);
-        let missing = if is_exact(&history, *place) {
+        let missing = if is_exact(&history, *place) && session.has_replay() {
+            super::replay::first_missing(&history, session, *place)?
+        } else if is_exact(&history, *place) {
             reader.replay(&mut vec![usize::MAX; session.subscriptions.len()])?;
             reader.skip_to(i64::MAX, index, exec::now()).err()
         } else if place.topic == MQTT_TOPIC && workload.may_advance_log_start(*place) {

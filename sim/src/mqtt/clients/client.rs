@@ -208,6 +208,6 @@ fn draw_version(rng: &mut ChaCha8Rng) -> Version {
     one_of(rng, &[Version::V311, Version::V5, Version::V5])
 }
 
-fn pause(rng: &mut ChaCha8Rng, max: Duration) -> Duration {
+pub(super) fn pause(rng: &mut ChaCha8Rng, max: Duration) -> Duration {
     Duration::from_micros(rng.next_u64() % (max.as_micros() as u64 + 1))
 }

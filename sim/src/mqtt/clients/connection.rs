@@ -299,6 +299,7 @@ impl<'a> ClientConnection<'a> {
         };
         match packet {
             Packet::ConnAck(ack) if !is_accepted && !ack.reason.is_error() => {
+                self.check_server_keep_alive(ack.properties)?;
                 self.on_connack(ack.session_present)?;
             }
             Packet::ConnAck(ack) if !is_accepted && !ack.session_present => {

@@ -63,6 +63,8 @@ impl Subscriber {
         self.next_change = exec::now() + cx.pause(CHANGE_INTERVAL_MAX);
         if count > 1 && chance(cx.rng, 400) {
             self.unsubscribe((cx.rng.next_u64() % count as u64) as usize, cx)
+        } else if plan.replays {
+            self.pending.extend(super::replays::subscribe(cx))
         } else {
             self.subscribe(plan, cx)
         }
@@ -93,9 +95,9 @@ impl Subscriber {
                     .unwrap_or(&mut one.subscribe)
                     .attempts += 1;
                 if is_unsubscribe {
-                    UnsubscribeFilters::put(one.filter, &mut filters)
+                    UnsubscribeFilters::put(&one.full_filter(), &mut filters)
                 } else {
-                    SubscribeFilters::put(one.filter, one.options, &mut filters)
+                    SubscribeFilters::put(&one.full_filter(), one.options, &mut filters)
                 }
             }
         });
@@ -169,19 +171,14 @@ impl Subscriber {
             };
             cx.log(format!("subscribes to {filter}, id {id:?}, {options:?}"));
             self.pending.push(all.len());
-            let has_faults = cx.workload.phase.get() == Phase::Faults;
             all.push(Subscription {
                 filter,
+                replay_from_ms: None,
                 options,
                 id,
                 subscribe: request(cx.connection),
                 unsubscribe: None,
-                may_start_early: has_faults
-                    && cx.workload.plan.suspends()
-                    && crate::workload::deposed::excuses_any(
-                        cx.workload,
-                        &["mqtt.messages", "__mqtt_retained"],
-                    ),
+                may_start_early: may_start_early(cx),
             });
         }
         cx.with_session(|session| session.subscriptions = all);
@@ -194,7 +191,7 @@ impl Subscriber {
             subscription
                 .unsubscribe
                 .get_or_insert(request(cx.connection));
-            is_active.then_some(subscription.filter)
+            is_active.then(|| subscription.full_filter())
         });
         let Some(filter) = filter else { return };
         cx.log(format!("unsubscribes from {filter}"));
@@ -267,6 +264,7 @@ impl Subscriber {
             "receives {message} with QoS {qos_level}, retain {retain}, packet id {id}, DUP {dup}"
         ));
         cx.workload.marks.add(match message.origin {
+            Origin::Bridge => "workload.mqtt-bridged-received",
             Origin::Kafka => "workload.mqtt-kafka-record-received",
             Origin::Publish(_) => "workload.mqtt-publish-received",
             Origin::Will(_) => "workload.mqtt-will-received",
@@ -383,11 +381,18 @@ impl Subscriber {
     }
 }
 
-fn request(connection: usize) -> Request {
+pub(super) fn request(connection: usize) -> Request {
     Request {
         sent: exec::now(),
         connection,
         attempts: 0,
         acked: None,
     }
+}
+
+/// See [`Subscription::may_start_early`].
+pub(super) fn may_start_early(cx: &Context<'_>) -> bool {
+    cx.workload.phase.get() == Phase::Faults
+        && cx.workload.plan.suspends()
+        && crate::workload::deposed::excuses_any(cx.workload, &["mqtt.messages", "__mqtt_retained"])
 }

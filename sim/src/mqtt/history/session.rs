@@ -24,6 +24,8 @@ pub struct Session {
 pub struct Subscription {
     /// The topic filter.
     pub filter: &'static str,
+    /// For a replay, its start in ms since the Unix epoch; 0 stands for `earliest`.
+    pub replay_from_ms: Option<i64>,
     /// The options.
     pub options: SubscriptionOptions,
     /// The subscription identifier.
@@ -78,7 +80,25 @@ pub struct Delivery {
     pub repeats: Option<usize>,
 }
 
+impl Subscription {
+    /// The filter as SUBSCRIBE and UNSUBSCRIBE have it.
+    pub fn full_filter(&self) -> String {
+        match self.replay_from_ms {
+            None => self.filter.to_owned(),
+            Some(0) => format!("$replay/earliest/{}", self.filter),
+            Some(ms) => format!("$replay/{ms}/{}", self.filter),
+        }
+    }
+}
+
 impl Session {
+    /// Whether the client has asked for a replay.
+    pub fn has_replay(&self) -> bool {
+        self.subscriptions
+            .iter()
+            .any(|it| it.replay_from_ms.is_some())
+    }
+
     /// The connection that has the session now, or had it last.
     pub fn last_connection(&self) -> usize {
         *self.connections.last().expect("a session has a connection")

@@ -90,7 +90,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          offsets.topic.segment.bytes producer.id.expiration.ms quota.window.num
          replica.lag.time.max.ms sasl.initial.users super.users transaction.state.log.min.isr
          transaction.state.log.replication.factor transaction.state.log.segment.bytes
-         transactional.id.expiration.ms mqtt.shared.by.name.groups",
+         transactional.id.expiration.ms mqtt.shared.by.name.groups mqtt.bridges
+         mqtt.max.keep.alive.seconds",
         Planned,
     ),
     (
@@ -121,8 +122,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     (
         "console.mode http.allowed.hosts http.listeners http.metrics.anonymous metrics.detail
-         metrics.max.series mqtt.bridge.files.dir mqtt.bridges mqtt.max.keep.alive.seconds
-         mqtt.sys.interval.ms mqtt.websocket.allowed.origins
+         metrics.max.series mqtt.sys.interval.ms mqtt.websocket.allowed.origins
          mqtt.websocket.listeners",
         Not("no simulated client uses HTTP, WebSocket or $SYS"),
     ),
@@ -131,8 +131,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          sasl.oauthbearer.expected.issuer sasl.oauthbearer.jwks.endpoint.refresh.ms
          sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.sub.claim.name
          security.inter.broker.protocol ssl.client.auth ssl.key.location ssl.keystore.location
-         ssl.principal.mapping.rules ssl.truststore.location",
-        Not("TLS and OAUTHBEARER are not simulated"),
+         ssl.principal.mapping.rules ssl.truststore.location mqtt.bridge.files.dir",
+        Not("TLS, OAUTHBEARER and password files are not simulated"),
     ),
     (
         "allow.everyone.if.no.acl.found auto.create.topics.enable mqtt.client.id.header

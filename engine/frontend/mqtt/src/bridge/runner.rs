@@ -18,6 +18,7 @@ use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{LogLimiter, Writer, info, warn};
 use highwater_types::SessionUser;
+use highwater_types::plant;
 
 use super::TICK;
 use super::handshake::{self, BridgeFailure, SESSION_EXPIRY_S};
@@ -121,6 +122,7 @@ impl BridgeRunner {
             (host, 0).into(),
         );
         let connect = handshake::resuming(&self.client_id, Version::V5);
+        plant!(BridgeDropsBacklog => let connect = highwater_protocol_mqtt::Connect { clean_start: true, ..connect });
         let options = ClientOptions {
             expiry_s: SESSION_EXPIRY_S,
             ..ClientOptions::of(&connect)

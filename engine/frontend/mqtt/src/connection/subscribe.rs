@@ -9,6 +9,7 @@ use highwater_protocol_mqtt::{
     Version, topic,
 };
 use highwater_runtime::task::{timeout, yield_now};
+use highwater_types::plant;
 
 use super::Connection;
 use crate::context::stats;
@@ -96,7 +97,7 @@ impl Connection {
         let starts = Box::pin(hub.fetch_start_offsets(&filters))
             .await
             .ok_or_else(unavailable)?;
-        self.seek_replays(&mut requested).await?;
+        self.seek_replays(&mut requested, &starts).await?;
         if self.session().stored.is_some() {
             timeout(
                 hub.runtime(),
@@ -142,7 +143,11 @@ impl Connection {
     }
 
     /// Finds where the new replays start. One that the session has already just continues.
-    async fn seek_replays(&self, requested: &mut [Requested<'_>]) -> Result<(), Rejection> {
+    async fn seek_replays(
+        &self,
+        requested: &mut [Requested<'_>],
+        ends: &StartOffsets,
+    ) -> Result<(), Rejection> {
         let (runtime, mut count) = (self.hub.runtime(), 0);
         for it in
             pending(requested).filter(|it| self.subscriber.subscriptions().get(it.filter).is_none())
@@ -159,7 +164,7 @@ impl Connection {
             let found = timeout(
                 runtime,
                 SEEK_TIMEOUT,
-                Box::pin(replay::seek(&self.hub.delivery, it.filter, target)),
+                Box::pin(replay::seek(&self.hub.delivery, it.filter, target, ends)),
             );
             it.replay = Some(found.await.ok_or_else(unavailable)?);
         }
@@ -174,8 +179,9 @@ impl Connection {
             .offsets_added_by_rewind(ends.iter().count());
         let mut earliest: Option<StartOffsets> = None;
         for it in pending(requested) {
-            match &it.replay {
+            match &mut it.replay {
                 Some(found) if self.has_room(it.filter, added_offsets) => {
+                    *found = replay::starts(&self.hub.delivery, it.filter, found, ends);
                     earliest = Some(earliest.as_ref().unwrap_or(ends).lowered(found))
                 }
                 Some(_) => it.reason = Some(ReasonCode::QUOTA_EXCEEDED),
@@ -264,6 +270,7 @@ impl Connection {
         }
         if self.options().is_bridge {
             (options.no_local, options.retain_as_published) = (true, true);
+            plant!(BridgeLoops => options.no_local = false);
         }
         let new = |starts| Subscription {
             stored_offset_count: offset_count,
@@ -278,7 +285,7 @@ impl Connection {
             },
             (None, Some(found)) => {
                 stats::add(&hub.ctx.stats.replays, 1);
-                new(Rc::new(starts.lowered(found)))
+                new(Rc::new(found.clone()))
             }
             (None, None) => new(Rc::clone(starts)),
         };

@@ -10,6 +10,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{SeekQuery, SeekTarget};
 use highwater_types::Offset;
+use highwater_types::plant;
 
 use super::{DeliveryHub, Subscriber};
 use crate::filter::{is_replay, topic_filter};
@@ -57,9 +58,14 @@ pub(crate) fn start_of(filter: &str, now_ms: i64) -> Option<SeekTarget> {
 }
 
 /// Asks the leaders of the partitions that `filter` can match for the offsets of `target`. Retries
-/// until they have responded; the caller limits the time.
-pub(crate) async fn seek(hub: &DeliveryHub, filter: &str, target: SeekTarget) -> StartOffsets {
-    let mut found = StartOffsets::default();
+/// until they have responded; the caller limits the time. The other partitions keep their `ends`.
+pub(crate) async fn seek(
+    hub: &DeliveryHub,
+    filter: &str,
+    target: SeekTarget,
+    ends: &StartOffsets,
+) -> StartOffsets {
+    let mut found = ends.clone();
     for (partition, history) in topics::mapped_partitions(&hub.ctx.broker) {
         while history.may_match(topic_filter(filter))
             && hub.ctx.broker.catalog().with_id(partition.topic).is_some()
@@ -85,6 +91,21 @@ pub(crate) async fn seek(hub: &DeliveryHub, filter: &str, target: SeekTarget) ->
     found
 }
 
+/// Where the replay `filter` starts, given the result of [`seek`] and the start of a `live`
+/// subscription. Its topic names may have moved to other partitions, or to new ones, since the seek
+/// began.
+pub(crate) fn starts(
+    hub: &DeliveryHub,
+    filter: &str,
+    found: &StartOffsets,
+    live: &StartOffsets,
+) -> StartOffsets {
+    let matching = topics::mapped_partitions(&hub.ctx.broker)
+        .into_iter()
+        .filter(|(_, history)| history.may_match(topic_filter(filter)));
+    live.lowered(&matching.map(|(it, _)| (it, found.of(it))).collect())
+}
+
 /// Moves `subscriber` back to `starts`. Its subscriptions then start where it was, so that they get
 /// nothing twice. One snapshot saves both changes.
 pub(crate) fn rewind(hub: &DeliveryHub, subscriber: &Rc<Subscriber>, starts: &StartOffsets) {
@@ -108,6 +129,7 @@ pub(crate) fn rewind(hub: &DeliveryHub, subscriber: &Rc<Subscriber>, starts: &St
         )
     };
     for (filter, old) in &others {
+        plant!(ReplayRewindsOthers => continue);
         let new = Subscription {
             starts: raise(&old.starts),
             qos0_starts: raise(&old.qos0_starts),
@@ -123,6 +145,7 @@ pub(crate) fn rewind(hub: &DeliveryHub, subscriber: &Rc<Subscriber>, starts: &St
         session.filter_changed(filter);
     }
     if let Some(stored) = &mut session.stored {
+        plant!(ReplayPositionNotSaved => let starts = &positions);
         stored.positions = stored.positions.lowered(starts);
     }
     let mut queue = subscriber.queue.borrow_mut();

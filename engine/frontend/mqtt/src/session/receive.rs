@@ -211,6 +211,11 @@ impl Session {
     /// [`Session::committed`]; otherwise the message is part of an earlier append.
     #[inline]
     pub(crate) fn appended(&mut self, publish: &Publish<'_>, is_new_append: bool) {
+        plant!(BridgeAcksBeforeCommit => if self.remote.is_some() {
+            self.respond_to(publish, ReasonCode::SUCCESS);
+            self.responses.start_append(is_new_append);
+            return;
+        });
         let append = self.responses.start_append(is_new_append);
         self.respond_to(publish, ReasonCode::SUCCESS);
         if publish.qos == QoS::ExactlyOnce {

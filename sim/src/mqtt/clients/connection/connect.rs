@@ -14,9 +14,11 @@ use crate::mqtt::check::presence;
 use crate::mqtt::clients::client::ClientState;
 use crate::mqtt::clients::message::{TOPICS, one_of};
 use crate::mqtt::clients::observe_faults;
+use crate::mqtt::clients::protocol_violation;
 use crate::mqtt::clients::publisher::draw_message;
 use crate::mqtt::clients::subscriber::TOPIC_ALIAS_MAX;
 use crate::mqtt::history::{End, KEEP_ALIVE, Message, Origin, Session};
+use crate::mqtt::plan::KEEP_ALIVE_LIMIT;
 use crate::workload::Phase;
 
 /// The session expiry interval that stands for `expiry`.
@@ -43,6 +45,11 @@ impl ClientConnection<'_> {
 
     fn send_connect(&mut self) {
         let (clean_start, expiry) = self.draw_session_options();
+        let keep_alive_s = if self.has_server_keep_alive() {
+            one_of(self.cx.rng, &[0, 60])
+        } else {
+            KEEP_ALIVE.as_secs() as u16
+        };
         let will = self.plan.has_will.then(|| self.draw_will());
         let cx = &mut self.cx;
         cx.with_connection(|one| (one.clean_start, one.expiry) = (clean_start, expiry));
@@ -73,7 +80,7 @@ impl ClientConnection<'_> {
             version: cx.socket.version,
             is_bridge: false,
             clean_start,
-            keep_alive_s: KEEP_ALIVE.as_secs() as u16,
+            keep_alive_s,
             properties: Properties::from_encoded(&properties),
             client_id: &self.plan.client_id,
             will: will.as_ref().map(|(will, properties)| Will {
@@ -86,6 +93,26 @@ impl ClientConnection<'_> {
             username: None,
             password: None,
         }));
+    }
+
+    /// Whether the broker imposes [`KEEP_ALIVE`], so that the client may ask for a longer one.
+    fn has_server_keep_alive(&self) -> bool {
+        self.cx.socket.version == Version::V5
+            && self
+                .cx
+                .workload
+                .plan
+                .settings
+                .contains_key(KEEP_ALIVE_LIMIT)
+    }
+
+    /// Checks the `properties` of a successful CONNACK.
+    pub(super) fn check_server_keep_alive(&self, properties: Properties<'_>) -> Result<(), Stop> {
+        let announced = Property::ServerKeepAlive(KEEP_ALIVE.as_secs() as u16);
+        if properties.into_iter().any(|it| it == announced) == self.has_server_keep_alive() {
+            return Ok(());
+        }
+        Err(protocol_violation(format!("wrong Server Keep Alive in {properties:?}")).into())
     }
 
     /// Draws the clean start flag and the session expiry.
