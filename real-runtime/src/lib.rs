@@ -5,6 +5,7 @@ pub mod blocking;
 mod budget;
 mod clock;
 pub mod disk;
+pub mod heap;
 #[cfg(feature = "rocksdb")]
 pub mod kv;
 mod lookup;

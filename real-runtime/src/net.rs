@@ -26,8 +26,9 @@ pub use byte_stream::ByteStream;
 use halves::plain_halves;
 pub(crate) use halves::{advance, tls_halves};
 
-/// The listen backlog: connections that the kernel queues while the accepting core is busy.
-const BACKLOG: u32 = 4096;
+/// The listen backlog: connections that the kernel queues while the accepting core is busy. The
+/// kernel lowers it to `net.core.somaxconn`, so that setting alone decides.
+const BACKLOG: u32 = i32::MAX as u32;
 
 /// File descriptors that client connections must leave free: this many, or an eighth of the
 /// process's limit if that is less.

@@ -47,6 +47,7 @@ struct Backend {
     compute: Blocking,
     /// The pools of [`Runtime::compute_on`].
     replication: Blocking,
+    login: Blocking,
     idle: Blocking,
     clock: Clock,
     incarnation: u64,
@@ -92,6 +93,7 @@ impl RealRuntime {
             disk: disk.clone(),
             compute: Blocking::named("compute", core_count().div_ceil(2)),
             replication: Blocking::named("repl", core_count().div_ceil(2)),
+            login: Blocking::named("login", core_count().div_ceil(2)),
             idle: Blocking::named("idle", core_count().div_ceil(2)),
             clock: Clock::start(),
             incarnation,
@@ -261,6 +263,7 @@ impl RuntimeBackend for Backend {
         let threads = match pool {
             Pool::Compute => &self.compute,
             Pool::Replication => &self.replication,
+            Pool::Login => &self.login,
             Pool::Idle => &self.idle,
         };
         Box::pin(run_on(threads, move || {

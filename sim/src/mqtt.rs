@@ -1,6 +1,7 @@
 //! The MQTT workload: publishers, subscribers, sessions and wills.
 
 pub(crate) mod bridge_plan;
+pub(crate) mod budget;
 pub(crate) mod check;
 pub(crate) mod clients;
 pub mod history;

@@ -258,6 +258,7 @@ impl Plan {
         plan.add_server_keep_alive();
         plan.add_vanishing_clients();
         plan.add_compression();
+        plan.add_retention_budget();
         plan
     }
 

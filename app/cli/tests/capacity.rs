@@ -1,6 +1,8 @@
 //! At a limit of the machine, the broker rejects the operation that would pass it, keeps serving,
 //! and starts again under the same limit with all acknowledged records.
 
+mod mqtt;
+
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -50,17 +52,21 @@ struct Limited {
 }
 
 impl Limited {
-    /// Returns `None` if the limit needs a tmpfs and this user cannot mount one.
-    fn start(limit: Limit) -> Option<Self> {
+    fn new(limit: Limit) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut it = Self {
+        Self {
             limit,
             broker: None,
             acknowledged: Vec::new(),
             root: dir.path().to_owned(),
             mount: None,
             dir,
-        };
+        }
+    }
+
+    /// Returns `None` if the limit needs a tmpfs and this user cannot mount one.
+    fn start(limit: Limit) -> Option<Self> {
+        let mut it = Self::new(limit);
         match limit {
             Limit::DiskSpace => it.mount("size=100m,nr_inodes=1m")?,
             Limit::Inodes => it.mount("size=4g,nr_inodes=1000")?,
@@ -104,7 +110,11 @@ impl Limited {
     }
 
     fn launch(&mut self) {
-        let mut command = Broker::command(&self.root, "127.0.0.1:0", &[]);
+        self.launch_with(&[]);
+    }
+
+    fn launch_with(&mut self, args: &[&str]) {
+        let mut command = Broker::command(&self.root, "127.0.0.1:0", args);
         let log = File::options()
             .create(true)
             .append(true)

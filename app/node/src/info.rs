@@ -17,6 +17,8 @@ pub struct NodeInfo {
     pub report: StartReport,
     /// The state of authentication and authorization.
     pub access: AccessInfo,
+    /// The retention budget in bytes; `None` for no limit.
+    pub retention_budget: Option<u64>,
     /// `None` for a single-node broker.
     pub cluster: Option<ClusterInfo>,
 }
@@ -83,6 +85,7 @@ impl NodeInfo {
             cluster_id,
             report,
             access,
+            retention_budget: highwater_broker::RetentionBudget::bytes(broker.runtime(), &settings),
             cluster,
         }
     }

@@ -26,6 +26,7 @@ use crate::leadership::Leadership;
 use crate::limits::disk_space::DiskSpace;
 use crate::limits::request_memory::RequestMemory;
 use crate::limits::response_memory::ResponseMemory;
+use crate::limits::retention_budget::RetentionBudget;
 use crate::logs::LogManager;
 use crate::membership::registration::Membership;
 use crate::peer::Peers;
@@ -199,6 +200,11 @@ impl Broker {
     /// The free-space watermarks.
     pub fn disk_space(&self) -> &DiskSpace {
         &self.ctx.disk_space
+    }
+
+    /// The state of the retention budget.
+    pub fn retention_budget(&self) -> &RetentionBudget {
+        &self.ctx.budget
     }
 
     /// The metrics of the write-ahead journal.

@@ -16,6 +16,7 @@ use crate::config::BrokerConfig;
 use crate::counters::BrokerCounters;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
+use crate::limits::retention_budget::RetentionBudget;
 use crate::peer::{Caller, Peers};
 use crate::read_cache::ReadCache;
 
@@ -41,6 +42,7 @@ pub(crate) struct BrokerContext {
     pub(crate) read_cache: ReadCache,
     pub(crate) counters: BrokerCounters,
     pub(crate) disk_space: DiskSpace,
+    pub(crate) budget: RetentionBudget,
     stopping: AtomicBool,
 }
 
@@ -76,6 +78,7 @@ impl BrokerContext {
             read_cache: ReadCache::default(),
             counters: BrokerCounters::default(),
             disk_space: DiskSpace::default(),
+            budget: RetentionBudget::default(),
             stopping: AtomicBool::new(false),
         })
     }
@@ -107,6 +110,7 @@ impl BrokerContext {
         let mut changed = Catalog::clone(&catalog);
         change(&mut changed);
         *catalog = Arc::new(changed);
+        self.budget.wake();
     }
 
     /// Whether this is a single-node broker. It cannot join a cluster without a restart.
@@ -123,6 +127,7 @@ impl BrokerContext {
     /// Makes the background tasks end.
     pub(crate) fn begin_stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
+        self.budget.wake();
     }
 
     /// The handlers of the peer requests that this broker supports.

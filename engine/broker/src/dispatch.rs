@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use highwater_protocol_peer::{
     AnyResponse, Discover, Discovered, EncodedRequest, Handlers, Notice, PeerRejection, Pending,
-    ReplicaFetch,
+    ReplicaFetch, ReportBudget,
 };
 use highwater_types::BrokerId;
 
@@ -105,6 +105,11 @@ pub(crate) fn set_handlers(broker: &Arc<Broker>, frontends: &[Arc<dyn Frontend>]
             Ok(sessions.handle_fetch(&from, &fetch).await)
         },
     );
+    handlers.add(&broker.ctx, async |ctx, from, ReportBudget(replicas)| {
+        ctx.budget
+            .on_report(from.node, replicas, ctx.runtime.mono());
+        Ok(())
+    });
     broker.controller.add_handlers(&mut handlers);
     repair::serve::add_handlers(&broker.ctx, &mut handlers);
     access::add_handlers(broker, &mut handlers);

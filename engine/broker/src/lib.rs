@@ -23,6 +23,7 @@
 //! | 6 | `controller_client` | finds the controller and sends requests to it |
 //! | 5 | `controller` | broker sessions, fencing, voters, leader balance |
 //! | 5 | `scheduler` | periodic work: retention, flush, checkpoints |
+//! | 4 | `trimmer` | enforces the retention budget |
 //! | 4 | `publisher` | applies committed metadata to local partitions |
 //! | 3 | `replication` | replica fetchers, follower fetch sessions |
 //! | 3 | `key_index` | the offsets of each record key |
@@ -35,9 +36,9 @@
 //! | 0 | `peer` | connections and calls between brokers |
 //! | 0 | `frontend` | the interface to the front ends |
 //! | 0 | `catalog` | the topics and their local replicas |
-//! | 0 | `limits` | disk space, request and response memory |
 //! | 0 | `record_cache` | recently read batches, for reads of single records |
 //! | 0 | `read_cache` | recent reads from leaders on other brokers, shared by all cores |
+//! | 0 | `limits` | disk space, the retention budget, request and response memory |
 //! | 0 | `accepted` | the TLS handshake of a client connection |
 //! | 0 | `proxy_protocol` | the header with which a load balancer passes on the address of a client |
 //! | 0 | `config` | the startup configuration |
@@ -78,6 +79,7 @@ mod repair;
 mod replication;
 mod scheduler;
 mod security;
+mod trimmer;
 mod usage;
 
 pub use accepted::Accepted;
@@ -92,6 +94,7 @@ pub use lifecycle::start::{KV_DIR, StartError, Startup};
 pub use limits::disk_space::DiskSpace;
 pub use limits::request_memory::{Next, PartialRequest, RequestMemory};
 pub use limits::response_memory::ResponseMemory;
+pub use limits::retention_budget::RetentionBudget;
 pub use logs::start_report::StartReport;
 pub use peer::{PeerError, Peers};
 pub use quotas::{ClientQuotas, QuotaClient, Throttle};

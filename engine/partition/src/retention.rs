@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use highwater_log::RetentionOutcome;
 use highwater_runtime::info;
-use highwater_types::{Offset, plant};
+use highwater_types::{LeaderEpoch, Offset, plant};
 
 use crate::Partition;
+use crate::partition::State;
 use crate::role::Role;
 
 impl Partition {
@@ -113,6 +114,78 @@ impl Partition {
                 self.name()
             );
         }
+        self.finish_retention(&mut state);
+    }
+
+    /// Rolls the leader's active segment if it has reached `segment_bytes`.
+    pub fn roll_at_size(self: &Arc<Self>, segment_bytes: u64) {
+        let mut state = self.lock();
+        if state.lifecycle.is_writable()
+            && matches!(state.role, Role::Leading(_))
+            && state
+                .log
+                .segments()
+                .last()
+                .is_some_and(|it| it.bytes >= segment_bytes)
+        {
+            // On a full disk the segment stays active.
+            let rolled = state.log.roll(self.runtime.wall_ms());
+            if rolled.is_ok_and(|rolled| rolled) {
+                self.runtime.mark("budget.rolled");
+                state.subscribers.notify(self.key());
+            } else if state.log.failure().is_none() {
+                return;
+            }
+            self.finish_retention(&mut state);
+        }
+    }
+
+    /// Advances the log start offset past the committed segments that end at or below `to`, if this
+    /// broker leads in `epoch`. Returns the new offset if it has changed.
+    pub fn delete_segments_before(
+        self: &Arc<Self>,
+        to: Offset,
+        epoch: LeaderEpoch,
+    ) -> Option<Offset> {
+        let mut state = self.lock();
+        let is_leader = matches!(state.role, Role::Leading(_)) && state.epoch == epoch;
+        if !is_leader || !state.lifecycle.is_writable() {
+            return None;
+        }
+        let to = to.min(state.offsets.high_watermark);
+        let ends = state.log.sealed_segments().map(|(_, _, end)| end);
+        let start = ends.take_while(|end| *end <= to).last();
+        let start = start.filter(|start| *start > state.offsets.start)?;
+        state.log.delete_before(start).ok()?;
+        self.finish_retention(&mut state);
+        Some(start)
+    }
+
+    /// Frees the disk space below the log start offset as early as is safe. Returns whether files
+    /// wait for a sync job; subscribers are notified when that ends.
+    pub fn free_deleted_segments(self: &Arc<Self>) -> bool {
+        let (mut state, now_ms) = (self.lock(), self.runtime.wall_ms());
+        if !state.lifecycle.is_writable() {
+            return false;
+        }
+        if state.log.due_below_start(now_ms).is_some() {
+            let limit = state.offsets.high_watermark;
+            if state
+                .log
+                .delete_segments_below_start(limit, now_ms)
+                .segments
+                > 0
+            {
+                self.start_sync(&mut state);
+            }
+        }
+        plant!(BudgetKeepsFiles => return false);
+        state.log.remove_deleted_files()
+    }
+
+    /// Publishes a leader's new log start offset, and makes the changes to its log durable.
+    fn finish_retention(self: &Arc<Self>, state: &mut State) {
+        let start = state.log.start();
         if start > state.offsets.start {
             self.runtime.mark("retention.deleted");
             state.offsets.advance_start(start);
@@ -121,8 +194,8 @@ impl Partition {
             state.subscribers.notify(self.key());
         }
         match state.log.failure().cloned() {
-            Some(failure) => self.disk_failed(&mut state, failure),
-            None => self.start_sync(&mut state),
+            Some(failure) => self.disk_failed(state, failure),
+            None => self.start_sync(state),
         }
     }
 }

@@ -32,6 +32,8 @@ pub enum Pool {
     Compute,
     /// For jobs that acknowledgements wait for.
     Replication,
+    /// For checking passwords and tokens, so that logins and other jobs do not wait for each other.
+    Login,
     /// Gets only CPU time that no other thread wants, so a job may be delayed without limit. It must
     /// not take a lock that a serving core needs.
     Idle,

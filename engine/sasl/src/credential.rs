@@ -173,6 +173,15 @@ impl Credential {
         self.has_client_key(&self.hash.hmac(&salted, b"Client Key"))
     }
 
+    /// A digest of `password` and this credential under the secret `key`. Takes microseconds, so
+    /// anyone who has the key can test guesses quickly: keep both in memory only.
+    #[must_use]
+    pub fn keyed_digest(&self, key: &[u8], password: &[u8]) -> [u8; 32] {
+        let key = ScramHash::Sha256.hmac(key, self.to_text().as_bytes());
+        let digest = ScramHash::Sha256.hmac(&key, password);
+        digest.try_into().expect("SHA-256 has 32 bytes")
+    }
+
     pub(crate) fn has_client_key(&self, key: &[u8]) -> bool {
         self.hash.digest(key).ct_eq(&self.stored_key).into()
     }

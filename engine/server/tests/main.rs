@@ -10,6 +10,7 @@ mod failing_disk;
 mod groups;
 mod metrics;
 mod mqtt_security;
+mod mqtt_topics;
 mod packed_fetch;
 mod peer_messages;
 mod quotas;

@@ -70,6 +70,10 @@ bugs! {
     BridgeDropsBacklog = "bridge-drops-backlog",
     /// A bridge forwards the messages that it has received.
     BridgeLoops = "bridge-loops",
+    /// The retention budget deletes all segments of the largest partition.
+    BudgetDeletesAll = "budget-deletes-all",
+    /// The retention budget leaves the files of deleted segments on the disk.
+    BudgetKeepsFiles = "budget-keeps-files",
     /// A lagging subscriber resumes one offset too late.
     CatchUpSkipsRecord = "catch-up-skips-record",
     /// KAFKA-10471, KAFKA-15375: the clean-shutdown marker survives the next startup.
@@ -191,6 +195,8 @@ bugs! {
     PackedBlockUnchecked = "packed-block-unchecked",
     /// The page cache is trusted after a failed fsync and a restart.
     PageCacheTrusted = "page-cache-trusted",
+    /// A cached password stays valid after the credential has changed.
+    PasswordCacheStale = "password-cache-stale",
     /// KIP-497: the high watermark ignores a proposed ISR.
     PendingIsrIgnored = "pending-isr-ignored",
     /// A new coordinator forgets which connections need a disconnect record.

@@ -115,6 +115,7 @@ pub(crate) async fn finish(workload: &Rc<Workload>) -> Result<(), Failure> {
         wait(&|| check::presence_records::check(&workload.history.borrow().mqtt)).await?;
     }
     session_list::await_expiry(workload).await?;
+    wait(&|| mqtt::budget::check(workload)).await?;
     let last_client_began = exec::now();
     MqttClient::spawn(workload, "mqtt-last".to_owned(), last_client());
     let property = "MQTT progress: a new client can subscribe and publish after the faults end";

@@ -77,6 +77,7 @@ pub(super) fn of_one(facts: &BannerInfo<'_>) -> String {
     if let Some(info) = &node.cluster {
         cluster(&mut text, info, &node.bound);
     }
+    budget(&mut text, node);
     text += &access::describe(node);
     exposure(&mut text, &node.bound);
     recovery(&mut text, "Recovery", &node.report);
@@ -171,6 +172,21 @@ fn mqtt(text: &mut String, label: &str, bound: &Bound) {
         let _ = writeln!(
             text,
             "  {label}  off: {why}. Serve MQTT with --mqtt HOST:PORT."
+        );
+    }
+}
+
+/// Appends the retention budget of a broker that serves MQTT.
+fn budget(text: &mut String, node: &NodeInfo) {
+    let mut listeners = node
+        .bound
+        .of(Protocol::Mqtt)
+        .chain(node.bound.of(Protocol::MqttWebSocket));
+    if let (Some(_), Some(bytes)) = (listeners.next(), node.retention_budget) {
+        let _ = writeln!(
+            text,
+            "  Disk     the oldest MQTT messages are deleted beyond {} (mqtt.retention.bytes)",
+            size(bytes)
         );
     }
 }
@@ -293,6 +309,7 @@ pub(super) fn of_several(
         mqtt(&mut text, "    MQTT", &one.bound);
         http(&mut text, " Console", &one.bound, settings);
     }
+    budget(&mut text, &brokers[0]);
     text += &access::describe(&brokers[0]);
     exposure(&mut text, &brokers[0].bound);
     let layers = Layers::of_statics(settings);

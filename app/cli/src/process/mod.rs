@@ -71,6 +71,7 @@ pub fn run(options: Options) -> Result<(), Failure> {
     signals::install_sigbus_handler();
     signals::ignore_sigxfsz();
     signals::ignore_sighup();
+    highwater_real_runtime::heap::trim_in_background();
     let config = NodeConfig {
         settings: options.settings,
         ephemeral: options.ephemeral,

@@ -82,7 +82,7 @@ fn a_healthy_cluster_passes_every_hop_and_is_not_changed() {
     assert_eq!(site.doctor(&mqtt).0, Some(0));
     let topics = site.ok("topic list --internal");
     assert!(
-        !topics.contains("mqtt") && !topics.contains("__"),
+        !topics.contains("mqtt.messages") && !topics.replace("__mqtt_", "").contains("__"),
         "{topics}"
     );
 

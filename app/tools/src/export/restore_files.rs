@@ -15,9 +15,10 @@ use super::coordinators::GroupOffsets;
 use super::source::Source;
 
 /// Settings that Kafka lacks, or that name brokers of the exported cluster.
-const OMITTED_SETTINGS: [&str; 6] = [
+const OMITTED_SETTINGS: [&str; 7] = [
     "durability",
     "inflated.batch.bytes.max",
+    "retention.budget.enable",
     "segment.compression",
     "segment.compression.delay.ms",
     "follower.replication.throttled.replicas",

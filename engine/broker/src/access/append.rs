@@ -117,6 +117,10 @@ pub(super) fn append_and_commit(
         let leader = (partition, &topic.settings);
         let appended = if uses_reserve && broker.disk_space().has_reserve(broker.runtime()) {
             append_with_space(broker, leader, batch, None, Acks::All)
+        } else if topic.settings.is_in_budget && broker.ctx.budget.is_throttled(key) {
+            // The sender retries, and stops reading from its clients meanwhile.
+            broker.runtime().mark("budget.throttled");
+            Err(AppendRejection::DiskFull)
         } else {
             append_to_leader(broker, leader, batch, None, Acks::All)
         };

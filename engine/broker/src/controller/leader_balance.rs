@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::state::{
-    BrokerStatus, Election, PRESENCE_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
+    BrokerStatus, Election, PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
 use highwater_types::{BrokerId, TopicId};
 
@@ -68,6 +68,18 @@ impl LeaderBalancer {
             let wanted = match &*topic.name {
                 TRANSACTIONS_TOPIC => settings.transactions.topic.replication,
                 PRESENCE_TOPIC | SESSIONS_TOPIC => settings.mqtt_sessions_topic.replication,
+                // Retained messages outlive their source records, so they need as many replicas.
+                RETAINED_TOPIC => {
+                    let sources = state
+                        .mapped_topics()
+                        .into_iter()
+                        .filter(|it| it.1.is_target());
+                    let counts = sources.map(|(source, _)| {
+                        let first = &source.partitions[0];
+                        (first.replicas.len() - first.adding.len()) as u32
+                    });
+                    counts.fold(settings.offsets_topic.replication, u32::max)
+                }
                 _ => settings.offsets_topic.replication,
             };
             let wanted = live.len().min(wanted as usize);

@@ -272,8 +272,8 @@ impl<S: Service> Coordinators<S> {
         }
     }
 
-    /// Tries to create the topic, with at most as many replicas as there are unfenced brokers.
-    async fn create_topic(&self) {
+    /// The topic to create, with at most as many replicas as there are unfenced brokers.
+    pub fn new_topic(&self) -> NewTopic {
         let (broker, settings) = (&self.broker, self.broker.settings());
         let settings = S::topic_settings(&settings);
         let state = broker.metadata().state();
@@ -281,13 +281,18 @@ impl<S: Service> Coordinators<S> {
         let replicas = brokers.clamp(1, settings.replication as usize);
         let configs = settings.configs.iter();
         let configs = configs.map(|(key, value)| ((*key).to_owned(), Some(value.clone())));
-        let topic = NewTopic {
+        NewTopic {
             partitions: settings.partitions.cast_signed(),
             replication: i16::try_from(replicas).unwrap_or(i16::MAX),
             configs: configs.collect(),
             ..NewTopic::named(S::TOPIC)
-        };
-        crate::access::create_topics(broker, &[topic]).await;
+        }
+    }
+
+    /// Makes one attempt to create the topic.
+    async fn create_topic(&self) {
+        let broker = &self.broker;
+        crate::access::create_topics(broker, &[self.new_topic()]).await;
         if broker.metadata().state().topic(S::TOPIC).is_none() {
             // Another request may be creating the topic, in which case it will exist shortly.
             broker.runtime().sleep(CREATE_BACKOFF).await;

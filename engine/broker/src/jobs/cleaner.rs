@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::CleanError;
-use highwater_partition::{Partition, PassReport};
+use highwater_partition::{Partition, PassReport, ReadySet};
 use highwater_runtime::{info, warn};
 
 use super::{Outcome, PartitionJob};
@@ -33,6 +33,10 @@ impl PartitionJob for LogCleaner {
 
     fn interval(&self) -> Duration {
         Duration::from_millis(self.ctx.settings().cleaner.backoff_ms)
+    }
+
+    fn wakeup(&self) -> Arc<ReadySet> {
+        Arc::clone(&self.ctx.budget.cleaning_due)
     }
 
     fn priority(&self, topic: &TopicEntry, partition: &Partition) -> Option<u32> {

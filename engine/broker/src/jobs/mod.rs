@@ -8,7 +8,7 @@ pub(crate) mod runner;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::Partition;
+use highwater_partition::{Partition, ReadySet};
 
 use crate::catalog::TopicEntry;
 
@@ -27,6 +27,11 @@ pub(crate) trait PartitionJob: 'static {
 
     /// How often the partitions are checked while the job makes no progress.
     fn interval(&self) -> Duration;
+
+    /// Notified when the partitions must be checked before the interval has passed.
+    fn wakeup(&self) -> Arc<ReadySet> {
+        ReadySet::new()
+    }
 
     /// Returns `None` if `partition` is not due. Partitions with a higher priority run first.
     fn priority(&self, topic: &TopicEntry, partition: &Partition) -> Option<u32>;

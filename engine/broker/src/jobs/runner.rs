@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_runtime::task::timeout;
+
 use super::queue::JobQueue;
 use super::{Outcome, PartitionJob};
 use crate::context::BrokerContext;
@@ -31,14 +33,14 @@ impl<J: PartitionJob> JobRunner<J> {
             task_count: Cell::new(0),
         });
         let runtime = &this.ctx.runtime;
-        let mut checked_at = runtime.mono();
+        let (mut checked_at, wakeup) = (runtime.mono(), this.job.wakeup());
         while !this.ctx.is_stopping() {
             let left = this
                 .job
                 .interval()
                 .saturating_sub(runtime.mono() - checked_at);
-            runtime.sleep(left.clamp(SLEEP_MIN, SLEEP_MAX)).await;
-            if left > SLEEP_MAX {
+            timeout(runtime, left.clamp(SLEEP_MIN, SLEEP_MAX), wakeup.notified()).await;
+            if wakeup.take().is_empty() && left > SLEEP_MAX {
                 continue;
             }
             checked_at = runtime.mono();

@@ -107,12 +107,18 @@ impl KeyIndex {
         self.records.release_idle();
     }
 
+    /// The size of the files of `partition` in bytes.
+    pub(crate) fn stored_len(&self, partition: TopicIdPartition) -> u64 {
+        let files = self.partitions.lock().get(&partition).cloned();
+        files.map_or(0, |it| it.lock().stored_len())
+    }
+
     fn files_of(&self, partition: TopicIdPartition) -> Arc<Lock<FileSet>> {
         Arc::clone(self.partitions.lock().entry(partition).or_default())
     }
 
     /// Deletes the files whose records were deleted or truncated.
-    fn remove_stale(&self, partition: &Partition) {
+    pub(crate) fn remove_stale(&self, partition: &Partition) {
         let files = self.files_of(partition.key());
         let mut files = files.lock();
         let stale = partition.with_log(|log| files.remove_if(|it| !is_current(log, it)));

@@ -27,6 +27,7 @@ use crate::peer::{Identity, Peers, Secret, serve};
 use crate::recovery::unclean_recovery::UncleanRecovery;
 use crate::repair::report_sealed::SealedReporter;
 use crate::repair::scrub::Scrubber;
+use crate::trimmer::Trimmer;
 
 /// The index store's directory within the data directory.
 pub const KV_DIR: &str = "index";
@@ -146,6 +147,7 @@ impl Startup {
         let packer = JobRunner::run(Arc::clone(ctx), Packer::new(ctx));
         runtime.spawn("packer", packer);
         broker.key_index.start();
+        runtime.spawn("trimmer", Trimmer::new(ctx, &broker.key_index).run());
         self.report
     }
 }

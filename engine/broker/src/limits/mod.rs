@@ -3,3 +3,4 @@
 pub(crate) mod disk_space;
 pub(crate) mod request_memory;
 pub(crate) mod response_memory;
+pub(crate) mod retention_budget;

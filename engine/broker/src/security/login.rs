@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Protocol;
-use highwater_runtime::warn;
+use highwater_runtime::{Pool, warn};
 use highwater_sasl::{
     ClientFirst, Credential, Mechanism, SaslError, ScramHash, ScramServer, TokenError,
     bearer_token, plain_login,
@@ -183,7 +183,15 @@ impl Security {
         let stored = self.users().credentials(user).next().cloned();
         let credential = stored.unwrap_or_else(|| self.unknown_user(ScramHash::Sha256, user));
         let (checked, password) = (credential.clone(), password.to_vec());
-        let matches = self.compute(move || checked.matches(&password)).await;
+        let (cache, users, name) = (Arc::clone(&self.passwords), self.users(), user.to_owned());
+        // The cache is read on the pool. A login then profits from those queued before it, and a
+        // client cannot test guesses against the cache faster than the pool derives keys.
+        let verify = move || {
+            cache.verify(&users, (&name, &checked), &password, || {
+                checked.matches(&password)
+            })
+        };
+        let matches = self.compute(verify).await;
         self.check_current(user, &credential)?;
         if matches {
             Ok((user.to_owned(), None, Vec::new()))
@@ -265,6 +273,6 @@ impl Security {
             let _permit = permit;
             job()
         };
-        self.runtime.compute(job).await
+        self.runtime.compute_on(Pool::Login, job).await
     }
 }

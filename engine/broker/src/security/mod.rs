@@ -5,6 +5,7 @@
 
 mod counters;
 mod login;
+mod password_cache;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -20,6 +21,7 @@ use highwater_runtime::{Lock, LogLimiter, Runtime, info};
 use highwater_sasl::{Jwks, JwksError};
 use highwater_types::plant;
 
+use self::password_cache::PasswordCache;
 use crate::Broker;
 pub use counters::SecurityCounters;
 pub use login::{Authenticated, Login, LoginFailed, Step};
@@ -29,6 +31,9 @@ const LOG_PAUSE: Duration = Duration::from_millis(100);
 
 /// Maximum length of a name from a client in a log line, in bytes.
 const LOGGED_BYTES_MAX: usize = 256;
+/// How many checks may be queued on [`highwater_runtime::Pool::Login`]. They keep the pool busy
+/// while the serving cores are. Further logins wait where a timeout can still cancel them.
+const CHECKS_MAX: usize = 256;
 
 /// Checks logins and ACLs. Shared by all front ends and cores.
 pub struct Security {
@@ -37,9 +42,8 @@ pub struct Security {
     settings: SecuritySettings,
     jwks: Lock<Arc<Jwks>>,
     has_unknown_key: AtomicBool,
-    /// One password or token is checked at a time, so a login flood takes at most one core, and
-    /// other jobs of the compute pool wait for at most one check.
     checks: Semaphore,
+    passwords: Arc<PasswordCache>,
     failure_log: LogLimiter,
     denial_log: LogLimiter,
     counters: SecurityCounters,
@@ -48,13 +52,15 @@ pub struct Security {
 impl Security {
     /// Uses the settings, users and ACLs of `broker`.
     pub fn new(broker: &Broker) -> Arc<Self> {
+        let key = [(); 4].map(|()| broker.runtime().draw("password-cache").to_le_bytes());
         Arc::new(Self {
             runtime: broker.runtime().clone(),
             metadata: broker.metadata().clone(),
             settings: broker.settings().security.clone(),
             jwks: Lock::default(),
             has_unknown_key: AtomicBool::new(false),
-            checks: Semaphore::new(1),
+            checks: Semaphore::new(CHECKS_MAX),
+            passwords: Arc::new(PasswordCache::new(key.concat())),
             failure_log: LogLimiter::default(),
             denial_log: LogLimiter::default(),
             counters: SecurityCounters::default(),

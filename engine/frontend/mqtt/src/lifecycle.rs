@@ -20,11 +20,11 @@ use crate::delivery::filtered;
 use crate::frontend::{Hub, MqttFrontend};
 use crate::mapping::{rules, topics};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
-use crate::store::WillRecovery;
-use crate::store::takeover;
-use crate::{bridge, connection, peer, retained};
+use crate::store::unread::UnreadWatch;
+use crate::store::{WillRecovery, internal_topics, takeover};
+use crate::{bridge, connection, peer};
 
-/// How often the background tasks run, once an MQTT topic exists.
+/// How often the background tasks run, once MQTT is in use.
 const TICK: Duration = Duration::from_millis(250);
 
 /// How long a clean shutdown waits for the sessions and wills.
@@ -85,13 +85,16 @@ impl MqttFrontend {
                 .spawn("mqtt bridges", bridge::supervise(Rc::clone(hub)));
             let task = WillRecovery::run(Arc::clone(&self.store));
             self.ctx.broker.runtime().spawn("mqtt will recovery", task);
+            let task =
+                internal_topics::create_early(Arc::clone(&self.ctx), Arc::clone(&self.store));
+            hub.runtime().spawn("mqtt internal topics", task);
         }
     }
 
     async fn run_background(self: Arc<Self>, router: Rc<Router>) {
         let (broker, runtime) = (&self.ctx.broker, self.ctx.broker.runtime());
         let metadata_changed = self.ctx.metadata_watch.background();
-        while retained::sources(broker).is_empty() && topics::retained_partition(broker).is_none() {
+        while topics::are_unused(broker) {
             metadata_changed.notified().await;
             drop(metadata_changed.take());
             if broker.is_stopping() {
@@ -105,9 +108,14 @@ impl MqttFrontend {
                 .resend(router, &frontend.registry)
                 .await;
         });
-        self.repeat("mqtt retention limit", &router, async |frontend, router| {
-            frontend.retained.refresh_retention_limits(router).await;
-        });
+        runtime.spawn(
+            "mqtt retention limit",
+            Arc::clone(&self).refresh_retention_limits(Rc::clone(&router)),
+        );
+        runtime.spawn(
+            "mqtt unread messages",
+            UnreadWatch::run(Arc::clone(&self.ctx), Rc::clone(&router)),
+        );
         let mut suspects = BTreeMap::new();
         self.repeat("mqtt lost brokers", &router, async move |frontend, _| {
             if frontend.store.will_recovery.is_done() {
@@ -140,6 +148,18 @@ impl MqttFrontend {
                 self.ctx.availability.on_valid_lease(|| runtime.mono());
             }
             timeout(runtime, TICK, metadata_changed.notified()).await;
+        }
+    }
+
+    /// Asks how far the retained messages are copied: every [`TICK`], and at once if the retention
+    /// budget waits for the copy.
+    async fn refresh_retention_limits(self: Arc<Self>, router: Rc<Router>) {
+        let broker = &self.ctx.broker;
+        let awaited = &broker.retention_budget().limit_awaited;
+        while !broker.is_stopping() {
+            drop(awaited.take());
+            self.retained.refresh_retention_limits(&router).await;
+            timeout(broker.runtime(), TICK, awaited.notified()).await;
         }
     }
 

@@ -45,6 +45,10 @@ pub(super) struct PendingDelete {
 }
 
 impl PendingRemovals {
+    pub(super) fn has_deletes(&self) -> bool {
+        !self.deletes.is_empty()
+    }
+
     pub(super) fn has_leftovers(&self) -> bool {
         !self.leftovers.is_empty()
     }

@@ -222,6 +222,13 @@ impl Log {
         self.meta.retry();
     }
 
+    /// Removes the files of deleted segments without waiting for `file.delete.delay.ms`. Returns
+    /// whether some remain, because the new log start offset is not durable yet.
+    pub fn remove_deleted_files(&mut self) -> bool {
+        self.remove_pending_deletes(i64::MAX);
+        self.removals.has_deletes()
+    }
+
     /// Removes the files of deleted segments that are due. Returns their number.
     fn remove_pending_deletes(&mut self, now_ms: i64) -> usize {
         let durable = (self.meta.durable_start(), self.sync.done_count());

@@ -303,6 +303,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("mqtt.num.partitions", int(1), Some("1"), "The number of partitions with which MQTT creates `mqtt.messages` and the topics of mapping rules."),
     key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync.").at_start(),
     key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
+    key("mqtt.retention.bytes", long(-1), None, "The retention budget: how many bytes the topics with `retention.budget.enable` may take together on a broker's disk. Beyond it, the oldest segments of the largest partition are deleted. By default a quarter of the data directory's volume; -1 for no limit."),
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
     key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("4194304"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),

@@ -176,6 +176,12 @@ pub static TOPIC_KEYS: &[Key] = &[
     )
     .synonyms(&[same("min.insync.replicas")]),
     key(
+        "retention.budget.enable",
+        super::key::bool(),
+        Some("false"),
+        "Whether the topic shares the retention budget, `mqtt.retention.bytes`. `mqtt.messages` and the topics that MQTT creates start with `true`. It has no effect if `retention.bytes` or `log.retention.bytes` is set, even to -1. Specific to Highwater.",
+    ),
+    key(
         "retention.bytes",
         long(-1),
         Some("-1"),

@@ -16,6 +16,9 @@ use crate::mapping::{RULES_SETTING, Rules};
 /// The flush interval if `log.flush.interval.ms` is unset. The key has no default, as in Kafka,
 /// because `flush.ms` would inherit it.
 const FLUSH_INTERVAL_MS: u64 = 1_000;
+/// Clients with random ids leave a tombstone for each connection, and a day of those can fill a
+/// disk. Brokers need no delay: they pause the removal of tombstones while they load a partition.
+const MQTT_DELETE_RETENTION_MS: u64 = 10_000;
 
 /// The codec in which consumers receive a topic's batches, or in which brokers store or send them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +96,8 @@ pub struct TopicSettings {
     pub timestamp_type: TimestampType,
     /// `min.insync.replicas`.
     pub min_insync_replicas: u32,
+    /// Whether `retention.budget.enable` is set and takes effect.
+    pub is_in_budget: bool,
     /// `retention.bytes`; `None` for no limit, as on a topic that does not delete.
     pub retention_bytes: Option<u64>,
     /// `retention.ms`; `None` for no limit, as on a topic that does not delete.
@@ -198,6 +203,10 @@ pub struct BrokerSettings {
     pub mqtt_bridge_files_dir: Option<String>,
     /// `mqtt.shared.by.name.groups`, separated by commas.
     pub mqtt_shared_by_name_groups: String,
+    /// `mqtt.retention.bytes`, if it is set; `u64::MAX` for no limit.
+    pub retention_budget_bytes: Option<u64>,
+    /// The `delete.retention.ms` with which the internal topics of MQTT are created.
+    pub mqtt_delete_retention_ms: u64,
     /// `mqtt.sys.interval.ms`.
     pub mqtt_sys_interval_ms: u64,
     /// `mqtt.max.keep.alive.seconds`; 0 is no limit.
@@ -328,6 +337,9 @@ impl Layers<'_> {
                 _ => TimestampType::CreateTime,
             },
             min_insync_replicas: narrow(number("min.insync.replicas")),
+            is_in_budget: deletes
+                && text("retention.budget.enable") == "true"
+                && self.topic_value("retention.bytes", overrides).source == super::Source::Default,
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
             retention_ms: limit("retention.ms").filter(|_| deletes),
             segment_bytes: count("segment.bytes"),
@@ -355,6 +367,8 @@ impl Layers<'_> {
         let cluster_nodes = self.broker_value("cluster.nodes").map(|sourced| {
             nodes::parse(&sourced.value).expect("values are checked when they are set")
         });
+        let mqtt_delete_retention_ms =
+            count("log.cleaner.delete.retention.ms").min(MQTT_DELETE_RETENTION_MS);
         let secret_file = self.broker_value("cluster.secret.file");
         BrokerSettings {
             authentication_timeout_ms: count("connection.authentication.timeout.ms"),
@@ -416,6 +430,7 @@ impl Layers<'_> {
                             .max(count("log.cleaner.min.compaction.lag.ms"))
                             .to_string(),
                     ),
+                    ("delete.retention.ms", mqtt_delete_retention_ms.to_string()),
                     // A QoS 2 step that its coordinator forgot would repeat a message.
                     ("durability", "fsync".to_owned()),
                 ],
@@ -431,6 +446,10 @@ impl Layers<'_> {
                 .broker_value("mqtt.shared.by.name.groups")
                 .map(|it| it.value)
                 .unwrap_or_default(),
+            retention_budget_bytes: self
+                .broker_value("mqtt.retention.bytes")
+                .map(|it| it.value.parse().unwrap_or(u64::MAX)),
+            mqtt_delete_retention_ms,
             mqtt_sys_interval_ms: count("mqtt.sys.interval.ms"),
             mqtt_keep_alive_s_max: count("mqtt.max.keep.alive.seconds") as u16,
             journal_bytes: count("journal.bytes"),

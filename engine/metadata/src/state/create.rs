@@ -92,8 +92,7 @@ pub const PRESENCE_TOPIC: &str = "__mqtt_presence";
 /// The defaults of [`PRESENCE_TOPIC`], which is a bounded history. A Kafka consumer may create it.
 const PRESENCE_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "delete"),
-    ("retention.bytes", "33554432"),
-    ("segment.bytes", "4194304"),
+    ("retention.budget.enable", "true"),
     ("segment.compression", "zstd"),
 ];
 
@@ -175,6 +174,8 @@ impl MetadataState {
         let mut configs = overrides_after(Configs::new(), &changes)?;
         let defaults = match &*new.name {
             PRESENCE_TOPIC => PRESENCE_CONFIGS,
+            // Not left to the MQTT front end, because a Kafka client may create the topic first.
+            crate::mapping::MESSAGES_TOPIC => &[("retention.budget.enable", "true")],
             _ if internal => &[("cleanup.policy", "compact")],
             _ => &[],
         };

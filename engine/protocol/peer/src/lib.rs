@@ -41,6 +41,6 @@ pub use partition::{
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,
-    ReplicaFetch, SegmentFetch,
+    ReplicaBudget, ReplicaFetch, ReportBudget, SegmentFetch,
 };
 pub use request::{AnyResponse, EncodedRequest, PeerRejection, Request, Response, ResponseBody};

@@ -110,3 +110,29 @@ encoded! {
         pub bytes: Bytes,
     }
 }
+
+message! {
+    /// Tells a leader what the retention budget of a follower requires.
+    key 24, version 1: ReportBudget(pub Vec<ReplicaBudget>) -> ();
+}
+
+encoded! {
+    /// What the retention budget of one broker requires of a partition.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct ReplicaBudget {
+        /// The partition.
+        pub partition: TopicIdPartition,
+        /// The replica's leader epoch. A leader in another epoch ignores the rest.
+        pub leader_epoch: LeaderEpoch,
+        /// The segments below this offset do not fit.
+        pub delete_before: Offset,
+        /// The segments below this offset are the next to be deleted.
+        pub warn_before: Offset,
+        /// The size at which the active segment must roll.
+        pub segment_bytes: u64,
+        /// The whole budget, from which the leader derives how quickly it must react.
+        pub budget_bytes: u64,
+        /// Whether publishers must wait until the broker has freed space.
+        pub is_throttled: bool,
+    }
+}

@@ -62,6 +62,9 @@ pub struct StorageFacts {
     pub offline_replicas: usize,
     /// The number of replicas with a corrupt segment that has not been repaired.
     pub corrupt_replicas: usize,
+    /// The number of stored MQTT sessions with unread messages that the retention budget deletes
+    /// next. [`Facts::of`] leaves it 0.
+    pub sessions_at_risk: usize,
 }
 
 /// The replication state of one partition.
@@ -145,6 +148,7 @@ impl Facts {
                 is_disk_full: broker.disk_is_full(),
                 offline_replicas: offline.count(),
                 corrupt_replicas: broker.corrupt_replica_count(),
+                sessions_at_risk: 0,
             },
         }
     }

@@ -30,7 +30,11 @@ impl Server {
     /// The health of the cluster as this broker knows it, and of this broker. Takes the lock of each
     /// local replica briefly.
     pub fn health(&self) -> Report {
-        let mut report = assess(&Facts::of(self.broker()));
+        let mut facts = Facts::of(self.broker());
+        let at_risk = &self.mqtt_stats().sessions_at_risk;
+        facts.storage.sessions_at_risk =
+            at_risk.load(std::sync::atomic::Ordering::Relaxed) as usize;
+        let mut report = assess(&facts);
         rules::assess_bridges(&self.mqtt.bridges(), &mut report);
         report
     }

@@ -96,6 +96,14 @@ fn assess_storage(storage: StorageFacts, report: &mut Report) {
                        records, lower retention, or enlarge the disk.";
         degraded("disk_full", message.to_owned());
     }
+    if storage.sessions_at_risk > 0 {
+        let subject = counted(storage.sessions_at_risk, "stored MQTT session");
+        let message = format!(
+            "{subject} about to lose unread messages to the retention budget. Raise \
+             mqtt.retention.bytes, or delete unused sessions (`highwater session list`)."
+        );
+        degraded("mqtt_backlog_at_risk", message);
+    }
     if storage.offline_replicas > 0 {
         let subject = counted(storage.offline_replicas, "replica");
         let message = format!("{subject} offline on this broker. Its log has the cause.");

@@ -108,6 +108,10 @@ metrics! {
         "Subscriptions of the connected sessions, without shared subscriptions.";
     MqttInFlight: Gauge "mqtt_inflight_messages" []
         "Messages with QoS 1 or 2 that connected subscribers have not acknowledged yet.";
+    MqttSessionsAtRisk: Gauge "mqtt_sessions_at_risk" []
+        "Stored sessions with unread messages that the retention budget deletes next, in the partitions that this broker leads.";
+    MqttUnreadDeleted: Counter "mqtt_unread_deleted_messages_total" []
+        "Messages with QoS 1 or 2 that the retention budget deleted before a stored session read them, counted per session.";
     MqttRetained: Gauge "mqtt_retained_messages" []
         "Retained messages of the cluster. 0 on all brokers but the leader of `__mqtt_retained`.";
     MqttPresenceRecords: Counter "mqtt_presence_records_total" []
@@ -172,6 +176,10 @@ metrics! {
         "Free space of the data directory's file system.";
     DiskTotal: Gauge "disk_total_bytes" []
         "The size of the data directory's file system.";
+    BudgetBytes: Gauge "retention_budget_bytes" []
+        "The retention budget of this broker (`mqtt.retention.bytes`); 0 if there is no limit.";
+    BudgetUsed: Gauge "retention_budget_used_bytes" []
+        "Bytes of the local replicas that count against the retention budget.";
     DiskFull: Gauge "disk_full" []
         "1 while writes are rejected for lack of space or inodes, else 0.";
     DiskFailures: Counter "disk_failures_total" []

@@ -93,6 +93,8 @@ pub(super) fn add_mqtt(
     ] {
         scrape.count(M::MqttDropped, &[&reason], load(counter));
     }
+    scrape.count(M::MqttSessionsAtRisk, &[], load(&stats.sessions_at_risk));
+    scrape.count(M::MqttUnreadDeleted, &[], load(&stats.unread_deleted));
     scrape.count(M::MqttDroppedHeaders, &[], load(&stats.dropped_headers));
     scrape.count(M::MqttReplays, &[], load(&stats.replays));
     scrape.count(

@@ -105,6 +105,9 @@ impl Collector {
                 scrape.count(metric, &[], bytes);
             }
         }
+        let budget = highwater_broker::RetentionBudget::bytes(runtime, &broker.settings());
+        scrape.count(M::BudgetBytes, &[], budget.unwrap_or(0));
+        scrape.count(M::BudgetUsed, &[], broker.retention_budget().used_bytes());
         scrape.count(M::DiskFull, &[], broker.disk_is_full().into());
     }
 }

@@ -160,7 +160,7 @@ fn a_write_without_an_acknowledgement_has_an_unknown_outcome() {
     for is_mqtt in [false, true] {
         on(3, async |world| {
             world
-                .create("site", (3, 3), &["min.insync.replicas=3"])
+                .create("site", (1, 3), &["min.insync.replicas=3"])
                 .await;
             world.publish("site/a", false).await;
             let write = async || {
@@ -175,7 +175,14 @@ fn a_write_without_an_acknowledgement_has_an_unknown_outcome() {
                     )
                 }
             };
-            world.set_isolated(3, true);
+            let state = world.servers[0].broker().metadata().state();
+            let leader = state.topic("site").and_then(|it| it.partitions[0].leader);
+            let follower = if leader.is_some_and(|it| it.0 == 3) {
+                2
+            } else {
+                3
+            };
+            world.set_isolated(follower, true);
             let first = write().await;
             assert!(first.starts_with("OutcomeUnknown"), "{first}");
             world.pass(40_000).await;

@@ -174,7 +174,7 @@ fn packets_after_a_connect_are_handled_only_after_its_login() {
         };
         assert_eq!(pipeline(None).await, ["CONNACK 86", "closed"]);
         let state = world.servers[0].broker().metadata().state();
-        assert_eq!(state.topics().count(), 0);
+        assert!(state.topics().all(|it| it.internal));
         assert_eq!(pipeline(Some(PASSWORD)).await, ["CONNACK 00", "PINGRESP"]);
     });
 }

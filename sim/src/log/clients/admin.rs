@@ -51,6 +51,9 @@ pub(crate) async fn create_planned_topics(workload: &Rc<Workload>) -> Result<(),
             ("min.insync.replicas", plan.min_in_sync.to_string()),
             ("unclean.leader.election.enable", plan.unclean.to_string()),
         ];
+        if number == crate::history::MQTT_TOPIC && workload.plan.retention_budget().is_some() {
+            configs.retain(|(key, _)| *key != "retention.bytes");
+        }
         if let Some(compaction) = plan.compaction {
             let policy = if plan.may_advance_log_start() {
                 "compact,delete"

@@ -90,6 +90,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          offsets.topic.segment.bytes producer.id.expiration.ms quota.window.num
          replica.lag.time.max.ms sasl.initial.users super.users transaction.state.log.min.isr
          transaction.state.log.replication.factor transaction.state.log.segment.bytes
+         mqtt.retention.bytes
          transactional.id.expiration.ms mqtt.shared.by.name.groups mqtt.bridges
          mqtt.max.keep.alive.seconds",
         Planned,
@@ -98,7 +99,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "compression.type durability log.cleanup.policy log.flush.interval.messages
          log.message.timestamp.type log.retention.bytes log.retention.hours log.retention.minutes
          log.retention.ms log.roll.hours mqtt.num.partitions num.partitions
-         unclean.leader.election.enable",
+         retention.budget.enable unclean.leader.election.enable",
         Not("it is only the default of a value that is drawn for each topic"),
     ),
     (
@@ -182,7 +183,7 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
     (
         "cleanup.policy delete.retention.ms durability min.cleanable.dirty.ratio
          min.compaction.lag.ms min.insync.replicas retention.bytes retention.ms
-         unclean.leader.election.enable",
+         retention.budget.enable unclean.leader.election.enable",
         Planned,
     ),
     (

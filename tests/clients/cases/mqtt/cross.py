@@ -47,9 +47,9 @@ def by_topic(messages):
 
 
 @claim
-def the_topics_are_created_at_the_first_connect(world):
+def only_the_message_topic_waits_for_the_first_connect(world):
     partitions = {MESSAGES: 1, RETAINED: 1, SESSIONS: 4}
-    equal(partitions.keys() & set(world.kafka().topics()), set(), "topics before the first CONNECT")
+    eventually(lambda: partitions.keys() & set(world.kafka().topics()) == {RETAINED, SESSIONS}, "only the internal topics")
     world.connect()
     eventually(lambda: partitions.items() <= world.kafka().topics().items(), "the three topics")
 

@@ -12,6 +12,7 @@ use super::{LevelBuilder, RESPONSE_TIMEOUT, Scanned, session_brokers};
 use crate::context::authorization::AclSnapshot;
 use crate::frontend::MqttFrontend;
 use crate::mapping::routes::Routes;
+use crate::mapping::topics;
 use crate::peer::{TreeLevel, TreeQuery};
 use crate::store::format::decode_subscriptions;
 
@@ -72,7 +73,7 @@ impl MqttFrontend {
             }
             None => Vec::new(),
         };
-        if query.has_retained {
+        if query.has_retained && !topics::are_unused(&self.ctx.broker) {
             let mut who = self.ctx.security.identity(&query.user, query.host);
             // While the brokers' settings differ, the stricter ones apply.
             who.is_exempt &= query.is_exempt;

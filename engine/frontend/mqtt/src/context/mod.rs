@@ -43,6 +43,7 @@ pub(crate) struct MqttContext {
     pub(crate) unmappable_log: LogLimiter,
     /// Whether a listener can have clients that are not anonymous.
     has_users: AtomicBool,
+    has_listener: AtomicBool,
 }
 
 impl MqttContext {
@@ -66,15 +67,22 @@ impl MqttContext {
             deleted_log: LogLimiter::default(),
             unmappable_log: LogLimiter::default(),
             has_users: AtomicBool::new(false),
+            has_listener: AtomicBool::new(false),
         })
     }
 
     /// Notes that a core serves `listener`.
     pub(crate) fn add_listener(&self, listener: &Listener) {
+        self.has_listener.store(true, Ordering::Relaxed);
         let client_auth = listener.tls.as_ref().map(|tls| tls.client_auth);
         if listener.security.has_sasl() || client_auth.is_some_and(|it| it != ClientAuth::None) {
             self.has_users.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Whether this broker serves MQTT clients.
+    pub(crate) fn has_listener(&self) -> bool {
+        self.has_listener.load(Ordering::Relaxed)
     }
 
     /// Whether a client can authenticate on any MQTT listener of this broker.

@@ -17,6 +17,11 @@ pub struct MqttStats {
     pub oversized_messages: AtomicU64,
     /// Offsets that were deleted before a tailer or a slow subscriber read them.
     pub deleted_offsets: AtomicU64,
+    /// Messages that the retention budget deleted before a stored session read them, counted per
+    /// session.
+    pub unread_deleted: AtomicU64,
+    /// The current number of stored sessions with unread messages that the budget deletes next.
+    pub sessions_at_risk: AtomicU64,
     /// Subscriptions to `$replay` that were started.
     pub replays: AtomicU64,
     /// Messages of bridges that this broker or the remote one has rejected.

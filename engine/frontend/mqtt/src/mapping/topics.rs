@@ -1,13 +1,15 @@
-//! The log topics of the MQTT front end, which are created at the first CONNECT.
+//! The log topics of the MQTT front end, and their creation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, access};
+use highwater_metadata::Topic;
 use highwater_metadata::mapping::TopicHistory;
-use highwater_metadata::state::{NewTopic, RETAINED_TOPIC};
+use highwater_metadata::settings::Compression;
+use highwater_metadata::state::{NewTopic, RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_runtime::task::{Semaphore, timeout};
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::routes::partitions_of;
 use crate::filter::topic_filter;
@@ -47,6 +49,20 @@ pub(crate) fn retained_partition(broker: &Broker) -> Option<TopicIdPartition> {
         broker.catalog().named(RETAINED_TOPIC)?.id,
         0,
     ))
+}
+
+/// Whether no topic can hold a publish, and the local replicas of the internal topics are empty.
+pub(crate) fn are_unused(broker: &Broker) -> bool {
+    let catalog = broker.catalog();
+    let internal = [RETAINED_TOPIC, SESSIONS_TOPIC].map(|name| catalog.named(name));
+    let mut replicas = internal
+        .iter()
+        .flatten()
+        .flat_map(|it| it.online_partitions());
+    replicas.all(|it| it.offsets().end == Offset::ZERO)
+        && !mapped_partitions(broker)
+            .iter()
+            .any(|(_, history)| history.is_target())
 }
 
 /// Whether this broker serves both topics.
@@ -117,14 +133,23 @@ pub(crate) async fn create(broker: &Arc<Broker>, name: &str) {
     {
         broker.runtime().sleep(RETRY_BACKOFF).await;
     }
-    let topics = [
-        NewTopic {
-            partitions: broker.settings().mqtt_partitions_default.cast_signed(),
-            ..NewTopic::named(name)
-        },
-        new_retained_topic(broker),
-    ];
+    let topics = [new_message_topic(broker, name), new_retained_topic(broker)];
     access::create_topics(broker, &topics).await;
+}
+
+/// A topic for messages. It is in the retention budget, and is compressed on disk unless
+/// `log.segment.compression` is `none`: MQTT clients do not compress.
+fn new_message_topic(broker: &Broker, name: &str) -> NewTopic {
+    let defaults = broker
+        .metadata()
+        .topic_settings(&Topic::with_configs(Default::default()));
+    let mut topic = NewTopic::named(name);
+    topic.partitions = broker.settings().mqtt_partitions_default.cast_signed();
+    topic.configs.push(set("retention.budget.enable", "true"));
+    if defaults.segment_compression == Compression::Producer {
+        topic.configs.push(set("segment.compression", "zstd"));
+    }
+    topic
 }
 
 /// The retained messages outlive their source records, so their topic is at least as durable.
@@ -137,10 +162,18 @@ pub(crate) fn new_retained_topic(broker: &Broker) -> NewTopic {
         broker.settings().default_replication_factor as usize,
         usize::max,
     );
-    let set = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
+    let delete_retention_ms = broker.settings().mqtt_delete_retention_ms.to_string();
     NewTopic {
         replication: replicas.min(metadata.brokers().count().max(1)) as i16,
-        configs: vec![set("durability", "fsync"), set("segment.bytes", "67108864")],
+        configs: vec![
+            set("durability", "fsync"),
+            set("segment.bytes", "67108864"),
+            set("delete.retention.ms", &delete_retention_ms),
+        ],
         ..NewTopic::named(RETAINED_TOPIC)
     }
+}
+
+fn set(key: &str, value: &str) -> (String, Option<String>) {
+    (key.to_owned(), Some(value.to_owned()))
 }

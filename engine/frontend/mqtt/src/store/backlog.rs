@@ -12,6 +12,7 @@ use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, SessionInfo, SessionUser, TopicIdPartition};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
+use super::unread::Reader;
 use crate::delivery::filtered;
 use crate::delivery::trie::{Matches, SubscriptionTrie};
 use crate::filter::{filter_cost, topic_filter};
@@ -170,6 +171,16 @@ impl Counted {
             .filter(|it| history.may_match(topic_filter(&it.filter)))
             .map(|it| self.start_of(it, partition));
         starts.min().unwrap_or(Offset::MAX)
+    }
+
+    /// The subscriptions that can have a backlog in `partition`.
+    pub(super) fn readers(&self, partition: TopicIdPartition) -> impl Iterator<Item = Reader<'_>> {
+        let all = self.subscriptions.iter().map(move |it| Reader {
+            filter: topic_filter(&it.filter),
+            start: self.start_of(it, partition),
+            excluded: it.options.no_local.then_some(&self.description.client_id),
+        });
+        all.filter(|it| it.start < Offset::MAX)
     }
 
     fn start_of(&self, subscription: &StoredSubscription, partition: TopicIdPartition) -> Offset {

@@ -8,11 +8,13 @@
 pub(crate) mod backlog;
 pub(crate) mod format;
 mod handle;
+pub(crate) mod internal_topics;
 mod presence;
 pub(crate) mod registry;
 mod rounds;
 mod superseded;
 pub(crate) mod takeover;
+pub(crate) mod unread;
 mod will_recovery;
 mod wills;
 

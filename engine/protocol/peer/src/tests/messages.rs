@@ -222,6 +222,15 @@ pub(super) fn samples() -> Vec<Sample> {
         compaction: COMPACTION,
         bytes: batch.clone(),
     };
+    let budget = ReplicaBudget {
+        partition,
+        leader_epoch: LeaderEpoch(5),
+        delete_before: start,
+        warn_before: end,
+        segment_bytes: 1024,
+        budget_bytes: 8192,
+        is_throttled: true,
+    };
     let rejections = vec![
         PeerRejection::NotController(Some(node)),
         PeerRejection::StaleIncarnation,
@@ -252,6 +261,7 @@ pub(super) fn samples() -> Vec<Sample> {
             [Chunk::Compacted],
         ),
         exchange(compacted, [compacted_records]),
+        exchange(ReportBudget(vec![budget]), [()]),
         exchange(
             Append {
                 uses_reserve: true,

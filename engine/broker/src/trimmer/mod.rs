@@ -1,0 +1,361 @@
+//! Enforces the retention budget (ADR 37).
+//!
+//! ```text
+//!  appends --> measure the local replicas --> plan --+--> leader: roll, advance the log start
+//!                                                    '--> follower: report to the leader
+//! ```
+//! A leader applies the strictest plan of all replicas, so the smallest volume decides.
+
+mod plan;
+mod reporter;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_metadata::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
+use highwater_partition::Partition;
+use highwater_protocol_peer::ReplicaBudget;
+use highwater_runtime::task::timeout;
+use highwater_runtime::{LogLimiter, info};
+use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicIdPartition};
+
+use self::plan::LogUsage;
+use self::reporter::{BudgetReporter, REPORT_LIFETIME};
+use crate::context::BrokerContext;
+use crate::key_index::KeyIndex;
+use crate::limits::retention_budget::{BudgetState, RetentionBudget};
+
+/// The bounds of the time between two rounds.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The upper bound while publishers wait.
+const THROTTLED_PAUSE: Duration = Duration::from_millis(20);
+/// Below this much free space, publishers wait while space is being freed. It is above the limits
+/// at which the journal, the index store and Produce requests stop.
+const THROTTLE_FREE_BYTES: u64 = 160 << 20;
+/// How long a deletion waits for [`RetentionBudget::set_inspected`].
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The compacted topics of MQTT get the budget divided by this, in addition to it.
+const COMPACTED_DIVISOR: u64 = 4;
+const COMPACTED_SEGMENT_BYTES_MIN: u64 = 4 << 10;
+/// Segments and their temporary copies. All other files of a partition count as its indexes.
+const SEGMENT_SUFFIXES: [&str; 4] = [".msg", ".packed", ".cleaned", ".repair"];
+
+/// The task that keeps the local replicas within the budget.
+pub(crate) struct Trimmer {
+    ctx: Arc<BrokerContext>,
+    key_index: Arc<KeyIndex>,
+    replicas: BTreeMap<TopicIdPartition, ReplicaState>,
+    reporter: BudgetReporter,
+    deletion_log: LogLimiter,
+}
+
+#[derive(Default)]
+struct ReplicaState {
+    /// The ends of the first and the last sealed segment when `index_bytes` was measured.
+    measured_at: [Option<Offset>; 2],
+    index_bytes: u64,
+    /// Since when the inspection has been behind the deletions.
+    uninspected_since: Option<Duration>,
+}
+
+impl Trimmer {
+    pub(crate) fn new(ctx: &Arc<BrokerContext>, key_index: &Arc<KeyIndex>) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            key_index: Arc::clone(key_index),
+            replicas: BTreeMap::new(),
+            reporter: BudgetReporter::default(),
+            deletion_log: LogLimiter::default(),
+        }
+    }
+
+    /// Runs a round after appends, until the broker stops.
+    pub(crate) async fn run(mut self) {
+        let ctx = Arc::clone(&self.ctx);
+        let (runtime, changed) = (&ctx.runtime, &ctx.budget.changed);
+        while !ctx.is_stopping() {
+            drop(changed.take());
+            let budget = RetentionBudget::bytes(runtime, &ctx.settings());
+            let is_throttled = self.round(budget);
+            let longest = if is_throttled {
+                THROTTLED_PAUSE
+            } else {
+                PAUSE_MAX
+            };
+            runtime
+                .sleep(self.pause(budget).clamp(PAUSE_MIN, longest))
+                .await;
+            timeout(runtime, longest, changed.notified()).await;
+        }
+    }
+
+    /// The time in which 1 GB/s fills a sixteenth of the smallest budget of any replica.
+    fn pause(&self, budget: Option<u64>) -> Duration {
+        let state = self.ctx.budget.state.lock();
+        let budgets = state
+            .reports
+            .values()
+            .map(|(it, _)| it.budget_bytes)
+            .chain(budget);
+        Duration::from_nanos(budgets.min().unwrap_or(0) / 16)
+    }
+
+    /// Returns whether publishers wait for the next round.
+    fn round(&mut self, budget: Option<u64>) -> bool {
+        let ctx = Arc::clone(&self.ctx);
+        let (catalog, now) = (ctx.catalog(), ctx.runtime.mono());
+        // A leader without a limit still applies the budgets of its followers.
+        let has_reports = !ctx.budget.state.lock().reports.is_empty();
+        let Some(budget) = budget.or(has_reports.then_some(u64::MAX)) else {
+            self.replicas.clear();
+            *ctx.budget.state.lock() = BudgetState::default();
+            return false;
+        };
+        let topics = catalog.topics().filter(|it| it.settings.is_in_budget);
+        let trimmed: Vec<_> = topics.flat_map(|it| it.online_partitions()).collect();
+        let topics = [RETAINED_TOPIC, SESSIONS_TOPIC].map(|name| catalog.named(name));
+        let compacted: Vec<_> = topics
+            .iter()
+            .flatten()
+            .flat_map(|it| it.online_partitions())
+            .collect();
+
+        let (mut plans, is_freeing) = self.plan_trimmed(budget, &trimmed);
+        let (rolls, is_cleaning) = self.plan_compacted(budget, &compacted);
+        // On a full disk the watermarks apply instead.
+        let is_short = || {
+            !ctx.disk_space.is_low()
+                && ctx
+                    .runtime
+                    .disk()
+                    .free_bytes()
+                    .is_ok_and(|free| free < THROTTLE_FREE_BYTES)
+        };
+        let is_throttled = (is_freeing || is_cleaning) && is_short();
+        plans
+            .iter_mut()
+            .for_each(|it| it.is_throttled = is_throttled);
+
+        let (mut followed, mut throttled, mut warn_before) =
+            (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        let all = trimmed.iter().zip(plans).chain(compacted.iter().zip(rolls));
+        for (at, (partition, own)) in all.enumerate() {
+            partition.subscribe(&ctx.budget.changed);
+            let Some(plan) = self.with_reports(partition, own) else {
+                followed.extend((budget < u64::MAX).then_some(own));
+                continue;
+            };
+            if ctx.disk_space.allows_idle_rolls() {
+                partition.roll_at_size(plan.segment_bytes);
+            }
+            if at < trimmed.len() {
+                self.delete(partition, &plan);
+                throttled.extend(plan.is_throttled.then_some(plan.partition));
+                warn_before.insert(plan.partition, plan.warn_before);
+            }
+        }
+        self.reporter.send(&ctx, followed);
+        self.replicas
+            .retain(|key, _| catalog.with_key(*key).is_some());
+
+        let state = &mut *ctx.budget.state.lock();
+        state
+            .reports
+            .retain(|_, (_, at)| now < *at + REPORT_LIFETIME);
+        state
+            .inspected
+            .retain(|key, _| warn_before.contains_key(key));
+        for (key, offset) in &warn_before {
+            if *offset > state.inspected.get(key).copied().unwrap_or_default() {
+                ctx.budget.inspection_due.notify(*key);
+            }
+        }
+        (state.throttled, state.warn_before) = (throttled, warn_before);
+        is_throttled || !state.throttled.is_empty()
+    }
+
+    /// Plans the replicas in the budget. Also returns whether space is about to be freed.
+    fn plan_trimmed(
+        &mut self,
+        budget: u64,
+        replicas: &[&Arc<Partition>],
+    ) -> (Vec<ReplicaBudget>, bool) {
+        let (mut is_freeing, mut plans, mut logs) = (false, Vec::new(), Vec::new());
+        for partition in replicas {
+            is_freeing |= partition.free_deleted_segments();
+            let (epoch, mut usage) = measure(partition);
+            usage.index_bytes = self.index_bytes(partition, &usage);
+            plans.push(roll_plan(
+                partition,
+                epoch,
+                budget,
+                usage.segment_bytes(budget, replicas.len()),
+            ));
+            logs.push(usage);
+        }
+        self.ctx.budget.state.lock().used_bytes = logs.iter().map(LogUsage::bytes).sum();
+        let (now, next) = (
+            plan::deletions(budget, &logs),
+            plan::deletions(budget / 4 * 3, &logs),
+        );
+        for (at, plan) in plans.iter_mut().enumerate() {
+            (plan.delete_before, plan.warn_before) = (now[at], next[at].max(now[at]));
+            is_freeing |= now[at] > Offset::ZERO;
+        }
+        (plans, is_freeing)
+    }
+
+    /// Plans the rolls of the compacted replicas, and wakes the log cleaner at half of their
+    /// allowance. Also returns whether those that wait for the cleaner exceed all of it.
+    fn plan_compacted(
+        &self,
+        budget: u64,
+        replicas: &[&Arc<Partition>],
+    ) -> (Vec<ReplicaBudget>, bool) {
+        let (allowance, mut due_bytes, mut plans) = (budget / COMPACTED_DIVISOR, 0, Vec::new());
+        let has_cleaner = self.ctx.settings().cleaner.is_enabled;
+        for partition in replicas {
+            let (epoch, usage) = measure(partition);
+            // Live records may exceed any allowance, and must not be split into countless segments.
+            let segment_bytes = usage
+                .segment_bytes(allowance.max(usage.sealed_bytes()), replicas.len())
+                .max(COMPACTED_SEGMENT_BYTES_MIN);
+            plans.push(roll_plan(partition, epoch, budget, segment_bytes));
+            if has_cleaner && partition.cleaning_priority(Offset::MAX).is_some() {
+                due_bytes += usage.bytes();
+                if due_bytes > allowance / 2 {
+                    self.ctx.budget.cleaning_due.notify(partition.key());
+                }
+            }
+        }
+        (plans, due_bytes > allowance)
+    }
+
+    /// The size of the snapshots and the key index. Lists the directory if the sealed segments have changed.
+    fn index_bytes(&mut self, partition: &Partition, usage: &LogUsage) -> u64 {
+        let known = self.replicas.entry(partition.key()).or_default();
+        let ends = [usage.sealed.first(), usage.sealed.last()].map(|it| it.map(|(end, _)| *end));
+        if known.measured_at != ends
+            && let Ok(files) = self.ctx.runtime.disk().list(&partition.name().to_string())
+        {
+            let is_index = |name: &str| !SEGMENT_SUFFIXES.iter().any(|it| name.ends_with(it));
+            let bytes: u64 = files
+                .iter()
+                .filter(|it| is_index(&it.name))
+                .map(|it| it.len)
+                .sum();
+            // Deleted segments keep their files, and so their snapshots, until the next sync job.
+            let file_count = files
+                .iter()
+                .filter(|it| it.name.ends_with(SEGMENT_SUFFIXES[0]))
+                .count();
+            let live_count = usage.sealed.len() + 1;
+            known.index_bytes = bytes / file_count.max(live_count) as u64 * live_count as u64;
+            self.key_index.remove_stale(partition);
+            known.measured_at = ends;
+        }
+        known.index_bytes + self.key_index.stored_len(partition.key())
+    }
+
+    /// The strictest of `plan` and the followers' reports; `None` unless this broker is the leader.
+    fn with_reports(
+        &self,
+        partition: &Partition,
+        mut plan: ReplicaBudget,
+    ) -> Option<ReplicaBudget> {
+        let isr: Vec<BrokerId> = partition.with_leader_state(|it| it.maximal_isr().collect())?;
+        let (state, key) = (self.ctx.budget.state.lock(), plan.partition);
+        let reports = state
+            .reports
+            .range((key, BrokerId(0))..=(key, BrokerId(u32::MAX)));
+        for ((_, follower), (report, _)) in reports {
+            if report.leader_epoch == plan.leader_epoch {
+                plan.delete_before = plan.delete_before.max(report.delete_before);
+                plan.warn_before = plan.warn_before.max(report.warn_before);
+                plan.segment_bytes = plan.segment_bytes.min(report.segment_bytes);
+                plan.is_throttled |= report.is_throttled && isr.contains(follower);
+            }
+        }
+        Some(plan)
+    }
+
+    /// Deletes as much of what `plan` requires as the front ends allow.
+    fn delete(&mut self, partition: &Arc<Partition>, plan: &ReplicaBudget) {
+        let (ctx, key, mut to) = (&self.ctx, plan.partition, plan.delete_before);
+        let (runtime, now) = (&ctx.runtime, ctx.runtime.mono());
+        let since = &mut self.replicas.entry(key).or_default().uninspected_since;
+        let inspected = ctx
+            .budget
+            .state
+            .lock()
+            .inspected
+            .get(&key)
+            .copied()
+            .unwrap_or_default();
+        if to <= inspected {
+            *since = None;
+        } else if now < *since.get_or_insert(now) + INSPECTION_TIMEOUT
+            && !plan.is_throttled
+            && !ctx.disk_space.is_low()
+        {
+            to = inspected;
+        }
+        let limit = ctx.frontends.retention_limit(key);
+        if limit < plan.warn_before {
+            ctx.budget.limit_awaited.notify(key);
+        }
+        let Some(start) = partition.delete_segments_before(to.min(limit), plan.leader_epoch) else {
+            return;
+        };
+        partition.free_deleted_segments();
+        runtime.mark("budget.deleted");
+        if let Some(suppressed) = self.deletion_log.try_log(now, LogLimiter::INTERVAL) {
+            let name = partition.name();
+            info!(
+                runtime,
+                topic = %name.topic,
+                partition = name.partition,
+                suppressed = suppressed,
+                "{name}: segments deleted because of the retention budget (mqtt.retention.bytes); \
+                 the log starts at offset {start} now"
+            );
+        }
+    }
+}
+
+/// The leader epoch of `partition`, and the sizes of its segments above the log start offset.
+fn measure(partition: &Partition) -> (LeaderEpoch, LogUsage) {
+    let (epoch, committed) = (partition.epoch(), partition.offsets().high_watermark);
+    let mut usage = LogUsage::default();
+    partition.with_log(|log| {
+        for segment in log.segments().filter(|it| it.end > log.start()) {
+            let bytes = segment.packed_bytes.unwrap_or(segment.bytes);
+            if segment.sealed && segment.end <= committed {
+                usage.sealed.push((segment.end, bytes));
+            } else {
+                usage.tail_bytes += bytes;
+            }
+        }
+    });
+    (epoch, usage)
+}
+
+/// A plan that deletes nothing.
+fn roll_plan(
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+    budget_bytes: u64,
+    segment_bytes: u64,
+) -> ReplicaBudget {
+    ReplicaBudget {
+        partition: partition.key(),
+        leader_epoch,
+        delete_before: Offset::ZERO,
+        warn_before: Offset::ZERO,
+        segment_bytes,
+        budget_bytes,
+        is_throttled: false,
+    }
+}

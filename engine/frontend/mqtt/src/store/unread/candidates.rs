@@ -1,0 +1,200 @@
+//! The messages that the retention budget deletes next, and which of them a session has not read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_runtime::task::yield_now;
+use highwater_types::Offset;
+
+use crate::delivery::trie::{Matches, SubscriptionTrie};
+
+/// The approximate memory of a name, without its text and its messages.
+const NAME_BYTES: usize = 160;
+
+/// Messages of one partition by topic name. They outlive the deletion of their records.
+#[derive(Default)]
+pub(super) struct Candidates {
+    by_name: BTreeMap<Box<str>, Vec<Candidate>>,
+    /// The end offsets of the segments that hold the messages.
+    pub(super) segment_ends: BTreeSet<Offset>,
+    /// The approximate memory in bytes.
+    pub(super) bytes: usize,
+}
+
+/// A message's offset, and the hash of its publisher's client id.
+type Candidate = (Offset, u32);
+
+/// A subscription with QoS 1 or 2, in one partition.
+pub(crate) struct Reader<'a> {
+    pub(crate) filter: &'a str,
+    /// The first unread offset.
+    pub(crate) start: Offset,
+    /// The session's client id if the subscription has No Local.
+    pub(crate) excluded: Option<&'a str>,
+}
+
+/// The unread messages of one session in one segment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Unread {
+    pub(super) count: u64,
+    pub(super) last: Offset,
+}
+
+/// The candidates that each of some filters matches, in offset order.
+pub(super) struct Matched<'a> {
+    by_filter: BTreeMap<&'a str, Vec<Candidate>>,
+    segment_ends: &'a BTreeSet<Offset>,
+}
+
+impl Candidates {
+    pub(super) fn add(&mut self, name: &str, offset: Offset, publisher: &[u8]) {
+        let candidate = (offset, hash(publisher));
+        self.bytes += size_of::<Candidate>();
+        if let Some(known) = self.by_name.get_mut(name) {
+            known.push(candidate);
+        } else {
+            self.bytes += NAME_BYTES + name.len();
+            self.by_name.insert(name.into(), vec![candidate]);
+        }
+    }
+
+    /// Looks up each name once, however many sessions share a filter.
+    pub(super) async fn matching<'a>(
+        &'a self,
+        readers: impl Iterator<Item = Reader<'a>>,
+    ) -> Matched<'a> {
+        let end = self.segment_ends.last().copied().unwrap_or_default();
+        let filters: BTreeSet<&str> = readers
+            .filter(|it| it.start < end)
+            .map(|it| it.filter)
+            .collect();
+        let mut trie = SubscriptionTrie::default();
+        filters
+            .into_iter()
+            .for_each(|filter| trie.insert(filter, 0, filter));
+        let (mut by_filter, mut matches) =
+            (BTreeMap::<_, Vec<Candidate>>::new(), Matches::default());
+        for (at, (name, candidates)) in self
+            .by_name
+            .iter()
+            .take_while(|_| !trie.is_empty())
+            .enumerate()
+        {
+            trie.find(name, &mut matches);
+            for (_, filter) in &matches.values {
+                by_filter.entry(**filter).or_default().extend(candidates);
+            }
+            if at % 1_024 == 1_023 {
+                yield_now().await;
+            }
+        }
+        by_filter.values_mut().for_each(|it| it.sort_unstable());
+        Matched {
+            by_filter,
+            segment_ends: &self.segment_ends,
+        }
+    }
+}
+
+impl Matched<'_> {
+    /// What the `readers` of one session have not read, by the end offset of the segment. A message
+    /// that several of them match counts once.
+    pub(super) fn unread<'r>(
+        &self,
+        readers: impl Iterator<Item = Reader<'r>>,
+    ) -> BTreeMap<Offset, Unread> {
+        let lists = readers.filter_map(|reader| {
+            let all = self.by_filter.get(reader.filter)?;
+            let unread = &all[all.partition_point(|it| it.0 < reader.start)..];
+            Some((unread, reader.excluded.map(|id| hash(id.as_bytes()))))
+        });
+        let mut lists: Vec<_> = lists.collect();
+        // The longest list, typically of a filter that the whole fleet has, is never walked.
+        lists.sort_by_key(|(list, excluded)| (excluded.is_none(), list.len()));
+        let longest = lists.pop_if(|it| it.1.is_none()).map_or(&[][..], |it| it.0);
+        let mut others = Vec::new();
+        for (list, excluded) in lists {
+            others.extend(
+                list.iter()
+                    .copied()
+                    .filter(|it| Some(it.1) != excluded && longest.binary_search(it).is_err()),
+            );
+        }
+        others.sort_unstable();
+        others.dedup();
+        let mut by_segment = BTreeMap::<Offset, Unread>::new();
+        for mut rest in [longest, &others] {
+            while let Some(first) = rest.first()
+                && let Some(end) = self.segment_ends.range(first.0.plus(1)..).next()
+            {
+                let count = rest.partition_point(|it| it.0 < *end);
+                by_segment.entry(*end).or_default().add(Unread {
+                    count: count as u64,
+                    last: rest[count - 1].0,
+                });
+                rest = &rest[count..];
+            }
+        }
+        by_segment
+    }
+}
+
+impl Unread {
+    pub(super) fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.last = self.last.max(other.last);
+    }
+}
+
+/// 31 bits suffice: a collision only lowers the count of a subscription with No Local.
+fn hash(client_id: &[u8]) -> u32 {
+    highwater_record::partition_for_key(client_id, i32::MAX as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    /// The end of each segment, with the number of unread messages and the last one's offset.
+    fn unread(readers: &[(&str, u64, Option<&str>)]) -> Vec<[u64; 3]> {
+        let mut candidates = Candidates::default();
+        for (offset, name) in (0..).zip(["a/1", "b", "a/2", "a/1", "b", "a/1"]) {
+            candidates.add(name, Offset(offset), name.as_bytes());
+        }
+        candidates.segment_ends.extend([Offset(3), Offset(9)]);
+        let readers = || {
+            readers.iter().map(|&(filter, start, excluded)| Reader {
+                filter,
+                start: Offset(start),
+                excluded,
+            })
+        };
+        let polled =
+            pin!(candidates.matching(readers())).poll(&mut Context::from_waker(Waker::noop()));
+        let Poll::Ready(matched) = polled else {
+            panic!("it yielded")
+        };
+        matched
+            .unread(readers())
+            .iter()
+            .map(|(end, it)| [end.0, it.count, it.last.0])
+            .collect()
+    }
+
+    #[test]
+    fn only_matching_messages_from_the_position_on_are_unread() {
+        assert!(unread(&[("c/#", 0, None), ("b", 5, None)]).is_empty());
+        assert_eq!(unread(&[("a/+", 2, None)]), [[3, 1, 2], [9, 2, 5]]);
+    }
+
+    #[test]
+    fn overlapping_filters_count_a_message_once_and_no_local_omits_own_messages() {
+        assert_eq!(
+            unread(&[("a/#", 0, None), ("#", 3, None), ("b", 4, None)]),
+            [[3, 2, 2], [9, 3, 5]]
+        );
+        assert_eq!(unread(&[("#", 0, Some("a/1"))]), [[3, 2, 2], [9, 1, 4]]);
+    }
+}

@@ -1,0 +1,344 @@
+//! Warns before the retention budget deletes unread messages of stored sessions, and counts those
+//! that it has deleted (ADR 37).
+//!
+//! A leader reads the records that are deleted next, once, and keeps the names and offsets of those
+//! with QoS 1 or 2. From time to time it pages through the cluster's sessions, and turns these into
+//! a count for each session and segment. A session without unread messages costs no memory.
+
+mod candidates;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_metadata::state::SESSIONS_TOPIC;
+use highwater_runtime::task::{timeout, yield_now};
+use highwater_runtime::{LogLimiter, warn};
+use highwater_types::{Offset, TopicIdPartition};
+
+pub(super) use self::candidates::Reader;
+use self::candidates::{Candidates, Unread};
+use super::backlog::Counted;
+use crate::context::{MqttContext, stats};
+use crate::mapping::source::{self, RecordMapper};
+use crate::peer::ListStoredSessions;
+
+const READ_BYTES: u32 = 1 << 20;
+/// At this much memory for candidates, the sessions are checked before more is read.
+const CANDIDATE_BYTES_MAX: usize = 8 << 20;
+/// The pause after a check of the sessions is this many times its duration, within the bounds.
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A connected session may have read messages without having saved its position for this long.
+const SAVE_DELAY: Duration = Duration::from_secs(5);
+
+/// The task that watches the partitions in the budget that this broker leads.
+pub(crate) struct UnreadWatch {
+    ctx: Arc<MqttContext>,
+    router: Rc<Router>,
+    partitions: BTreeMap<TopicIdPartition, Watched>,
+    risk_log: LogLimiter,
+}
+
+#[derive(Default)]
+struct Watched {
+    /// The records below this offset are deleted next.
+    warn_before: Offset,
+    /// The next offset to read.
+    next: Offset,
+    candidates: Candidates,
+    /// By client id.
+    backlogs: BTreeMap<String, Vec<Backlog>>,
+}
+
+/// The unread messages of a session in one segment.
+#[derive(Clone, Copy)]
+struct Backlog {
+    segment_end: Offset,
+    unread: Unread,
+    deleted_at: Option<Duration>,
+}
+
+/// The result of a check for one partition. It is applied only once all sessions are checked.
+#[derive(Default)]
+struct Checked {
+    log_start: Offset,
+    /// No session has unread messages below this offset.
+    oldest_position: Offset,
+    backlogs: BTreeMap<String, Vec<Backlog>>,
+    /// The number of deleted messages by client id.
+    deleted: BTreeMap<String, u64>,
+}
+
+impl UnreadWatch {
+    /// Runs until the broker stops.
+    pub(crate) async fn run(ctx: Arc<MqttContext>, router: Rc<Router>) {
+        let broker = Arc::clone(&ctx.broker);
+        let (runtime, due) = (broker.runtime(), &broker.retention_budget().inspection_due);
+        let mut this = Self {
+            ctx,
+            router,
+            partitions: BTreeMap::new(),
+            risk_log: LogLimiter::default(),
+        };
+        let (mut check_at, mut needs_check) = (Duration::ZERO, false);
+        while !broker.is_stopping() {
+            drop(due.take());
+            let has_read = this.read_next().await;
+            needs_check |= has_read;
+            let began = runtime.mono();
+            if needs_check && (began >= check_at || this.is_full()) {
+                if this.check_sessions().await.is_none() {
+                    runtime.sleep(PAUSE_MIN).await;
+                    continue;
+                }
+                needs_check = this.partitions.values().any(|it| !it.backlogs.is_empty());
+                let now = runtime.mono();
+                check_at = now + ((now - began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+            }
+            if !has_read {
+                timeout(runtime, PAUSE_MIN, due.notified()).await;
+            }
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.partitions
+            .values()
+            .map(|it| it.candidates.bytes)
+            .sum::<usize>()
+            >= CANDIDATE_BYTES_MAX
+    }
+
+    /// Reads once from each partition that has records to inspect. Returns whether any advanced.
+    async fn read_next(&mut self) -> bool {
+        let (budget, mut has_read) = (self.ctx.broker.retention_budget(), false);
+        let targets = budget.next_deletions();
+        self.partitions.retain(|key, _| targets.contains_key(key));
+        let mut is_full = self.is_full();
+        for (key, warn_before) in targets {
+            let watched = self.partitions.entry(key).or_default();
+            let before = watched.next;
+            watched.warn_before = warn_before;
+            if before < warn_before && !is_full {
+                watched.read(&self.router, key).await;
+            }
+            budget.set_inspected(key, watched.next);
+            if watched.next > before {
+                (has_read, is_full) = (true, self.is_full());
+                yield_now().await;
+            }
+        }
+        has_read
+    }
+
+    /// Compares all stored sessions with the candidates. After `None` nothing has changed, because
+    /// a coordinator is unavailable.
+    async fn check_sessions(&mut self) -> Option<()> {
+        let broker = &self.ctx.broker;
+        let begin = |key: &TopicIdPartition| {
+            let offsets = broker.catalog().with_key(*key)?.offsets();
+            Some(Checked {
+                log_start: offsets.start,
+                oldest_position: offsets.last_stable,
+                ..Checked::default()
+            })
+        };
+        let mut results = self
+            .partitions
+            .keys()
+            .map(begin)
+            .collect::<Option<Vec<_>>>()?;
+        let shards = broker
+            .catalog()
+            .named(SESSIONS_TOPIC)
+            .map(|it| (it.id, it.partitions.len() as u32));
+        for shard in shards
+            .into_iter()
+            .flat_map(|(id, count)| (0..count).map(move |at| TopicIdPartition::new(id, at)))
+        {
+            let mut after = String::new();
+            loop {
+                let call = ListStoredSessions {
+                    partition: shard.partition,
+                    after,
+                };
+                let page = self
+                    .router
+                    .call_leader(shard, call, LIST_TIMEOUT)
+                    .await
+                    .ok()?;
+                let Some(last) = page.last() else { break };
+                after = last.client_id.clone();
+                let sessions: Vec<_> = page
+                    .into_iter()
+                    .filter(|it| it.expiry_s > 0)
+                    .map(Counted::new)
+                    .collect();
+                for ((key, watched), result) in self.partitions.iter().zip(&mut results) {
+                    yield_now().await;
+                    watched
+                        .check(*key, &sessions, broker.runtime().mono(), result)
+                        .await;
+                }
+            }
+        }
+        for ((key, watched), result) in self.partitions.iter_mut().zip(results) {
+            watched.next = watched.next.max(result.oldest_position);
+            (watched.candidates, watched.backlogs) = (Candidates::default(), result.backlogs);
+            report_deleted(&self.ctx, *key, &result.deleted);
+        }
+        self.report_at_risk();
+        Some(())
+    }
+
+    fn report_at_risk(&self) {
+        let (runtime, mut at_risk) = (self.ctx.broker.runtime(), BTreeSet::new());
+        for watched in self.partitions.values() {
+            // A larger budget ends the risk.
+            let is_next = |it: &Backlog| it.unread.last < watched.warn_before;
+            at_risk.extend(
+                watched
+                    .backlogs
+                    .iter()
+                    .filter(|(_, all)| all.iter().any(is_next))
+                    .map(|(id, _)| id.as_str()),
+            );
+        }
+        let count = at_risk.len() as u64;
+        let before = self
+            .ctx
+            .stats
+            .sessions_at_risk
+            .swap(count, Ordering::Relaxed);
+        if let Some(first) = at_risk.first()
+            && count > before
+            && self.risk_log.allows(runtime.mono())
+        {
+            runtime.mark("mqtt.unread-at-risk");
+            warn!(
+                runtime,
+                client_id = *first,
+                sessions = count,
+                "the retention budget is about to delete unread messages of stored MQTT sessions, \
+                 such as {first:?}: raise mqtt.retention.bytes to keep them"
+            );
+        }
+    }
+}
+
+impl Watched {
+    /// Adds the messages of one read that a stored session would get to the candidates.
+    async fn read(&mut self, router: &Router, key: TopicIdPartition) {
+        let broker = router.broker();
+        let Some(replica) = broker.catalog().with_key(key).cloned() else {
+            return;
+        };
+        self.next = self.next.max(replica.offsets().start);
+        let segment_end =
+            replica.with_log(|log| log.segment_end(self.next.clamp(log.start(), log.end())));
+        // A failed read is repeated at the next call.
+        let Ok(records) = source::read(router, key, self.next, READ_BYTES, Duration::ZERO).await
+        else {
+            return;
+        };
+        let (mut mapper, now_ms) = (RecordMapper::new(broker, key), broker.runtime().wall_ms());
+        let frames = records
+            .frames()
+            .filter(|it| it.mqtt().is_none_or(|fields| fields.qos > 0));
+        let bytes_before = self.candidates.bytes;
+        for (offset, message) in mapper.messages(frames) {
+            let fields = &message.fields;
+            if fields.qos > 0 && fields.expiry_ms.is_none_or(|at| at >= now_ms) {
+                self.candidates
+                    .add(message.topic, offset, fields.client_id.unwrap_or_default());
+            }
+        }
+        self.next = records.end();
+        if self.candidates.bytes > bytes_before {
+            self.candidates
+                .segment_ends
+                .insert(segment_end.max(self.next));
+        }
+    }
+
+    /// Adds the backlogs of one page of `sessions` to `result`.
+    async fn check(
+        &self,
+        key: TopicIdPartition,
+        sessions: &[Counted],
+        now: Duration,
+        result: &mut Checked,
+    ) {
+        let matched = self
+            .candidates
+            .matching(sessions.iter().flat_map(|it| it.readers(key)))
+            .await;
+        for session in sessions {
+            let Some(position) = session.readers(key).map(|it| it.start).min() else {
+                continue;
+            };
+            result.oldest_position = result.oldest_position.min(position);
+            let id = &session.description.client_id;
+            let mut backlogs = self.backlogs.get(id).cloned().unwrap_or_default();
+            backlogs.retain(|it| position <= it.unread.last);
+            for (segment_end, unread) in matched.unread(session.readers(key)) {
+                match backlogs
+                    .last_mut()
+                    .filter(|it| it.segment_end == segment_end)
+                {
+                    Some(known) => known.unread.add(unread),
+                    None => backlogs.push(Backlog {
+                        segment_end,
+                        unread,
+                        deleted_at: None,
+                    }),
+                }
+            }
+            let is_offline = session.description.disconnected_ms.is_some();
+            let is_lost = |it: &mut Backlog| {
+                it.unread.last < result.log_start
+                    && (is_offline || now >= *it.deleted_at.get_or_insert(now) + SAVE_DELAY)
+            };
+            for Backlog { unread, .. } in backlogs.extract_if(.., is_lost) {
+                // The session may have read a part of the segment since it was counted.
+                *result.deleted.entry(id.clone()).or_default() +=
+                    unread.count.min(unread.last.since(position) + 1);
+            }
+            if !backlogs.is_empty() {
+                result.backlogs.insert(id.clone(), backlogs);
+            }
+        }
+    }
+}
+
+/// Counts and logs the unread messages that `partition` has lost, given by client id.
+fn report_deleted(ctx: &MqttContext, partition: TopicIdPartition, deleted: &BTreeMap<String, u64>) {
+    let Some((client_id, most)) = deleted.iter().max_by_key(|(_, count)| **count) else {
+        return;
+    };
+    let (runtime, catalog, count) = (
+        ctx.broker.runtime(),
+        ctx.broker.catalog(),
+        deleted.values().sum(),
+    );
+    stats::add(&ctx.stats.unread_deleted, count);
+    let (topic, partition) = (
+        catalog.with_id(partition.topic).map_or("?", |it| &it.name),
+        partition.partition,
+    );
+    warn!(
+        runtime,
+        topic = topic,
+        partition = partition,
+        client_id = client_id.as_str(),
+        sessions = deleted.len() as u64,
+        "{topic}-{partition}: retention deleted {count} unread messages of stored MQTT sessions, \
+         {most} of them for {client_id:?}; raise mqtt.retention.bytes to keep messages longer"
+    );
+}

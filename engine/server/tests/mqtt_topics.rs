@@ -1,0 +1,166 @@
+//! When MQTT's topics are created, and how the retention budget bounds them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use highwater_protocol_mqtt::{Packet, Publish, Sender, Version};
+use highwater_testkit::{MqttClient, NodeConfig, TestCluster, TestRuntime, message};
+
+const LISTENER: (&str, &str) = ("mqtt.listeners", "0.0.0.0:1883");
+const BUDGET: (&str, &str) = ("mqtt.retention.bytes", "100000");
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// Connects to broker 1 with a stored session.
+async fn connect(cluster: &TestCluster, id: u8) -> MqttClient {
+    let bytes = [&b"\x10\x0d\0\x04MQTT\x04\0\0\0\0\x01"[..], &[id]].concat();
+    let packet = Packet::decode(&bytes, Version::V311, Sender::Client).expect("it is valid");
+    let mut client = cluster.mqtt_client(1).await;
+    client.send(packet).await;
+    assert!(client.next().await.starts_with("CONNACK 00"));
+    client
+}
+
+/// Publishes `count` messages that take about 1,000 bytes each in the log.
+async fn publish(runtime: &TestRuntime, client: &mut MqttClient, name: &str, count: usize) {
+    for _ in 0..count {
+        client
+            .send(Packet::Publish(Publish {
+                payload: &[7; 900],
+                ..message(name, 1, 1)
+            }))
+            .await;
+        assert_eq!(client.next().await, "PUBACK 1 00");
+        runtime.sleep(Duration::from_millis(10)).await;
+    }
+    runtime.sleep(PAUSE).await;
+}
+
+fn log_bytes(cluster: &TestCluster, node: u8) -> u64 {
+    let partition = cluster
+        .broker(node)
+        .server()
+        .broker()
+        .partition_by_name("mqtt.messages", 0);
+    partition
+        .expect("it has a replica")
+        .with_log(|log| log.size())
+}
+
+#[test]
+fn health_warns_only_of_matching_unread_messages_and_their_deletion_is_counted() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let cluster = TestCluster::start(&runtime, 1, &[LISTENER, BUDGET]).await;
+        for (id, filter) in [(b'a', "cmd/a"), (b'b', "cmd/b"), (b'c', "cmd/c")] {
+            let mut device = connect(&cluster, id).await;
+            device.subscribe(&[filter], 1).await;
+            device.disconnect().await;
+        }
+        let server = cluster.broker(1).server();
+        let stats = server.mqtt_stats();
+        let state = || {
+            (
+                server.health().is_ok(),
+                stats.sessions_at_risk.load(Ordering::Relaxed),
+                stats.unread_deleted.load(Ordering::Relaxed),
+            )
+        };
+        let client = &mut connect(&cluster, b'p').await;
+        publish(&runtime, client, "cmd/a", 3).await;
+        publish(&runtime, client, "cmd/b", 2).await;
+        publish(&runtime, client, "telemetry", 50).await;
+        assert_eq!(state(), (true, 0, 0));
+
+        publish(&runtime, client, "telemetry", 30).await;
+        assert_eq!(state(), (false, 2, 0));
+
+        assert_eq!(connect(&cluster, b'b').await.rest().await, ["cmd/b"; 2]);
+        assert_eq!(state(), (false, 1, 0));
+
+        publish(&runtime, client, "telemetry", 200).await;
+        assert_eq!(state(), (true, 0, 3));
+    });
+}
+
+#[test]
+fn the_smallest_budget_of_all_replicas_applies() {
+    for small in 1..=3 {
+        let runtime = TestRuntime::new(1);
+        runtime.block_on(async {
+            let config = |node| {
+                let budget = if node == small {
+                    BUDGET
+                } else {
+                    (BUDGET.0, "-1")
+                };
+                NodeConfig::member(
+                    node,
+                    3,
+                    &[LISTENER, budget, ("default.replication.factor", "3")],
+                )
+            };
+            let cluster = TestCluster::start_nodes(&runtime, (1..=3).map(config)).await;
+            runtime.sleep(PAUSE).await;
+            let client = &mut connect(&cluster, b'p').await;
+            runtime.sleep(PAUSE).await;
+            publish(&runtime, client, "telemetry", 400).await;
+            let bytes = log_bytes(&cluster, small);
+            assert!(
+                (25_000..=100_000).contains(&bytes),
+                "{bytes} on broker {small}"
+            );
+        });
+    }
+}
+
+#[test]
+fn an_explicit_retention_bytes_takes_a_topic_out_of_the_budget() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let cluster = TestCluster::start(
+            &runtime,
+            1,
+            &[LISTENER, BUDGET, ("log.retention.bytes", "-1")],
+        )
+        .await;
+        publish(
+            &runtime,
+            &mut connect(&cluster, b'p').await,
+            "telemetry",
+            200,
+        )
+        .await;
+        assert!(log_bytes(&cluster, 1) > 180_000);
+    });
+}
+
+#[test]
+fn internal_topics_are_created_once_a_broker_with_a_listener_sees_enough_brokers() {
+    let topics = |started: u8, setting| {
+        let runtime = TestRuntime::new(1);
+        runtime.block_on(async {
+            let config = |node| {
+                NodeConfig::member(
+                    node,
+                    started,
+                    &[setting, ("default.replication.factor", "3")],
+                )
+            };
+            let cluster = TestCluster::start_nodes(&runtime, (1..=started).map(config)).await;
+            runtime.sleep(PAUSE).await;
+            let state = cluster.broker(1).server().broker().metadata().state();
+            let mut all: Vec<_> = state
+                .topics()
+                .map(|it| format!("{} {}", it.name, it.partitions[0].replicas.len()))
+                .collect();
+            all.sort();
+            all
+        })
+    };
+    assert_eq!(
+        topics(3, LISTENER),
+        ["__mqtt_retained 3", "__mqtt_sessions 3"]
+    );
+    assert!(topics(2, LISTENER).is_empty());
+    assert!(topics(3, ("listeners", "0.0.0.0:9092")).is_empty());
+}
