@@ -99,7 +99,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "compression.type durability log.cleanup.policy log.flush.interval.messages
          log.message.timestamp.type log.retention.bytes log.retention.hours log.retention.minutes
          log.retention.ms log.roll.hours mqtt.num.partitions num.partitions
-         retention.budget.enable unclean.leader.election.enable",
+         unclean.leader.election.enable",
         Not("it is only the default of a value that is drawn for each topic"),
     ),
     (
