@@ -61,7 +61,7 @@ class Remote(Process, contextlib.AbstractContextManager):
 
     def logins(self, client_id):
         """The protocol of each accepted connection, as mosquitto numbers it: 2 is MQTT 3.1.1."""
-        return re.findall(rf"New client connected from \S+ as {client_id} \(p(\d)", self.log.read_text())
+        return re.findall(rf"New (?:client|bridge) connected from \S+ as {client_id} \(p(\d)", self.log.read_text())
 
 
 def sessions(world):
