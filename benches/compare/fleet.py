@@ -85,13 +85,14 @@ def fleet_return(bench):
                 clients.connect(f"device-{device}", command(device).topic, clean=False).disconnect()
             publisher = clients.connect("publisher")
             for previous, length, cohort in zip([0, *lengths], lengths, cohorts):
-                telemetry.send(publisher, scaled(bench, length - previous))
-                publisher.publish(*map(command, cohort))
+                # The commands are spread over the log, so most are in segments that may be packed.
+                for at, device in enumerate(cohort):
+                    publisher.publish(command(device), *([command(last_cohort[at])] if length == lengths[-1] else []))
+                    telemetry.send(publisher, scaled(bench, length - previous) // len(cohort))
                 figures = return_cost(side, clients, cohort)
                 bench.record(f"fleet_return_{length}", side, figures)
             ingest_us = figures["earlier_cpu_s"] / scaled(bench, lengths[-1]) * 1e6
             bench.record("fleet_return", side, figures | {"broker_cpu_us": ingest_us})
-            publisher.publish(*map(command, last_cohort))
             crash(side, clients)
             clients.connect("publisher")
             bench.record("fleet_return_crash", side, return_cost(side, clients, last_cohort))

@@ -83,7 +83,7 @@ impl Builder {
     }
 
     pub(super) fn add(&mut self, key: &[u8], offset: Offset) {
-        let key = if key.len() > KEY_BYTES_MAX { &[] } else { key };
+        let key = &key[..key.len().min(KEY_BYTES_MAX)];
         let key_of = |id: &u32| slice(&self.key_bytes, &self.keys[*id as usize]);
         let (hash, new_id) = (|key| self.hasher.hash(key), self.keys.len() as u32);
         let entry = self

@@ -4,7 +4,9 @@ use highwater_record::crc;
 use highwater_runtime::{Disk, File};
 use highwater_types::{Offset, plant};
 
-use super::format::{Encoder, Entry, FOOTER_BYTES, FileError, FileName, Node, Pointer};
+use super::format::{
+    Encoder, Entry, FOOTER_BYTES, FileError, FileName, KEY_BYTES_MAX, Node, Pointer,
+};
 use super::{KeyFilter, KeyMatch};
 
 /// A search gives up if more than one of this many offsets matches, unless the matches are few.
@@ -57,15 +59,15 @@ impl Cursor {
         let offset_count = self.name.end.since(self.name.start);
         let matches_max = (offset_count / DENSITY).clamp(FEW_MATCHES, MATCHES_MAX) as usize;
         let (mut found, mut key) = (Vec::new(), Vec::new());
-        // `None` selects the empty key, which also stands for the keys that are too long.
-        for pattern in (0..filter.pattern_count()).map(Some).chain([None]) {
-            let prefix = pattern.map_or(&[][..], |it| filter.prefix(it));
+        for pattern in 0..filter.pattern_count() {
+            let prefix = filter.prefix(pattern);
+            let prefix = &prefix[..prefix.len().min(KEY_BYTES_MAX)];
             self.seek(prefix, from)?;
             while let Some(entry) = self.entry().filter(|it| it.key.starts_with(prefix)) {
-                let outcome = match pattern {
-                    Some(pattern) => filter.compare(pattern, entry.key),
-                    None if entry.key.is_empty() => KeyMatch::Match,
-                    None => KeyMatch::End,
+                // A truncated key may match, whatever its start says.
+                let outcome = match entry.key.len() {
+                    KEY_BYTES_MAX.. => KeyMatch::Match,
+                    _ => filter.compare(pattern, entry.key),
                 };
                 let mut next = from;
                 entry.key.clone_into(&mut key);
@@ -74,7 +76,10 @@ impl Cursor {
                         found.extend(entry.offsets().take_while(|it| *it >= from));
                         next = from.max(entry.last.plus(1));
                     }
-                    KeyMatch::SkipTo(later) if later > key => key = later,
+                    KeyMatch::SkipTo(later) if later > key => {
+                        key = later;
+                        key.truncate(KEY_BYTES_MAX);
+                    }
                     KeyMatch::SkipTo(_) | KeyMatch::Skip => key.push(0),
                     KeyMatch::End => break,
                 }

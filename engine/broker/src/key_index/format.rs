@@ -17,7 +17,7 @@ use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition};
 /// The directory of all key index files.
 pub const DIR: &str = "key-index";
 
-/// A longer key is indexed as the empty key, whose records every lookup returns.
+/// A longer key is indexed by its start.
 pub(super) const KEY_BYTES_MAX: usize = 512;
 
 /// A node ends with the entry that makes it reach this size.

@@ -126,7 +126,7 @@ fn a_merged_file_of_several_levels_has_the_offsets_of_every_key() {
 }
 
 #[test]
-fn every_search_returns_the_long_keys_and_a_dense_one_gives_up() {
+fn a_long_key_is_found_only_by_its_start_and_a_dense_search_gives_up() {
     let (name, long) = (name(0..1_000), "k".repeat(600));
     let bytes = encode(name, |offset| {
         if offset == 7 {
@@ -137,6 +137,7 @@ fn every_search_returns_the_long_keys_and_a_dense_one_gives_up() {
     });
     let disk = disk_with(&[(name, bytes)]);
     assert_eq!(search(&disk, name, &long, 0), Ok(Some(vec![7])));
+    assert_eq!(search(&disk, name, "other", 0), Ok(Some(vec![])));
     assert_eq!(search(&disk, name, "dense", 0), Ok(None));
 }
 

@@ -132,7 +132,12 @@ impl TopicHistory {
     pub(super) fn push(&mut self, rules: &Rules, starts: Vec<Offset>) {
         self.is_target |= rules.stores_in(&self.name);
         let is_empty = |it: &Version| (0..).zip(&starts).all(|(at, end)| it.start(at) == *end);
-        if self.versions.last().is_some_and(is_empty) {
+        // Publishes are routed by the previous rules until these are committed, so after `starts` too.
+        if self
+            .versions
+            .last()
+            .is_some_and(|it| is_empty(it) && !it.rules.stores_in(&self.name))
+        {
             self.versions.pop();
         }
         let rules = rules.clone();

@@ -303,3 +303,12 @@ fn the_number_of_boundaries_is_bounded() {
     let state = changed("x -> a", &["x -> b", "x -> a"].repeat(50));
     assert_eq!(state.routing().boundaries.len(), 64);
 }
+
+#[test]
+fn a_topic_may_hold_the_messages_of_a_rule_that_was_removed_at_its_start_offsets() {
+    let mut state = MetadataState::default();
+    create(&mut state, "a");
+    activate(&mut state, "a/# -> a", &[3, 3]);
+    activate(&mut state, "", &[3, 3]);
+    assert!(history(&state, "a").may_match("a/x"));
+}

@@ -8,11 +8,13 @@ use std::task::Waker;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
+use highwater_metadata::MetadataState;
 use highwater_metadata::acl::Identity;
+use highwater_metadata::mapping::{EndOffsets, TopicHistory};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::Runtime;
 use highwater_runtime::task::Semaphore;
-use highwater_types::Offset;
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::catch_up::BlockCache;
 use super::idle_positions::IdlePositions;
@@ -23,6 +25,7 @@ use super::{Subscriber, SubscriberTrie};
 use crate::context::MqttContext;
 use crate::context::authorization::AclCache;
 use crate::context::counters::CoreCounters;
+use crate::filter::topic_filter;
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::rules;
 use crate::mapping::topics::{self, MESSAGES_TOPIC, RETRY_BACKOFF};
@@ -43,6 +46,9 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long it waits for the leaders of topics that its filters cannot match.
 const UNMATCHED_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long it waits for the partitions from which names have moved to reach their boundary. An open
+/// transaction can prevent that for minutes, so the subscription then starts at the boundary.
+const BOUNDARY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The subscribers of one core. It must stay on the core that created it.
 pub(crate) struct DeliveryHub {
@@ -161,8 +167,8 @@ impl DeliveryHub {
     /// offsets only save that reading after a change of the rules.
     pub(crate) async fn fetch_start_offsets(&self, filters: &[&str]) -> Option<StartOffsets> {
         let (broker, runtime) = (&self.ctx.broker, self.runtime());
-        let deadline = runtime.mono() + SUBSCRIBE_TIMEOUT;
-        while runtime.mono() < deadline && self.ensure_topics().await {
+        let began = runtime.mono();
+        while runtime.mono() < began + SUBSCRIBE_TIMEOUT && self.ensure_topics().await {
             let epoch = broker.metadata().state().routing().epoch();
             let (mut needed, mut others, mut has_catch_all) = (Vec::new(), Vec::new(), false);
             for (partition, history) in topics::mapped_partitions(broker) {
@@ -173,16 +179,15 @@ impl DeliveryHub {
                     others.push(partition)
                 }
             }
-            let ends = rules::fetch_end_offsets(&self.router, &needed, SUBSCRIBE_TIMEOUT).await;
+            let mut ends = rules::fetch_end_offsets(&self.router, &needed, SUBSCRIBE_TIMEOUT).await;
             if has_catch_all && ends.len() == needed.len() {
                 let more = rules::fetch_end_offsets(&self.router, &others, UNMATCHED_TIMEOUT).await;
                 // Otherwise a subscription could get an older message of a name that has moved, but not
                 // the newer one.
                 let state = broker.metadata().state();
-                let limit =
-                    |partition| state.delivery_limit(partition, |other| ends.get(&other).copied());
+                let is_lowered = lower_to_limits(&state, &mut ends);
                 if state.routing().epoch() == epoch
-                    && ends.iter().all(|(key, end)| *end <= limit(*key))
+                    && (!is_lowered || runtime.mono() >= began + BOUNDARY_TIMEOUT)
                 {
                     return Some(ends.into_iter().chain(more).collect());
                 }
@@ -235,9 +240,7 @@ impl DeliveryHub {
             };
             self.tailer.retain(&partitions);
             for (partition, history) in partitions {
-                if !self.tailer.is_deferred(partition, &history) {
-                    self.tailer.follow(&self, partition, Offset::ZERO);
-                }
+                self.follow_if_needed(partition, history);
             }
             if self.memory.is_exhausted() || self.runtime().buggify("mqtt.release-queues") {
                 self.release_memory();
@@ -249,6 +252,23 @@ impl DeliveryHub {
                 self.mailbox.close();
                 return self.is_checking.set(false);
             }
+        }
+    }
+
+    /// Follows a new partition, or a deferred one that a subscription can match by now.
+    fn follow_if_needed(self: &Rc<Self>, partition: TopicIdPartition, history: Arc<TopicHistory>) {
+        let may_match = |it: &Rc<Subscriber>| {
+            it.subscriptions()
+                .of_log()
+                .any(|(filter, _)| history.may_match(topic_filter(filter)))
+        };
+        let stays_deferred = self.tailer.is_deferred(partition, &history)
+            || self.tailer.was_deferred(partition)
+                && !self.subscribers.borrow().values().any(may_match);
+        if stays_deferred {
+            self.tailer.defer(partition, history)
+        } else {
+            self.tailer.follow(self, partition, Offset::ZERO)
         }
     }
 
@@ -282,4 +302,18 @@ impl DeliveryHub {
                 .for_each(|it| it.close(ReasonCode::QUOTA_EXCEEDED));
         }
     }
+}
+
+/// Lowers `ends` until each respects its [`MetadataState::delivery_limit`]. Returns whether one did
+/// not.
+fn lower_to_limits(state: &MetadataState, ends: &mut EndOffsets) -> bool {
+    let mut is_lowered = false;
+    while let Some((partition, limit)) = ends.iter().find_map(|(partition, end)| {
+        let limit = state.delivery_limit(*partition, |other| ends.get(&other).copied());
+        (limit < *end).then_some((*partition, limit))
+    }) {
+        ends.insert(partition, limit);
+        is_lowered = true;
+    }
+    is_lowered
 }

@@ -103,6 +103,11 @@ impl Tailer {
         self.deferred.borrow().get(&partition) == Some(history)
     }
 
+    /// Whether `partition` is deferred under any history.
+    pub(crate) fn was_deferred(&self, partition: TopicIdPartition) -> bool {
+        self.deferred.borrow().contains_key(&partition)
+    }
+
     /// Stops following the partitions that are not in `wanted`, which is sorted.
     pub(crate) fn retain(&self, wanted: &[(TopicIdPartition, Arc<TopicHistory>)]) {
         let is_wanted =

@@ -123,6 +123,9 @@ impl<T> SubscriptionTrie<T> {
             self.nodes[parent].children.remove(level);
             at = parent;
         }
+        if self.is_empty() {
+            *self = Self::default();
+        }
     }
 
     /// Replaces the contents of `matches` with the values of all filters that match `name`.
@@ -190,9 +193,15 @@ pub(crate) mod tests {
                 assert!(found.eq(expected.map(|(id, _)| id)), "{name}");
             }
             let (id, filter) = filters.remove(filters.len() * 2 / 5);
+            if filters.is_empty() {
+                assert_eq!(
+                    trie.nodes.len() - trie.free.len(),
+                    1 + filter.split('/').count()
+                );
+            }
             trie.remove(&filter, id);
         }
         assert!(trie.is_empty());
-        assert_eq!(trie.free.len(), trie.nodes.len() - 1);
+        assert_eq!(trie.nodes.len(), 1);
     }
 }
