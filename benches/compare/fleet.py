@@ -203,7 +203,7 @@ def shared_cost(side, clients, groups, telemetry, count):
                for first in groups[::GROUPS_PER_CONNECTION] for own in [groups[first:first + GROUPS_PER_CONNECTION]]]
     publisher = clients.connect("publisher")
     deliver_jobs(publisher, members, b"first")
-    time.sleep(1)
+    time.sleep(3)
     idle_share, before = cpu_share(side, 1), cpu_seconds(side)
     telemetry.send(publisher, count)
     # Shows that groups have passed the telemetry. A message for every group would dominate the measurement.
@@ -219,7 +219,6 @@ def fleet_shared(bench):
     telemetry = Telemetry(scaled(bench, NAMES))
     for count in GROUP_COUNTS:
         for side in brokers(bench):
-            side.settings = (f"mqtt.max.shared.groups={max(GROUP_COUNTS)}",)
             with serving(side) as clients:
                 groups, messages = range(scaled(bench, count)), scaled(bench, UNMATCHED_MESSAGES)
                 bench.record(f"fleet_shared_{count}", side, shared_cost(side, clients, groups, telemetry, messages))

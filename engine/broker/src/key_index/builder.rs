@@ -47,6 +47,10 @@ impl Builder {
         }
     }
 
+    #[allow(
+        clippy::misnamed_getters,
+        reason = "the added offsets end where the rest starts"
+    )]
     pub(super) fn end(&self) -> Offset {
         self.rest.start
     }

@@ -16,6 +16,8 @@ use crate::mapping::offsets::StartOffsets;
 
 /// A backlog of this many records takes no further read.
 const RECORDS_MAX: usize = 1_024;
+/// The same for the bytes of its topic names.
+const NAME_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
@@ -27,6 +29,7 @@ pub(super) struct Backlog {
     /// None of these is empty.
     reads: VecDeque<(TopicIdPartition, MatchedRecords)>,
     record_count: usize,
+    names_len: usize,
     /// Whether a partition has started to lag since this was last reset.
     pub(super) has_new_lag: bool,
 }
@@ -77,7 +80,7 @@ impl Backlog {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.record_count < RECORDS_MAX
+        self.record_count < RECORDS_MAX && self.names_len < NAME_BYTES_MAX
     }
 
     pub(super) fn is_at_tail(&self, partition: TopicIdPartition) -> bool {
@@ -137,6 +140,7 @@ impl Backlog {
         read.records.retain(|it| it.offset < end);
         if !read.records.is_empty() {
             self.record_count += read.records.len();
+            self.names_len += read.names.len();
             self.reads.push_back((partition, read));
         }
     }
@@ -180,6 +184,7 @@ impl Backlog {
             !read.records.is_empty()
         });
         self.record_count = self.reads.iter().map(|(_, it)| it.records.len()).sum();
+        self.names_len = self.reads.iter().map(|(_, it)| it.names.len()).sum();
     }
 
     /// The oldest record, with its topic name if that was kept.
@@ -196,7 +201,8 @@ impl Backlog {
     /// Removes the result of [`Backlog::front`].
     pub(super) fn pop_front(&mut self) {
         self.reads[0].1.records.pop_front();
-        self.reads.pop_front_if(|(_, read)| read.records.is_empty());
+        let done = self.reads.pop_front_if(|(_, read)| read.records.is_empty());
+        self.names_len -= done.map_or(0, |(_, read)| read.names.len());
         self.record_count -= 1;
         if self.reads.is_empty() {
             self.reads.shrink_to(4);

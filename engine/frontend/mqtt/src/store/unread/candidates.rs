@@ -1,5 +1,6 @@
 //! The messages that the retention budget deletes next, and which of them a session has not read.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_runtime::task::yield_now;
@@ -9,6 +10,12 @@ use crate::delivery::trie::{Matches, SubscriptionTrie};
 
 /// The approximate memory of a name, without its text and its messages.
 const NAME_BYTES: usize = 160;
+/// One page of sessions copies, and compares, this many candidates at most. Further filters use only
+/// their newest ones, so their sessions are still reported, with a lower count.
+const PAGE_CANDIDATES_MAX: usize = 1 << 20;
+const NEWEST_COUNT: usize = 16;
+/// Matching yields after this many trie nodes and filters.
+const TURN_STEPS: usize = 8_192;
 
 /// Messages of one partition by topic name. They outlive the deletion of their records.
 #[derive(Default)]
@@ -43,6 +50,7 @@ pub(super) struct Unread {
 pub(super) struct Matched<'a> {
     by_filter: BTreeMap<&'a str, Vec<Candidate>>,
     segment_ends: &'a BTreeSet<Offset>,
+    compared_count: Cell<usize>,
 }
 
 impl Candidates {
@@ -73,17 +81,20 @@ impl Candidates {
             .for_each(|filter| trie.insert(filter, 0, filter));
         let (mut by_filter, mut matches) =
             (BTreeMap::<_, Vec<Candidate>>::new(), Matches::default());
-        for (at, (name, candidates)) in self
-            .by_name
-            .iter()
-            .take_while(|_| !trie.is_empty())
-            .enumerate()
-        {
-            trie.find(name, &mut matches);
+        let (mut room, mut steps) = (PAGE_CANDIDATES_MAX, 0);
+        for (name, candidates) in self.by_name.iter().take_while(|_| !trie.is_empty()) {
+            steps += trie.find(name, &mut matches) + matches.values.len();
             for (_, filter) in &matches.values {
-                by_filter.entry(**filter).or_default().extend(candidates);
+                let list = by_filter.entry(**filter).or_default();
+                let taken = newest(
+                    candidates,
+                    room.max(NEWEST_COUNT.saturating_sub(list.len())),
+                );
+                room = room.saturating_sub(taken.len());
+                list.extend(taken);
             }
-            if at % 1_024 == 1_023 {
+            if steps >= TURN_STEPS {
+                steps = 0;
                 yield_now().await;
             }
         }
@@ -91,6 +102,7 @@ impl Candidates {
         Matched {
             by_filter,
             segment_ends: &self.segment_ends,
+            compared_count: Cell::new(0),
         }
     }
 }
@@ -113,6 +125,9 @@ impl Matched<'_> {
         let longest = lists.pop_if(|it| it.1.is_none()).map_or(&[][..], |it| it.0);
         let mut others = Vec::new();
         for (list, excluded) in lists {
+            let room = PAGE_CANDIDATES_MAX.saturating_sub(self.compared_count.get());
+            let list = newest(list, room.max(NEWEST_COUNT));
+            self.compared_count.update(|it| it + list.len());
             others.extend(
                 list.iter()
                     .copied()
@@ -143,6 +158,10 @@ impl Unread {
         self.count += other.count;
         self.last = self.last.max(other.last);
     }
+}
+
+fn newest(list: &[Candidate], count: usize) -> &[Candidate] {
+    &list[list.len().saturating_sub(count)..]
 }
 
 /// 31 bits suffice: a collision only lowers the count of a subscription with No Local.

@@ -33,6 +33,11 @@ const CANDIDATE_BYTES_MAX: usize = 8 << 20;
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The factor while the candidates are full. Deletion does not wait long for the inspection.
+const FULL_PAUSE_FACTOR: u32 = 10;
+/// Beyond this many sessions with unread messages, each counts them in a few ranges of segments.
+const EXACT_SESSIONS_MAX: usize = 1_024;
+const RANGES_MAX: usize = 4;
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connected session may have read messages without having saved its position for this long.
 const SAVE_DELAY: Duration = Duration::from_secs(5);
@@ -92,7 +97,8 @@ impl UnreadWatch {
             let has_read = this.read_next().await;
             needs_check |= has_read;
             let began = runtime.mono();
-            if needs_check && (began >= check_at || this.is_full()) {
+            let was_full = this.is_full();
+            if needs_check && (began >= check_at || was_full) {
                 if this.check_sessions().await.is_none() {
                     runtime.sleep(PAUSE_MIN).await;
                     continue;
@@ -100,6 +106,11 @@ impl UnreadWatch {
                 needs_check = this.partitions.values().any(|it| !it.backlogs.is_empty());
                 let now = runtime.mono();
                 check_at = now + ((now - began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+                if was_full {
+                    runtime
+                        .sleep(((now - began) * FULL_PAUSE_FACTOR).min(PAUSE_MAX))
+                        .await;
+                }
             }
             if !has_read {
                 timeout(runtime, PAUSE_MIN, due.notified()).await;
@@ -288,9 +299,11 @@ impl Watched {
             let mut backlogs = self.backlogs.get(id).cloned().unwrap_or_default();
             backlogs.retain(|it| position <= it.unread.last);
             for (segment_end, unread) in matched.unread(session.readers(key)) {
+                let must_merge =
+                    backlogs.len() >= RANGES_MAX && result.backlogs.len() >= EXACT_SESSIONS_MAX;
                 match backlogs
                     .last_mut()
-                    .filter(|it| it.segment_end == segment_end)
+                    .filter(|it| it.segment_end == segment_end || must_merge)
                 {
                     Some(known) => known.unread.add(unread),
                     None => backlogs.push(Backlog {
