@@ -102,6 +102,18 @@ impl LeaderEpochCache {
         true
     }
 
+    /// Takes the epochs `found` in the segment with the log's last records, if the list was rebuilt while
+    /// no record was readable. Returns whether the list changed.
+    pub(crate) fn fill_if_empty(&mut self, found: &[(LeaderEpoch, Offset)]) -> bool {
+        if !self.entries.is_empty() {
+            return false;
+        }
+        for (epoch, start) in found {
+            self.assign(*epoch, *start);
+        }
+        !found.is_empty()
+    }
+
     /// Removes the entries that start at or after the new log end `end` (KIP-101). Returns whether
     /// the list changed.
     ///
@@ -323,6 +335,14 @@ mod tests {
             let changed = list.merge_segment(epochs(found).entries(), Offset(start), Offset(end));
             assert_eq!((list, changed), (epochs(after), before != after), "{what}");
         }
+    }
+
+    #[test]
+    fn only_an_empty_list_takes_the_epochs_of_the_last_records() {
+        let (mut list, found) = (epochs(&[]), epochs(&[(1, 4), (2, 6)]));
+        assert!(list.fill_if_empty(found.entries()));
+        assert!(!list.fill_if_empty(epochs(&[(3, 4)]).entries()));
+        assert_eq!(list, found);
     }
 
     #[test]

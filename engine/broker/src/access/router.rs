@@ -95,7 +95,8 @@ impl Router {
             if leader.0 == broker.metadata().broker() {
                 return self.call_local(request).await;
             }
-            let response = self.call(leader.0, request, limit).await;
+            // Boxed, because thousands of local calls may wait at once.
+            let response = Box::pin(self.call(leader.0, request, limit)).await;
             response.map_err(PeerRejection::unavailable)?
         });
         let deadline = broker.runtime().mono() + limit;

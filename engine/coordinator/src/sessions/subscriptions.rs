@@ -25,7 +25,10 @@ impl Subscriptions {
                 self.0.remove(at);
                 self.0.shrink_to(2 * self.0.len());
             }
-            (Err(at), Some(value)) => self.0.insert(at, (Arc::clone(filter), value.into())),
+            (Err(at), Some(value)) => {
+                self.0.reserve_exact(usize::from(self.0.is_empty()));
+                self.0.insert(at, (Arc::clone(filter), value.into()));
+            }
             _ => return false,
         }
         true

@@ -26,6 +26,7 @@
 //! | 1 | `context` | settings, ACL checks, counters and logs |
 //! | 0 | `filter` | the parts of a topic filter |
 //! | 0 | `peer` | the requests between brokers |
+//! | 0 | `sorted_map` | a map that is small if it has one entry |
 //!
 //! The user's view is in `docs/users/mqtt.md`, the design in ADRs 21 and 24.
 
@@ -45,6 +46,7 @@ mod publish;
 mod retained;
 mod session;
 mod shared_subscription;
+mod sorted_map;
 mod store;
 
 pub use admin::{

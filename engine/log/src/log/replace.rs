@@ -305,7 +305,8 @@ impl Log {
         start: Offset,
         end: Offset,
     ) {
-        let mut changed = self.epochs.merge_segment(found, start, end);
+        let mut changed = self.epochs.merge_segment(found, start, end)
+            || end == self.end() && self.epochs.fill_if_empty(found);
         self.meta.mark_dirty_if(changed);
         let at = self.segments.iter().position(|one| one.no == no);
         let mut before = at.unwrap_or(0);

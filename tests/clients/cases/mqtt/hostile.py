@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import os
 import random
 import select
 import socket
@@ -189,11 +188,15 @@ def a_reconnect_storm_leaks_neither_memory_nor_descriptors(world):
                         client.response("SUBACK")
             client.drop()
 
+    def socket_count():
+        """Files do not count: the wills fill several segments of __mqtt_sessions."""
+        return sum(path.is_socket() for path in Path(descriptors).iterdir())
+
     with unharmed(world, 32):
-        before = len(os.listdir(descriptors))
+        before = socket_count()
         in_threads([lambda seed=seed: storm(seed) for seed in range(8)], 120)
-        # Connections between nodes may have been opened meanwhile, and the five files of each journal.
-        eventually(lambda: len(os.listdir(descriptors)) <= before + (10 + 5) * world.count, "the descriptors are closed")
+        # Connections between nodes may have been opened meanwhile.
+        eventually(lambda: socket_count() <= before + 10 * world.count, "the descriptors are closed")
 
 
 @claim

@@ -96,10 +96,31 @@ impl Driver {
             outbound,
             ..
         } = self;
-        let is_due = |it: &Stored| it.snapshots.is_due(outbound.awaited_snapshot());
-        if connection.session().stored.as_deref().is_some_and(is_due) {
+        let needs = |Stored { snapshots, .. }: &Stored| {
+            (
+                outbound
+                    .awaited_snapshot()
+                    .is_some_and(|id| !snapshots.is_taken(id)),
+                snapshots.is_due(),
+            )
+        };
+        let (is_awaited, is_due) = connection
+            .session()
+            .stored
+            .as_deref()
+            .map_or((false, false), needs);
+        if is_awaited {
             let connection = Rc::clone(connection);
             jobs.start(context, Job::Save, async move { connection.save().await })?;
+        } else if is_due && !jobs.is_running(Job::PeriodicSave) {
+            let connection = Rc::clone(connection);
+            jobs.start(context, Job::PeriodicSave, async move {
+                connection
+                    .hub
+                    .saves
+                    .run(connection.hub.runtime(), || connection.save())
+                    .await
+            })?;
         }
         if !jobs.is_running(Job::Refill) && refill::is_due(connection, outbound.is_writing()) {
             jobs.start(context, Job::Refill, refill::run(Rc::clone(connection)))?;
@@ -153,7 +174,8 @@ impl Driver {
         let connection = Rc::clone(&self.connection);
         let runtime = connection.hub.runtime();
         self.registration.iter_mut().for_each(|it| it.stop.close());
-        self.jobs.cancel(&[Job::Input, Job::Refill, Job::Sys]);
+        self.jobs
+            .cancel(&[Job::Input, Job::Refill, Job::Sys, Job::PeriodicSave]);
         self.count_in_flight(0);
         connection.update_positions();
         connection.session().close(end);

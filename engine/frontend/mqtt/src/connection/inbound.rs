@@ -70,7 +70,7 @@ impl Inbound {
             connection.session().committed();
         }
         if self.receipts.is_empty() {
-            self.receipts.shrink_to(4);
+            self.receipts = VecDeque::new();
         }
         if has_failure {
             Err(ReasonCode::SERVER_BUSY.into())

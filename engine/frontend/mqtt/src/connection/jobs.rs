@@ -15,8 +15,10 @@ pub(super) enum Job {
     Refill,
     /// Sends the `$SYS` topics.
     Sys,
-    /// Saves a snapshot.
+    /// Saves the snapshot that a write waits for.
     Save,
+    /// Saves a snapshot that nothing waits for.
+    PeriodicSave,
     /// Appends QoS 2 publishes.
     Round,
     /// Ends the connection at its coordinator.

@@ -73,7 +73,12 @@ pub(super) async fn subscribe(connection: &Connection, packet: &[u8]) -> Result<
             _ => None,
         });
     let reasons = connection.subscribe(request.filters, id).await?;
-    respond(connection, Packet::SubAck, request.packet_id, &reasons)
+    respond(connection, Packet::SubAck, request.packet_id, &reasons)?;
+    // Saved here, so that admission also limits the number of these snapshots.
+    if connection.session().required_snapshot().is_some() {
+        Box::pin(connection.save()).await?;
+    }
+    Ok(())
 }
 
 impl Connection {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::filter::filter_cost;
+use crate::sorted_map::SortedMap;
 
 /// A trie of topic filters. Each filter holds at most one value for each session id.
 ///
@@ -23,14 +24,14 @@ pub(crate) struct SubscriptionTrie<T> {
 struct Node<T> {
     /// By level, including `+` and `#`, which no topic name contains.
     children: BTreeMap<Box<str>, usize>,
-    values: BTreeMap<u64, T>,
+    values: SortedMap<u64, T>,
 }
 
 impl<T> Default for Node<T> {
     fn default() -> Self {
         Self {
             children: BTreeMap::new(),
-            values: BTreeMap::new(),
+            values: SortedMap::default(),
         }
     }
 }
@@ -114,7 +115,7 @@ impl<T> SubscriptionTrie<T> {
             self.cost -= filter_cost(filter);
             self.len -= 1;
         }
-        while self.nodes[at].values.is_empty()
+        while self.nodes[at].values.entries().is_empty()
             && self.nodes[at].children.is_empty()
             && let Some((parent, level)) = path.pop()
         {
@@ -133,8 +134,15 @@ impl<T> SubscriptionTrie<T> {
     pub(crate) fn find<'t, 'n>(&'t self, name: &'n str, matches: &mut Matches<'t, 'n, T>) -> usize {
         let Matches { values, stack } = matches;
         values.clear();
-        let mut add =
-            |at: usize| values.extend(self.nodes[at].values.iter().map(|(id, it)| (*id, it)));
+        let mut add = |at: usize| {
+            values.extend(
+                self.nodes[at]
+                    .values
+                    .entries()
+                    .iter()
+                    .map(|(id, it)| (*id, it)),
+            )
+        };
         let mut visited = 0;
         stack.push((0, Some(name)));
         while let Some((at, rest)) = stack.pop() {

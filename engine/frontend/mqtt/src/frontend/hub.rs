@@ -30,6 +30,7 @@ pub struct Hub {
     pub(crate) watchers: Rc<Watchers>,
     pub(crate) connects: Admission,
     pub(crate) subscribes: Admission,
+    pub(crate) saves: Admission,
     /// Separate, because a CONNECT may wait for the client's previous connection.
     pub(crate) disconnects: Admission,
     /// All connections read into this buffer, and keep a copy of the bytes that have arrived.
@@ -51,6 +52,7 @@ impl Hub {
             watchers: Watchers::new(&frontend.store),
             connects: Admission::default(),
             subscribes: Admission::default(),
+            saves: Admission::default(),
             disconnects: Admission::default(),
             read_buffer: RefCell::default(),
             publisher,

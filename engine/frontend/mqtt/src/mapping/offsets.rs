@@ -2,9 +2,11 @@
 
 use highwater_types::{Offset, TopicIdPartition};
 
+use crate::sorted_map::SortedMap;
+
 /// The offsets from which records are read, sorted by partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StartOffsets(Vec<(TopicIdPartition, Offset)>);
+pub(crate) struct StartOffsets(SortedMap<TopicIdPartition, Offset>);
 
 impl StartOffsets {
     /// A partition or topic that was created after the offsets were taken is read from its start.
@@ -15,11 +17,11 @@ impl StartOffsets {
 
     #[inline]
     pub(crate) fn get(&self, partition: TopicIdPartition) -> Option<Offset> {
-        self.find(partition).ok().map(|at| self.0[at].1)
+        self.0.get(&partition).copied()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (TopicIdPartition, Offset)> + Clone {
-        self.0.iter().copied()
+        self.0.entries().iter().copied()
     }
 
     /// The offsets that are above those of `floor`.
@@ -29,10 +31,7 @@ impl StartOffsets {
     }
 
     pub(crate) fn set(&mut self, partition: TopicIdPartition, offset: Offset) {
-        match self.find(partition) {
-            Ok(at) => self.0[at].1 = offset,
-            Err(at) => self.0.insert(at, (partition, offset)),
-        }
+        self.0.insert(partition, offset);
     }
 
     /// Raises each offset to that of `others`, and adds their other partitions.
@@ -57,12 +56,7 @@ impl StartOffsets {
                 offset.min(others.get(partition).unwrap_or(offset)),
             )
         };
-        Self(self.iter().map(lower).collect())
-    }
-
-    #[inline]
-    fn find(&self, partition: TopicIdPartition) -> Result<usize, usize> {
-        self.0.binary_search_by(|(key, _)| key.cmp(&partition))
+        self.iter().map(lower).collect()
     }
 }
 

@@ -60,11 +60,14 @@ impl Snapshots {
         Some(self.required).filter(|it| !self.is_saved(*it))
     }
 
-    /// Whether to take a snapshot now, while a write waits for `awaited`.
-    pub(crate) fn is_due(&self, awaited: Option<SnapshotId>) -> bool {
-        !self.has_failed
-            && (awaited > Some(self.taken)
-                || self.unsaved == Unsaved::Due && self.saved == self.taken)
+    /// Whether the snapshot `id` is in progress or complete.
+    pub(crate) fn is_taken(&self, id: SnapshotId) -> bool {
+        id <= self.taken
+    }
+
+    /// Whether to take a snapshot now although no write waits for one.
+    pub(crate) fn is_due(&self) -> bool {
+        self.unsaved == Unsaved::Due && self.saved == self.taken
     }
 
     /// Numbers a snapshot, which must include [`Snapshots::changed_filters`].

@@ -1,13 +1,13 @@
 //! The subscriptions of a session, and their limits. Source: MQTT 5, 3.8.4.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use highwater_protocol_mqtt::SubscriptionOptions;
 
 use crate::filter::{filter_cost, is_replay};
 use crate::mapping::offsets::StartOffsets;
+use crate::sorted_map::SortedMap;
 
 /// Limits on the text of all filters of a stored session, and on the size of their records, which
 /// must fit into one batch.
@@ -90,7 +90,7 @@ pub(crate) struct SubscriptionLimits {
 /// The subscriptions by their whole filter.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    by_filter: BTreeMap<Box<str>, Rc<Subscription>>,
+    by_filter: SortedMap<Box<str>, Rc<Subscription>>,
     cost: usize,
     text_len: usize,
     offset_count: usize,
@@ -117,14 +117,13 @@ impl Subscriptions {
         &self,
         prefix: &'static str,
     ) -> impl Iterator<Item = (&str, &Rc<Subscription>)> + Clone {
-        let later = self
-            .by_filter
-            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let all = self.by_filter.entries();
+        let later = all[all.partition_point(|(it, _)| **it < *prefix)..].iter();
         later.map_while(move |(filter, it)| filter.starts_with(prefix).then_some((&**filter, it)))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.by_filter.len()
+        self.by_filter.entries().len()
     }
 
     /// Whether a subscription is not shared.
@@ -163,8 +162,11 @@ impl Subscriptions {
 
     pub(super) fn insert(&mut self, filter: &str, mut new: Subscription) -> Rc<Subscription> {
         self.last_serial += 1;
-        (new.serial, new.slot) = match self.remove(filter) {
-            Some(old) => (old.serial, old.slot),
+        (new.serial, new.slot) = match self.get(filter).cloned() {
+            Some(old) => {
+                self.uncount(filter, &old);
+                (old.serial, old.slot)
+            }
             None if is_replay(filter) => (self.last_serial, self.free_slot()),
             None => (self.last_serial, 0),
         };
@@ -180,12 +182,16 @@ impl Subscriptions {
 
     pub(super) fn remove(&mut self, filter: &str) -> Option<Rc<Subscription>> {
         let old = self.by_filter.remove(filter)?;
+        self.uncount(filter, &old);
+        Some(old)
+    }
+
+    fn uncount(&mut self, filter: &str, old: &Subscription) {
         self.cost -= filter_cost(filter);
         self.text_len -= filter.len();
         self.offset_count -= old.stored_offset_count;
         self.member_count -= usize::from(old.member.is_some());
         self.replay_count -= u8::from(old.slot > 0);
-        Some(old)
     }
 
     fn free_slot(&self) -> u8 {

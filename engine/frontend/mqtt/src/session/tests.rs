@@ -265,9 +265,9 @@ fn the_progress_of_qos1_is_saved_a_second_later() {
     let session = &mut session(true);
     send(session, &outgoing("a", 1));
     assert_eq!(session.next_timeout(|| at(5)), Some(at(1_005)));
-    assert!(!snapshots(session).is_due(None));
+    assert!(!snapshots(session).is_due());
     session.handle_timeout(at(1_005), false);
-    assert!(snapshots(session).is_due(None));
+    assert!(snapshots(session).is_due());
 }
 
 #[test]

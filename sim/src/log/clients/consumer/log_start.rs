@@ -60,11 +60,12 @@ impl Consumer {
         // DeleteRecords response waits for durability.
         let history = self.workload.history.borrow();
         let died = history.died_since(at);
-        // So may a clean restart, if the only replica failed to write that offset. A storage fault
-        // on a single node is outside the fault model (docs/users/guarantees.md).
+        // So may a clean restart or a recovery, if the leader failed to write that offset. With
+        // min.insync.replicas=1, any storage fault is outside the fault model (docs/users/guarantees.md).
         let mut failed = history.failed_deletions.get(&place).into_iter().flatten();
-        let was_not_written =
-            self.workload.cluster.is_single_node() && failed.any(|to| *to == before || *to < 0);
+        let is_outside_model = self.workload.cluster.is_single_node()
+            || self.workload.plan.topic(place).min_in_sync == 1;
+        let was_not_written = is_outside_model && failed.any(|to| *to == before || *to < 0);
         drop(history);
         let may_revert = died || was_not_written;
         if start < before
