@@ -16,7 +16,7 @@ const TIME_HINT: &str = "expected a time such as @2026-11-30T10:00 (UTC), @-1h (
     h, d) or @1796069847123 (milliseconds since 1970, at least 10 digits)";
 
 const REPLAY_HINT: &str = "expected earliest, an age such as 15m (s, m, h, d), a time such as \
-    2026-11-30T10:00 (UTC) or 2026-11-30T12:00+02:00, or milliseconds since 1970 (at least 10 digits)";
+    2026-11-30T10:00 (UTC) or 2026-11-30T12:00+02:00, or milliseconds since 1970 (at least 12 digits)";
 
 /// A position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +65,10 @@ pub fn replay_start(text: &str) -> Result<String, &'static str> {
     }
     if let Ok(age_ms) = units::duration_ms(text) {
         return Ok(format!("{}s", age_ms.unsigned_abs().div_ceil(1_000)));
+    }
+    // Seconds since 1970 would replay the whole log.
+    if text.len() < 12 && text.parse::<u64>().is_ok() {
+        return Err(REPLAY_HINT);
     }
     let with_offset = || Some(text.parse::<jiff::Timestamp>().ok()?.as_millisecond());
     let ms = parse_time(text, now_ms()).or_else(with_offset);
@@ -121,6 +125,7 @@ mod tests {
             ("2026-01-01T22:04-05:00", Some("2026-01-02T03:04:00.000Z")),
             ("1969-01-01T00:00:00Z", None),
             ("60", None),
+            ("1767323045", None),
             ("latest", None),
             ("", None),
         ] {

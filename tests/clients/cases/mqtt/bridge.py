@@ -139,6 +139,18 @@ def an_outbound_bridge_with_qos_0_downgrades_its_messages(world):
         same(remote.take(300), numbered("up", 300, qos=0), "forwarded messages")
 
 
+@single()
+def an_outbound_bridge_keeps_its_backlog_when_its_address_and_filter_are_corrected(world):
+    with Remote(world) as mosquitto:
+        remote = mosquitto.client("up/#")
+        # A bridge to its own cluster is rejected, so its messages wait.
+        define(world, f"mqtt://{world.address()}", "out=up/a")
+        eventually(partial(finding, world), "a health finding")
+        world.connect().publish(*numbered("up/a", 5))
+        define(world, mosquitto.url, "out=up/#")
+        same(remote.take(5), numbered("up/a", 5), "forwarded messages")
+
+
 @single(settings=FILES)
 def an_outbound_bridge_verifies_tls_and_logs_in(world):
     authority, passwords = Authority(world.directory, "trusted"), world.directory / "passwords"

@@ -10,10 +10,11 @@ use highwater_protocol_mqtt::{
     SubscribeFilters, SubscriptionOptions, Version,
 };
 use highwater_runtime::task::timeout;
-use highwater_runtime::{NetError, Writer};
+use highwater_runtime::{NetError, Writer, error};
 
 use crate::connection::Connection;
 use crate::connection::input::Input;
+use crate::context::bridges::remote_client_id;
 use crate::frontend::Hub;
 use crate::mapping::encode_properties;
 use crate::session::{ClientOptions, Rejection, Remote};
@@ -27,7 +28,7 @@ pub(super) const SESSION_EXPIRY_S: u32 = 7 * 86_400;
 /// Why a bridge is not connected. It tries again after a backoff.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BridgeFailure {
-    #[error("cannot connect: {0}")]
+    #[error("cannot connect: {0}; check the address, and whether its port has TLS")]
     Net(#[from] NetError),
     #[error("no valid CONNACK arrived; check the port, the scheme and the option version")]
     NoConnAck,
@@ -87,14 +88,7 @@ pub(super) async fn connect(
     );
     let dialer = Arc::clone(&ctx.dialer.lock());
     let (reader, mut writer, password) = dialer.dial(bridge, TIMEOUT).await?;
-    let default_id = || {
-        format!(
-            "highwater-{}-{}",
-            ctx.broker.metadata().state().cluster_id(),
-            bridge.name
-        )
-    };
-    let client_id = bridge.client_id.clone().unwrap_or_else(default_id);
+    let client_id = remote_client_id(&ctx.broker, bridge);
     let clean_start = bridge.inbound.is_empty();
     let properties = encode_properties([
         Property::SessionExpiryInterval(if clean_start { 0 } else { SESSION_EXPIRY_S }),

@@ -17,8 +17,7 @@ use highwater_metadata::bridges::BridgeDefinition;
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{LogLimiter, Writer, info, warn};
-use highwater_types::SessionUser;
-use highwater_types::plant;
+use highwater_types::{SessionUser, plant};
 
 use super::TICK;
 use super::handshake::{self, BridgeFailure, SESSION_EXPIRY_S};
@@ -26,7 +25,7 @@ use crate::connection::input::Input;
 use crate::connection::{Connection, Driver, claim};
 use crate::context::bridges::{BRIDGE_ID_PREFIX, BridgeStatus};
 use crate::frontend::Hub;
-use crate::session::{ClientOptions, End};
+use crate::session::{ClientOptions, End, Subscription};
 use crate::store;
 use crate::store::backlog::with_backlogs;
 
@@ -166,6 +165,9 @@ impl BridgeRunner {
             .map(|(it, _)| it.to_owned())
             .collect();
         for removed in all.iter().filter(|it| !filters.contains(it)) {
+            filters
+                .iter()
+                .for_each(|it| self.inherit_backlog(connection, it, removed));
             connection.unsubscribe(removed).await?;
         }
         connection.save().await?;
@@ -175,6 +177,25 @@ impl BridgeRunner {
                 Err(failure) => self.back_off(&failure).await,
             }
         }
+    }
+
+    /// Lets `filter` start no later than `removed`, so that editing a filter during an outage loses no
+    /// message that both match. The session has sent nothing since it was resumed.
+    fn inherit_backlog(&self, connection: &Connection, filter: &str, removed: &str) {
+        let mut session = connection.session();
+        let [kept, removed] = [filter, removed]
+            .map(|it| Rc::clone(session.subscriptions().get(it).expect("it is subscribed")));
+        let starts = kept
+            .starts
+            .iter()
+            .map(|(partition, start)| (partition, start.min(removed.starts.of(partition))));
+        let earlier = session.subscribe(
+            filter,
+            Subscription::of_log((kept.options, None), &Rc::new(starts.collect())),
+        );
+        connection
+            .subscriber
+            .add_to(&mut self.hub.delivery.trie.borrow_mut(), filter, &earlier);
     }
 
     async fn forward(

@@ -18,7 +18,7 @@ use highwater_types::plant;
 use super::input::{Input, InputError};
 use super::login::{self, LoggedIn};
 use super::{Driver, FLUSH_TIMEOUT, claim};
-use crate::context::bridges::BRIDGE_ID_PREFIX;
+use crate::context::bridges::{BRIDGE_ID_PREFIX, is_own_bridge};
 use crate::frontend::Hub;
 use crate::mapping::{check_properties, encode_properties};
 use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
@@ -189,6 +189,12 @@ async fn read_connect(
             Ok(Some(len)) if is_connect => return Some(len),
             Ok(None) if is_connect => continue,
             Err(InputError::TooLarge(_)) if is_connect => too_large,
+            _ if [&b"PROXY "[..], b"\r\n\r\n\0"]
+                .iter()
+                .any(|it| input.buffered().starts_with(it)) =>
+            {
+                "it sent a PROXY header, but is not in proxy.protocol.trusted.addresses"
+            }
             _ => "its first packet is not a valid CONNECT; this port serves MQTT over TCP only",
         };
         frontend
@@ -283,6 +289,12 @@ fn check(hub: &Hub, connect: &Connect<'_>, peer: SocketAddr) -> Result<(), Reaso
         );
         let reason = ReasonCode::CLIENT_IDENTIFIER_NOT_VALID;
         frontend.ctx.client_log.closed(peer, client_id, reason, why);
+        return Err(reason);
+    }
+    if is_own_bridge(&hub.ctx.broker, client_id) {
+        let reason = ReasonCode::CLIENT_IDENTIFIER_NOT_VALID;
+        let why = "it is a bridge of this cluster, which would forward its own messages for ever";
+        hub.ctx.client_log.closed(peer, client_id, reason, why);
         return Err(reason);
     }
     let check_will = |will: Will<'_>| match will.properties.as_bytes().len() {

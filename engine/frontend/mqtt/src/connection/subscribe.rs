@@ -135,7 +135,9 @@ impl Connection {
         if !topic::is_valid_filter(filter) {
             return Err(ReasonCode::TOPIC_FILTER_INVALID);
         }
-        if is_replay(filter) && replay::start_of(filter, 0).is_none() {
+        if (is_replay(filter) || is_replay(topic_filter(filter)))
+            && replay::start_of(filter, 0).is_none()
+        {
             self.log_unsupported(replay::SYNTAX);
             return Err(ReasonCode::TOPIC_FILTER_INVALID);
         }

@@ -1,5 +1,8 @@
 //! The state of the bridges that run on this broker, for health and metrics.
 
+use highwater_broker::Broker;
+use highwater_metadata::bridges::BridgeDefinition;
+
 /// The start of the client id of a bridge's stored session. Clients may not use it.
 pub(crate) const BRIDGE_ID_PREFIX: &str = "$bridge/";
 
@@ -18,4 +21,25 @@ pub struct BridgeStatus {
     pub received_count: u64,
     /// The messages to it, without retransmissions.
     pub sent_count: u64,
+}
+
+/// The client id of `bridge` at its remote broker.
+pub(crate) fn remote_client_id(broker: &Broker, bridge: &BridgeDefinition) -> String {
+    let default = || {
+        format!(
+            "highwater-{}-{}",
+            broker.metadata().state().cluster_id(),
+            bridge.name
+        )
+    };
+    bridge.client_id.clone().unwrap_or_else(default)
+}
+
+/// Whether `client_id` can only be that of a bridge of this cluster.
+pub(crate) fn is_own_bridge(broker: &Broker, client_id: &str) -> bool {
+    broker.settings().mqtt_bridges.iter().any(|it| {
+        it.client_id.is_none()
+            && client_id.ends_with(&it.name)
+            && remote_client_id(broker, it) == client_id
+    })
 }
