@@ -37,6 +37,13 @@ impl Partition {
         state.log.cleaning_priority(&limits)
     }
 
+    /// Makes a pass over the current sealed segments due, whatever their dirty ratio.
+    pub fn request_cleaning(&self) {
+        let mut state = self.lock();
+        let sealed = state.log.segments().filter(|it| it.sealed).last();
+        state.cleaning.requested_below = sealed.map_or(Offset::ZERO, |it| it.end);
+    }
+
     /// Runs a cleaning pass if one is due, with an offset map of at most `map_bytes_max` bytes. At
     /// most one pass may run on a broker at a time. The result is durable on return.
     ///
@@ -76,6 +83,7 @@ impl Partition {
             Role::Idle | Role::Resigned { .. } => return None,
         };
         let mut replicas = self.clean_offsets(state);
+        replicas.highest = replicas.highest.max(state.cleaning.requested_below);
         plant!(PurgesWithoutAgreement => replicas.lowest = Offset::MAX);
         if state.cleaning.is_paused() {
             replicas.lowest = Offset::ZERO;

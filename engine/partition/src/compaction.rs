@@ -39,6 +39,8 @@ pub(crate) struct Cleaning {
     pauses: Arc<()>,
     /// A corrupt segment can be replaced only along with the whole log: see `restart`.
     pub(crate) requests_restart: bool,
+    /// The sealed segments below this offset are cleaned whatever their dirty ratio.
+    pub(crate) requested_below: Offset,
 }
 
 /// While this guard lives, no tombstone or transaction marker is removed from the local replica.

@@ -52,19 +52,25 @@ fn messages(retain: bool) -> Vec<u8> {
     (0..32).flat_map(message).collect()
 }
 
-/// Publishes ten times the size of the volume at full speed.
-fn flood(retain: bool) {
-    // A debug build takes several seconds for each. One already exceeds the free-space watermark.
-    let volumes = if cfg!(debug_assertions) { 1 } else { 10 };
+/// A broker on the small volume, and its MQTT address.
+fn launch() -> Option<(Limited, String)> {
     let mut it = Limited::new(Limit::DiskSpace);
-    if it.mount(&format!("size={VOLUME_MIB}m")).is_none() {
-        return;
-    }
+    it.mount(&format!("size={VOLUME_MIB}m"))?;
     it.launch_with(&["--mqtt", "127.0.0.1:0"]);
     let ready = fs::read(it.root.join("ready.json")).expect("the broker is ready");
     let ready: serde_json::Value = serde_json::from_slice(&ready).expect("it is JSON");
     let address = ready["mqtt"].as_str().expect("an address");
-    let (mut publisher, mut subscriber) = (connect(address), connect(address));
+    Some((it, address.to_owned()))
+}
+
+/// Publishes ten times the size of the volume at full speed.
+fn flood(retain: bool) {
+    // A debug build takes several seconds for each. One already exceeds the free-space watermark.
+    let volumes = if cfg!(debug_assertions) { 1 } else { 10 };
+    let Some((mut it, address)) = launch() else {
+        return;
+    };
+    let (mut publisher, mut subscriber) = (connect(&address), connect(&address));
     exchange(
         &mut subscriber,
         &packet(0x82, b"\0\x01\0\x04tick\0"),
@@ -98,4 +104,35 @@ fn more_than_the_volume_passes_at_qos_0_while_a_subscriber_receives() {
 #[test]
 fn retained_messages_are_compacted_before_they_fill_the_volume() {
     flood(true);
+}
+
+#[test]
+fn large_delayed_wills_wait_for_space_and_free_it_when_they_expire() {
+    let Some((it, address)) = launch() else {
+        return;
+    };
+    let payload = &messages(false)[..0xffff];
+    for number in 0..VOLUME_MIB * 16 {
+        // MQTT 5, with a session expiry and a will delay of 3 s.
+        let head = format!(
+            "\0\x04MQTT\x05\x06\0\0\x05\x11\0\0\0\x03\0\x04{number:04}\x05\x18\0\0\0\x03\0\x01w"
+        );
+        let mut stream = TcpStream::connect(&address).expect("the broker listens");
+        // A CONNECT may be rejected while the earlier wills take the space.
+        exchange(
+            &mut stream,
+            &packet(0x10, &[head.as_bytes(), b"\xff\xff", payload].concat()),
+            b"\x20",
+        );
+        assert!(
+            number % 64 > 0 || !it.log().contains("cannot compact"),
+            "{}",
+            it.log()
+        );
+    }
+    exchange(
+        &mut connect(&address),
+        &packet(0x32, b"\0\x01t\0\x01"),
+        b"\x40\x02\0\x01",
+    );
 }

@@ -12,6 +12,11 @@ const FREE_BYTES_MIN: u64 = 64 << 20;
 /// Below this much free space, MQTT wills and presence records wait. Clients can cause any number of
 /// them, which must not stop replication.
 const FREE_BYTES_WILLS_MIN: u64 = 40 << 20;
+/// MQTT sessions take no new wills and subscriptions below the first limit, and no large ones below
+/// the second. Publishing the stored wills and compacting need the rest.
+const FREE_BYTES_SESSIONS_MIN: u64 = 48 << 20;
+pub(crate) const FREE_BYTES_LARGE_SESSIONS_MIN: u64 = 128 << 20;
+const LARGE_SESSION_BYTES: usize = 16 << 10;
 /// Below this much free space, replication and offset commits stop too. The limit is lower, so that
 /// followers still get the records that leaders accepted before they stopped.
 const FREE_BYTES_REPLICATION_MIN: u64 = 32 << 20;
@@ -59,6 +64,19 @@ impl DiskSpace {
         let free = runtime.disk().free_bytes();
         !self.lacks_inodes.load(Ordering::Relaxed)
             && free.is_ok_and(|free| free >= FREE_BYTES_WILLS_MIN)
+    }
+
+    /// Whether an MQTT session may grow by `len` bytes. If so, they are counted as an append.
+    pub fn admits_session_growth(&self, runtime: &Runtime, len: usize) -> bool {
+        let has = |bytes| !runtime.disk().free_bytes().is_ok_and(|free| free < bytes);
+        let has_room = match len {
+            LARGE_SESSION_BYTES.. => has(FREE_BYTES_LARGE_SESSIONS_MIN),
+            _ => !self.is_low() || has(FREE_BYTES_SESSIONS_MIN),
+        };
+        if has_room {
+            self.record_append(runtime, len);
+        }
+        has_room
     }
 
     /// Whether segments may roll because of their age. Unlike appends, this continues when only

@@ -24,6 +24,7 @@ use self::plan::LogUsage;
 use self::reporter::{BudgetReporter, REPORT_LIFETIME};
 use crate::context::BrokerContext;
 use crate::key_index::KeyIndex;
+use crate::limits::disk_space::FREE_BYTES_LARGE_SESSIONS_MIN;
 use crate::limits::retention_budget::{BudgetState, RetentionBudget};
 
 /// The bounds of the time between two rounds.
@@ -39,6 +40,9 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The compacted topics of MQTT get the budget divided by this, in addition to it.
 const COMPACTED_DIVISOR: u64 = 4;
 const COMPACTED_SEGMENT_BYTES_MIN: u64 = 4 << 10;
+/// While the disk is short of space, compacted partitions of this size are cleaned at this interval.
+const FORCED_CLEANING_BYTES_MIN: u64 = 1 << 20;
+const FORCED_CLEANING_INTERVAL: Duration = Duration::from_secs(5);
 /// Segments and their temporary copies. All other files of a partition count as its indexes.
 const SEGMENT_SUFFIXES: [&str; 4] = [".msg", ".packed", ".cleaned", ".repair"];
 
@@ -49,6 +53,7 @@ pub(crate) struct Trimmer {
     replicas: BTreeMap<TopicIdPartition, ReplicaState>,
     reporter: BudgetReporter,
     deletion_log: LogLimiter,
+    force_cleaning_at: Duration,
 }
 
 #[derive(Default)]
@@ -68,6 +73,7 @@ impl Trimmer {
             replicas: BTreeMap::new(),
             reporter: BudgetReporter::default(),
             deletion_log: LogLimiter::default(),
+            force_cleaning_at: Duration::ZERO,
         }
     }
 
@@ -123,6 +129,7 @@ impl Trimmer {
             .collect();
 
         let (mut plans, is_freeing) = self.plan_trimmed(budget, &trimmed);
+        self.force_cleaning(&compacted);
         let (rolls, is_cleaning) = self.plan_compacted(budget, &compacted);
         // On a full disk the watermarks apply instead.
         let is_short = || {
@@ -231,6 +238,30 @@ impl Trimmer {
             }
         }
         (plans, due_bytes > allowance)
+    }
+
+    /// The tombstones of large records neither fill a segment nor raise the dirty ratio, and on a full
+    /// disk no other records follow that would.
+    fn force_cleaning(&mut self, replicas: &[&Arc<Partition>]) {
+        let (ctx, now) = (&self.ctx, self.ctx.runtime.mono());
+        if now < self.force_cleaning_at || !ctx.disk_space.allows_idle_rolls() {
+            return;
+        }
+        self.force_cleaning_at = now + FORCED_CLEANING_INTERVAL;
+        let is_short = || {
+            ctx.runtime
+                .disk()
+                .free_bytes()
+                .is_ok_and(|free| free < FREE_BYTES_LARGE_SESSIONS_MIN)
+        };
+        for partition in replicas
+            .iter()
+            .filter(|it| measure(it).1.bytes() >= FORCED_CLEANING_BYTES_MIN && is_short())
+        {
+            partition.roll_at_size(0);
+            partition.request_cleaning();
+            ctx.budget.cleaning_due.notify(partition.key());
+        }
     }
 
     /// The size of the snapshots and the key index. Lists the directory if the sealed segments have changed.

@@ -10,7 +10,7 @@ use highwater_protocol_mqtt::{
     SubscribeFilters, SubscriptionOptions, Version,
 };
 use highwater_runtime::task::timeout;
-use highwater_runtime::{NetError, Writer, error};
+use highwater_runtime::{NetError, Writer};
 
 use crate::connection::Connection;
 use crate::connection::input::Input;

@@ -179,7 +179,7 @@ async fn acquire(
         Some(Ok(Some(state))) => Box::pin(Resumed::load(hub, state)).await.map(Some),
         Some(Err(AcquireError::TooManySessions)) => Err((
             ReasonCode::QUOTA_EXCEEDED,
-            "its session would exceed mqtt.max.sessions",
+            "its session would exceed mqtt.max.sessions, or the disk is nearly full",
         )),
         Some(Err(AcquireError::OtherUser)) => Err((ReasonCode::NOT_AUTHORIZED, OTHER_USER)),
         Some(Err(AcquireError::Abandoned)) => Err((
@@ -188,7 +188,7 @@ async fn acquire(
         )),
         None => Err((
             ReasonCode::SERVER_UNAVAILABLE,
-            "its partition of __mqtt_sessions is unavailable, or its previous will cannot be published",
+            "its partition of __mqtt_sessions is unavailable or short of disk space, or its previous will cannot be published",
         )),
     }
 }

@@ -92,7 +92,7 @@ impl Connection {
                 Some(Err(Fenced)) => Err(ReasonCode::SESSION_TAKEN_OVER.into()),
                 None => {
                     let why = "its session cannot be saved, because a partition of \
-                               __mqtt_sessions is unavailable";
+                               __mqtt_sessions is unavailable or short of disk space";
                     Err(Rejection::new(ReasonCode::SERVER_BUSY, why))
                 }
             },

@@ -167,7 +167,9 @@ pub(crate) fn new_retained_topic(broker: &Broker) -> NewTopic {
         replication: replicas.min(metadata.brokers().count().max(1)) as i16,
         configs: vec![
             set("durability", "fsync"),
-            set("segment.bytes", "67108864"),
+            // A pass needs room for one segment, and a daily one frees the messages that have expired.
+            set("segment.bytes", "16777216"),
+            set("max.compaction.lag.ms", "86400000"),
             set("delete.retention.ms", &delete_retention_ms),
         ],
         ..NewTopic::named(RETAINED_TOPIC)

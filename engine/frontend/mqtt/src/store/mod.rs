@@ -174,6 +174,17 @@ impl SessionStore {
         client_id: &str,
         request: SessionRequest,
     ) -> Response<SessionOperation> {
+        let may_grow = |len| {
+            self.broker
+                .disk_space()
+                .admits_session_growth(self.broker.runtime(), len)
+        };
+        // The connection retries, so it waits for compaction.
+        if let len @ 1.. = added_len(client_id, &request)
+            && !may_grow(len)
+        {
+            return Err(PeerRejection::unavailable("the disk is nearly full"));
+        }
         let mut has_room = true;
         if let SessionRequest::Acquire(acquire) = &request {
             let ConnectionId {
@@ -187,7 +198,8 @@ impl SessionStore {
             }
             has_room = acquire.expiry_s == 0
                 || client_id.starts_with(INTERNAL_KEY_PREFIX)
-                || self.count(SessionCoordinator::stored_count) < self.sessions_max;
+                || self.count(SessionCoordinator::stored_count) < self.sessions_max
+                    && may_grow(client_id.len());
         }
         let shard = match self.coordinators.shard(client_id) {
             Ok(Some(shard)) => shard,
@@ -291,5 +303,21 @@ impl SessionStore {
                 }
             }
         }
+    }
+}
+
+/// The bytes of the will or the subscriptions that `request` stores. Those of a connection's last
+/// snapshot do not count, because nothing may delay its will.
+fn added_len(client_id: &str, request: &SessionRequest) -> usize {
+    match request {
+        SessionRequest::Acquire(acquire) => acquire.will.as_ref().map_or(0, |it| it.message.len()),
+        SessionRequest::Save(save) if save.end.is_none() => save
+            .subscriptions
+            .iter()
+            .filter_map(|(filter, value)| {
+                Some(client_id.len() + filter.len() + value.as_ref()?.len())
+            })
+            .sum(),
+        _ => 0,
     }
 }
