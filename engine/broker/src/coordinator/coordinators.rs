@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::NewTopic;
 use highwater_runtime::Lock;
+use highwater_runtime::task::Semaphore;
 use highwater_types::{BrokerId, TopicId, TopicIdPartition, plant};
 
 use super::{CoordinatorError, EventOf, Service, Shard};
@@ -22,6 +23,9 @@ pub struct Coordinators<S: Service> {
     broker: Arc<Broker>,
     service: Arc<S>,
     shards: Lock<Shards<S>>,
+    /// Keeps writes in order while one waits for the topic. Otherwise a client's retry could overtake
+    /// its first attempt, and a late join would release the partitions that the member owns by then.
+    write_order: Semaphore,
 }
 
 /// The shards for one topic id.
@@ -42,6 +46,7 @@ impl<S: Service> Coordinators<S> {
             broker,
             service: Arc::new(service),
             shards: Lock::new(shards),
+            write_order: Semaphore::new(1),
         }
     }
 
@@ -77,6 +82,7 @@ impl<S: Service> Coordinators<S> {
     /// # Errors
     /// As [`Coordinators::shard`].
     pub async fn shard_for_write(&self, key: &str) -> Result<Arc<Shard<S>>, S::Error> {
+        let _permit = self.write_order.acquire().await;
         for _ in 0..CREATE_ATTEMPTS {
             if let Some(shard) = self.shard(key)? {
                 return Ok(shard);
