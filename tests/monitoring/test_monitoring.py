@@ -141,6 +141,13 @@ def check_outage(nodes, addresses, prometheus):
     return types
 
 
+def check_bridge(nodes, addresses, binary):
+    """Only the broker that runs a bridge has its metrics. Returns the metrics' types once one does."""
+    run(binary, "config", "set", "mqtt.bridges=unreachable mqtt://127.0.0.1:1 out=up", "-b", nodes.bootstrap)
+    until("a broker reports the bridge", lambda: any("bridge_down" in health(address)[1] for address in addresses.values()))
+    return check_exposition(addresses.values())
+
+
 def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     install()
     nodes, addresses = prepare(launcher)
@@ -154,6 +161,7 @@ def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     types = check_exposition(addresses.values())
     types |= check_outage(nodes, addresses, prometheus)
     check_paused_peer(nodes, addresses)
+    types |= check_bridge(nodes, addresses, launcher.binary)
     check_documentation(types)
     check_queries(prometheus, json.loads(run(launcher.binary, "generate", "dashboard")), rules)
     loaded = prometheus.api("rules")["groups"][0]["rules"]
