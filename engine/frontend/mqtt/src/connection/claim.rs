@@ -179,7 +179,7 @@ async fn acquire(
         Some(Ok(Some(state))) => Box::pin(Resumed::load(hub, state)).await.map(Some),
         Some(Err(AcquireError::TooManySessions)) => Err((
             ReasonCode::QUOTA_EXCEEDED,
-            "its session would exceed mqtt.max.sessions, or the disk is nearly full",
+            "its session would exceed mqtt.max.sessions",
         )),
         Some(Err(AcquireError::OtherUser)) => Err((ReasonCode::NOT_AUTHORIZED, OTHER_USER)),
         Some(Err(AcquireError::Abandoned)) => Err((

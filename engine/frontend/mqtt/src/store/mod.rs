@@ -33,15 +33,16 @@ use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::info;
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
-use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionRequest, plant};
+use highwater_types::{
+    BrokerId, ConnectionId, LeaderEpoch, SessionRequest, SessionResponse, plant,
+};
 
 use crate::peer::{ListStoredSessions, SessionOperation};
-
-pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
 use rounds::{Outcome, RoundPublisher};
-pub(crate) use will_recovery::WillRecovery;
 use wills::WillPublisher;
 
+pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
+pub(crate) use will_recovery::WillRecovery;
 /// The connections of a broker count as lost once it has been fenced for this long. It has closed
 /// them two seconds earlier, if it is running.
 const FENCED_GRACE: Duration = Duration::from_secs(10);
@@ -180,12 +181,13 @@ impl SessionStore {
                 .admits_session_growth(self.broker.runtime(), len)
         };
         // The connection retries, so it waits for compaction.
+        let no_space = || PeerRejection::unavailable("the disk is nearly full");
         if let len @ 1.. = added_len(client_id, &request)
             && !may_grow(len)
         {
-            return Err(PeerRejection::unavailable("the disk is nearly full"));
+            return Err(no_space());
         }
-        let mut has_room = true;
+        let (mut has_room, mut has_space) = (true, true);
         if let SessionRequest::Acquire(acquire) = &request {
             let ConnectionId {
                 node, incarnation, ..
@@ -196,10 +198,10 @@ impl SessionStore {
                     "the connection's broker is fenced or not registered",
                 ));
             }
+            has_space = may_grow(client_id.len());
             has_room = acquire.expiry_s == 0
                 || client_id.starts_with(INTERNAL_KEY_PREFIX)
-                || self.count(SessionCoordinator::stored_count) < self.sessions_max
-                    && may_grow(client_id.len());
+                || self.count(SessionCoordinator::stored_count) < self.sessions_max && has_space;
         }
         let shard = match self.coordinators.shard(client_id) {
             Ok(Some(shard)) => shard,
@@ -213,10 +215,14 @@ impl SessionStore {
             request,
             has_room,
         };
-        shard
+        match shard
             .submit_write(event)
             .await
             .map_err(PeerRejection::unavailable)
+        {
+            Ok(SessionResponse::TooManySessions) if !has_space => Err(no_space()),
+            response => response,
+        }
     }
 
     /// Handles [`ListStoredSessions`].
