@@ -189,12 +189,27 @@ impl ConsumerGroup {
         }
         member.renew_session(step, &self.id, &id);
         let settings = request.metadata.group_settings(&self.id);
-        let interval_ms = settings.heartbeat_interval_ms;
+        let interval_ms = settings
+            .heartbeat_interval_ms
+            .unwrap_or(config.heartbeat_interval_ms);
+        // The change may have come from a delayed request, whose response no client reads. So an
+        // assignment is repeated if the member does not confirm it.
+        if changed {
+            member.unconfirmed_since_ms = Some(step.now.mono_ms);
+        } else {
+            member.unconfirmed_since_ms = member
+                .unconfirmed_since_ms
+                .filter(|_| owned.is_none_or(|it| *it != member.assignment()));
+        }
+        let is_overdue = member
+            .unconfirmed_since_ms
+            .is_some_and(|since_ms| step.now.mono_ms > since_ms + 2 * u64::from(interval_ms));
         ConsumerHeartbeatResponse {
             member_id: id,
             member_epoch: member.epoch,
-            heartbeat_interval_ms: interval_ms.unwrap_or(config.heartbeat_interval_ms),
-            assignment: (changed || is_behind || request.is_full()).then(|| member.assignment()),
+            heartbeat_interval_ms: interval_ms,
+            assignment: (changed || is_behind || is_overdue || request.is_full())
+                .then(|| member.assignment()),
         }
     }
 

@@ -113,6 +113,8 @@ pub(super) struct Consumer {
     pub(super) rebalance_deadline_ms: Option<u64>,
     /// When the member's timer fires; its timers for any other time are stale.
     pub(super) timer_ms: Option<u64>,
+    /// When the assignment was last changed, until the member has confirmed it.
+    pub(super) unconfirmed_since_ms: Option<u64>,
 }
 
 impl Consumer {
