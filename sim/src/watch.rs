@@ -217,9 +217,13 @@ impl Checkers {
                 counted::check(&truth, &replica)?;
                 self.epochs.check_replica(&replica)?;
                 self.leaders.check(workload, &replica)?;
+                // A replica that is being deleted never truncates what an unclean election has lost.
+                let is_deleted = |place| {
+                    !replica.is_online && !workload.cluster.replicas(place).contains(&node.number())
+                };
                 if replica
                     .topic_partition
-                    .is_some_and(|place| !must_be_durable(workload, place))
+                    .is_some_and(|place| !must_be_durable(workload, place) || is_deleted(place))
                 {
                     continue;
                 }

@@ -233,8 +233,9 @@ impl Workload {
             return;
         }
         // A Produce response carries no leader epoch. If the broker has become a follower since, its
-        // current epoch is another leader's.
-        if self.cluster.acts_as_leader(node, place)
+        // current epoch is another leader's. If its log has become shorter, the response is from an
+        // earlier epoch.
+        if self.cluster.log_end_as_leader(node, place) >= Some(end)
             && let Some(epoch) = self.cluster.epoch_at(node, place)
         {
             self.history

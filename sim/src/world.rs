@@ -246,7 +246,12 @@ impl SimCluster {
 
     /// The log end offset of the leader of `place` in the newest metadata, if it acts as the leader.
     pub fn leader_log_end(&self, place: TopicPartition) -> Option<i64> {
-        let leader = self.replica(self.resolve(Target::Leader(place))?, place)?;
+        self.log_end_as_leader(self.resolve(Target::Leader(place))?, place)
+    }
+
+    /// The log end offset of `place` on broker `node`, if it acts as the leader.
+    pub fn log_end_as_leader(&self, node: u8, place: TopicPartition) -> Option<i64> {
+        let leader = self.replica(node, place)?;
         leader.is_leader().then(|| leader.offsets().end.wire())
     }
 

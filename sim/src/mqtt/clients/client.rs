@@ -127,7 +127,6 @@ impl MqttClient {
         let port = MQTT_PORT + (rng.next_u64() % u64::from(hubs)) as u16;
         let version = draw_version(rng);
         let version = self.plan.version.unwrap_or(version);
-        let incarnation = workload.cluster.node(node).disk().incarnation();
         let address = format!("10.0.0.{node}:{port}");
         let socket = MqttConnection::connect(
             &workload.connector,
@@ -136,6 +135,8 @@ impl MqttClient {
             workload.timeouts().0,
         )
         .await?;
+        // Not earlier: the broker may restart while the client connects.
+        let incarnation = workload.cluster.node(node).disk().incarnation();
         let connection = {
             let connections = &mut workload.history.borrow_mut().mqtt.connections;
             connections.push(Connection {
