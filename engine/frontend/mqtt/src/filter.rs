@@ -43,21 +43,22 @@ pub(crate) fn next_candidate(filter: &str, name: &str) -> Candidate {
             at += level.len() + 1;
             continue;
         }
-        let parent = &name[..at];
-        let mut targets = [format!("{parent}{pattern}"), format!("{parent}{pattern}/")].into_iter();
-        return match (
-            targets.find(|target| name < target.as_str()),
-            parent.strip_suffix('/'),
-        ) {
-            (Some(target), _) => Candidate::From(target),
+        let (parent, rest) = name.split_at(at);
+        let target = if rest < pattern {
+            [parent, pattern, ""]
+        } else if rest.strip_prefix(pattern).is_some_and(|end| end < "/") {
+            [parent, pattern, "/"]
+        } else if let Some(parent) = parent.strip_suffix('/') {
             // `0` follows `/`, so this is the first name after all that start with `parent`.
-            (None, Some(parent)) => Candidate::From(format!("{parent}0")),
-            (None, None) => Candidate::None,
+            [parent, "0", ""]
+        } else {
+            return Candidate::None;
         };
+        return Candidate::From(target.concat());
     }
     // The other names below this one's ancestor have too many levels as well.
     if at <= name.len() && !filter.ends_with('#') {
-        return Candidate::From(format!("{}0", &name[..at - 1]));
+        return Candidate::From([&name[..at - 1], "0"].concat());
     }
     Candidate::Next
 }
