@@ -300,9 +300,10 @@ def fleet_subscribe(bench):
 
 
 def connection_limit():
-    """Highwater's share of the descriptors for connections (docs/operators/limits.md), less 100 for other clients."""
+    """Highwater's share of the descriptors for connections (docs/operators/limits.md), less 300 for other clients.
+    A closed connection counts until its session is saved."""
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return min(CONNECTIONS_MAX, (descriptors - 1_000 - 4 * os.cpu_count()) * 3 // 5 - 100)
+    return min(CONNECTIONS_MAX, (descriptors - 1_000 - 4 * os.cpu_count()) * 3 // 5 - 300)
 
 
 def session_command(session):
