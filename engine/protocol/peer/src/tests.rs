@@ -144,11 +144,11 @@ fn random_messages_round_trip_and_corrupt_ones_neither_panic_nor_allocate_much()
         let outcome = std::panic::catch_unwind(|| peak_bytes(both));
         let replay = format!("HIGHWATER_FUZZ_SEED={round} HIGHWATER_FUZZ_ROUNDS=1");
         let ((_, decoded), peak) = outcome.unwrap_or_else(|_| panic!("{replay} panics"));
-        // In that list, a valid `None` is one byte on the wire and a whole element in memory.
-        let factor = if sample.name == "SeekQuery 35 v1 response" {
-            size_of::<Option<crate::SeekResult>>()
-        } else {
-            6
+        // In these lists, a valid element can take a single byte on the wire.
+        let factor = match &*sample.name {
+            "SeekQuery 35 v1 response" => size_of::<Option<crate::SeekResult>>(),
+            "rejections" => size_of::<crate::PeerRejection>(),
+            _ => 6,
         };
         assert!(
             peak <= factor * len + 256,

@@ -44,16 +44,15 @@ fn a_will_may_use_a_part_of_the_reserve_of_the_disk_and_a_publish_may_not() {
         let mut observer = world.observer().await;
         let mut publisher = world.connect(2, clean("admin", "publisher")).await;
         for (free_mib, expected) in [(50, &["gone"][..]), (36, &[])] {
+            // Below 48 MiB, the CONNECT would wait for space to store its will.
+            let lamp = with_will(clean("admin", "lamp"), "gone");
+            let lamp = world.connect(1, lamp).await;
             for machine in &world.machines {
                 machine.sim_disk().set_free(free_mib << 20);
             }
             world.pass(2).await;
             publisher.publish("rejected", 0, 0).await;
-            drop(
-                world
-                    .connect(1, with_will(clean("admin", "lamp"), "gone"))
-                    .await,
-            );
+            drop(lamp);
             assert_eq!(observer.rest().await, expected, "{free_mib} MiB");
         }
     });
