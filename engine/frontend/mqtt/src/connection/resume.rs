@@ -23,6 +23,8 @@ pub(crate) struct Resumed {
     progress: Progress,
     /// The end offsets of the partitions before the CONNACK; empty without subscriptions.
     ends: StartOffsets,
+    /// Whether a partition has lost records, so that the stored offsets are too high.
+    is_truncated: bool,
 }
 
 impl Resumed {
@@ -41,7 +43,7 @@ impl Resumed {
             ReasonCode::UNSPECIFIED_ERROR,
             "its stored session is corrupt; delete it with `highwater session delete`",
         );
-        let (subscriptions, mut progress) = decoded.ok_or(corrupt)?;
+        let (mut subscriptions, mut progress) = decoded.ok_or(corrupt)?;
         let ends = if subscriptions.is_empty() {
             Some(StartOffsets::default())
         } else {
@@ -53,8 +55,11 @@ impl Resumed {
             ReasonCode::SERVER_UNAVAILABLE,
             "a partition that its session reads is unavailable",
         ))?;
+        let mut highest = progress.positions.clone();
+        own_starts(&mut subscriptions).for_each(|own| highest.raise(own.iter()));
+        let mut is_truncated = false;
         for (partition, end) in ends.iter() {
-            let position = progress.positions.of(partition);
+            let position = highest.of(partition);
             // A deposed leader reports an earlier end too, but only a confirmed one rejects a read.
             if position > end
                 && let Err(ReadFailure::OutOfRange { end, .. }) = hub
@@ -64,7 +69,13 @@ impl Resumed {
                 && end < position
             {
                 progress.deleted_offsets += position.since(end);
-                progress.positions.set(partition, end);
+                progress
+                    .positions
+                    .set(partition, end.min(progress.positions.of(partition)));
+                for own in own_starts(&mut subscriptions).filter(|it| it.of(partition) > end) {
+                    Rc::make_mut(own).set(partition, end);
+                }
+                is_truncated = true;
                 hub.delivery.blocks.clear();
             }
         }
@@ -84,8 +95,21 @@ impl Resumed {
             subscriptions,
             progress,
             ends,
+            is_truncated,
         })
     }
+}
+
+/// The start offsets in the records of the subscriptions that are not shared.
+fn own_starts(
+    subscriptions: &mut [StoredSubscription],
+) -> impl Iterator<Item = &mut Rc<StartOffsets>> {
+    subscriptions
+        .iter_mut()
+        .filter_map(|it| match &mut it.source {
+            Source::Log(own) => Some(own),
+            Source::Member(_) => None,
+        })
 }
 
 fn filters_of(subscriptions: &[StoredSubscription]) -> Vec<&str> {
@@ -100,6 +124,7 @@ impl Connection {
             subscriptions,
             progress,
             ends,
+            is_truncated,
         }: Resumed,
     ) {
         self.hub.runtime().mark("mqtt.session-resumed");
@@ -107,6 +132,15 @@ impl Connection {
             self.restore_subscriptions(subscriptions, &progress, ends);
         }
         let (mut queue, mut session) = (self.subscriber.queue.borrow_mut(), self.session());
+        if is_truncated {
+            let filters = session
+                .subscriptions()
+                .of_log()
+                .map(|(it, _)| it.to_owned());
+            for filter in filters.collect::<Vec<_>>() {
+                session.filter_changed(&filter);
+            }
+        }
         plant!(ResendOutOfOrder => let progress = Progress { in_flight: progress.in_flight.into_iter().rev().collect(), ..progress });
         session.restore_in_flight(&progress.in_flight, progress.last_packet_id);
         for (message, is_received) in progress.in_flight {
