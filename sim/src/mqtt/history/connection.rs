@@ -136,7 +136,8 @@ impl MqttHistory {
         match (connection.accepted, connection.end) {
             (Some(accepted), _) => accepted > at,
             (None, None) => true,
-            (None, Some((End::Broker(_), ended))) if self.is_single_node => ended > at,
+            // Without a reason code, the network may have reset the connection.
+            (None, Some((End::Broker(Some(_)), ended))) if self.is_single_node => ended > at,
             (None, Some((_, ended))) => {
                 let time = ended + CLOSE_TIME_MAX..at;
                 !self.disturbances.has_pause(time, RECOVERY_TIME)
