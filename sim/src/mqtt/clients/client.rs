@@ -135,7 +135,7 @@ impl MqttClient {
             workload.timeouts().0,
         )
         .await?;
-        // Not earlier: the broker may restart while the client connects.
+        // Read after the connect, because the broker may restart during it.
         let incarnation = workload.cluster.node(node).disk().incarnation();
         let connection = {
             let connections = &mut workload.history.borrow_mut().mqtt.connections;

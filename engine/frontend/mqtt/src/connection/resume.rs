@@ -132,6 +132,7 @@ impl Connection {
             self.restore_subscriptions(subscriptions, &progress, ends);
         }
         let (mut queue, mut session) = (self.subscriber.queue.borrow_mut(), self.session());
+        // Saves the lowered start offsets, or the next resume would skip the new records below the old ones.
         if is_truncated {
             let filters = session
                 .subscriptions()

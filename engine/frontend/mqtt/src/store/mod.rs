@@ -43,6 +43,7 @@ use wills::WillPublisher;
 
 pub(crate) use handle::{AcquireError, Fenced, SessionHandle, Snapshot, describe, user_of};
 pub(crate) use will_recovery::WillRecovery;
+
 /// The connections of a broker count as lost once it has been fenced for this long. It has closed
 /// them two seconds earlier, if it is running.
 const FENCED_GRACE: Duration = Duration::from_secs(10);
@@ -187,7 +188,7 @@ impl SessionStore {
         {
             return Err(no_space());
         }
-        let (mut has_room, mut has_space) = (true, true);
+        let (mut has_room, mut has_disk_space) = (true, true);
         if let SessionRequest::Acquire(acquire) = &request {
             let ConnectionId {
                 node, incarnation, ..
@@ -198,10 +199,11 @@ impl SessionStore {
                     "the connection's broker is fenced or not registered",
                 ));
             }
-            has_space = may_grow(client_id.len());
+            has_disk_space = may_grow(client_id.len());
             has_room = acquire.expiry_s == 0
                 || client_id.starts_with(INTERNAL_KEY_PREFIX)
-                || self.count(SessionCoordinator::stored_count) < self.sessions_max && has_space;
+                || self.count(SessionCoordinator::stored_count) < self.sessions_max
+                    && has_disk_space;
         }
         let shard = match self.coordinators.shard(client_id) {
             Ok(Some(shard)) => shard,
@@ -220,7 +222,8 @@ impl SessionStore {
             .await
             .map_err(PeerRejection::unavailable)
         {
-            Ok(SessionResponse::TooManySessions) if !has_space => Err(no_space()),
+            // Only the coordinator knows whether the session is new, and so needs disk space.
+            Ok(SessionResponse::TooManySessions) if !has_disk_space => Err(no_space()),
             response => response,
         }
     }
