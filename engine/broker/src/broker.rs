@@ -10,7 +10,7 @@ use highwater_metadata::{Metadata, NewTopic, PartitionState, Topic, settings};
 use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Listener, Lock, Reader, Runtime, Writer, error};
+use highwater_runtime::{Listener, Lock, Reader, Runtime, ShareMonitor, Writer, error};
 use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition, plant};
 
 use crate::accepted::Accepted;
@@ -141,6 +141,11 @@ impl Broker {
     /// The memory held by responses that clients have not read yet, over all front ends.
     pub fn response_memory(&self) -> &ResponseMemory {
         &self.response_memory
+    }
+
+    /// Where to report that a principal was limited to its share of a resource.
+    pub fn share_monitor(&self) -> &ShareMonitor {
+        &self.ctx.shares
     }
 
     /// The counters for metrics.

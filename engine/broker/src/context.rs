@@ -8,7 +8,7 @@ use highwater_log::DataDir;
 use highwater_metadata::Metadata;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_protocol_peer::{Handlers, Pending, Request, Response};
-use highwater_runtime::{Kv, Lock, Runtime};
+use highwater_runtime::{Kv, Lock, Runtime, ShareMonitor};
 use highwater_types::{Endpoint, TopicIdPartition};
 
 use crate::catalog::Catalog;
@@ -43,6 +43,7 @@ pub(crate) struct BrokerContext {
     pub(crate) counters: BrokerCounters,
     pub(crate) disk_space: DiskSpace,
     pub(crate) budget: RetentionBudget,
+    pub(crate) shares: ShareMonitor,
     stopping: AtomicBool,
 }
 
@@ -65,6 +66,7 @@ impl BrokerContext {
         });
         Arc::new(Self {
             settings: Lock::new(Arc::new(metadata.broker_settings())),
+            shares: ShareMonitor::new(&runtime),
             runtime,
             kv,
             data_dir,

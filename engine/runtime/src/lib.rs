@@ -20,6 +20,8 @@ mod lru_cache;
 pub mod metrics;
 mod net;
 mod runtime;
+mod share_monitor;
+mod shared_pool;
 mod socket;
 pub mod task;
 
@@ -34,4 +36,6 @@ pub use log::{LogEvent, LogLimiter};
 pub use lru_cache::LruCache;
 pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
 pub use runtime::{Pool, Runtime, RuntimeBackend};
+pub use share_monitor::ShareMonitor;
+pub use shared_pool::{Charge, SharedPool};
 pub use socket::{Reader, ReaderBackend, Writer, WriterBackend};

@@ -121,6 +121,8 @@ bugs! {
     FirstListenerAdvertised = "first-listener-advertised",
     /// The controller does not authorize a forwarded request.
     ForwardedRequestUnchecked = "forwarded-request-unchecked",
+    /// A resource that one principal has exhausted is denied to all.
+    HeadroomMissing = "headroom-missing",
     /// A partition counts as under-replicated unless every broker has a replica.
     HealthExpectsReplicasEverywhere = "health-expects-replicas-everywhere",
     /// An isolated broker judges the cluster by its stale metadata.

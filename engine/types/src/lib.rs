@@ -13,8 +13,10 @@ mod log_end;
 mod mqtt_session;
 mod offset;
 mod plant;
+mod principal;
 mod replica;
 mod sealed;
+mod shares;
 mod topic_id_partition;
 mod transaction;
 
@@ -34,7 +36,9 @@ pub use mqtt_session::{
     SessionResponse, SessionUser, SessionWill,
 };
 pub use offset::{Offset, Position};
+pub use principal::Principal;
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
+pub use shares::{Resource, ShareExceeded, Shares};
 pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};

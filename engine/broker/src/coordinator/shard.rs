@@ -17,7 +17,7 @@ use std::time::Duration;
 use highwater_coordinator::machine::{AppendId, Effect, Loader, Machine, Now, Signal, Token};
 use highwater_partition::{Ack, Partition};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Lock, LogLimiter, Runtime, error};
+use highwater_runtime::{Lock, LogLimiter, Runtime, ShareMonitor, error};
 use highwater_types::LeaderEpoch;
 
 use super::{CoordinatorError, EventOf, Service};
@@ -40,6 +40,7 @@ pub struct Shard<S: Service> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     append_log: LogLimiter,
+    shares: ShareMonitor,
     write_timeout: Duration,
     state: Lock<State<S>>,
 }
@@ -89,6 +90,7 @@ impl<S: Service> Shard<S> {
             partition: Arc::clone(partition),
             epoch,
             append_log: LogLimiter::default(),
+            shares: broker.share_monitor().clone(),
             write_timeout: Duration::from_millis(S::write_timeout_ms(&broker.settings())),
             state: Lock::new(State {
                 phase: Phase::Loading,
@@ -236,6 +238,7 @@ impl<S: Service> Shard<S> {
                         }
                     }
                     Effect::Append(id, append) => self.append(state, id, &append, &mut signals),
+                    Effect::Limited(exceeded) => self.shares.report(&exceeded),
                     Effect::Call(call) => {
                         let task = Arc::clone(self).call(state.generation, call);
                         self.runtime.spawn("coordinator-call", task);

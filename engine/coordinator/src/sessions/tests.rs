@@ -61,6 +61,7 @@ impl Harness {
         effects.sort_by_key(|effect| !matches!(effect, Effect::Append(..)));
         for effect in effects {
             match effect {
+                Effect::Limited(_) => {}
                 Effect::Respond(_, response) => self.response = Some(response),
                 Effect::Append(id, _) if self.fails_appends => {
                     self.handle(Signal::AppendFailed(id, AppendFailure::Unavailable).into())

@@ -79,6 +79,7 @@ impl World {
         let mut signals = Vec::new();
         for effect in effects {
             match effect {
+                Effect::Limited(_) => {}
                 Effect::Respond(token, response) => {
                     assert_eq!(self.responses.insert(token, response), None);
                 }

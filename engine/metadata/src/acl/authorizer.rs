@@ -10,6 +10,7 @@
 //!
 //! Likewise, `allow.everyone.if.no.acl.found` opens only what the ACLs of neither protocol protect.
 
+use highwater_types::Principal;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -19,12 +20,10 @@ use crate::MetadataState;
 use crate::mapping::filter;
 use crate::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
 
-const USER_PREFIX: &str = "User:";
-
 /// Who a client is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    principal: Arc<str>,
+    principal: Principal,
     /// The client's address.
     pub host: IpAddr,
     /// Whether ACLs do not apply, because authorization is off or this is a super user.
@@ -33,13 +32,13 @@ pub struct Identity {
 
 impl Identity {
     /// The user name of a client that has not authenticated.
-    pub const ANONYMOUS: &str = "ANONYMOUS";
+    pub const ANONYMOUS: &str = Principal::ANONYMOUS;
 
     /// The identity of `user`, to whom ACLs apply.
     #[must_use]
     pub fn new(user: &str, host: IpAddr) -> Self {
         Self {
-            principal: format!("{USER_PREFIX}{user}").into(),
+            principal: Principal::user(user),
             host,
             is_exempt: false,
         }
@@ -48,13 +47,19 @@ impl Identity {
     /// `User:NAME`.
     #[must_use]
     pub fn principal(&self) -> &str {
+        self.principal.as_str()
+    }
+
+    /// To whom the resources of this client are charged.
+    #[must_use]
+    pub fn owner(&self) -> &Principal {
         &self.principal
     }
 
     /// The user name.
     #[must_use]
     pub fn user(&self) -> &str {
-        &self.principal[USER_PREFIX.len()..]
+        self.principal.user_name().expect("an identity is a user")
     }
 }
 

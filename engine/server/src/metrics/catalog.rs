@@ -82,6 +82,8 @@ metrics! {
         "Failed logins. The mechanism is `none` for a timeout or a protocol violation.";
     Denials: Counter "acl_denials_total" []
         "Operations that the ACLs denied.";
+    ShareExceeded: Counter "share_exceeded_total" [resource principal]
+        "Rejections, delays and reclaims of a principal that holds too much of a shared resource; for the last 8 principals of each resource.";
     Throttled: Counter "quota_throttled_seconds_total" [quota]
         "The time for which connections were paused by `producer_byte_rate` or `consumer_byte_rate`.";
     RecordsIn: Counter "received_records_total" [protocol]

@@ -58,6 +58,9 @@ impl Collector {
         for (name, bridge) in mqtt.bridges() {
             clients::add_bridge(scrape, &name, &bridge);
         }
+        for (resource, principal, count) in broker.share_monitor().counts() {
+            scrape.count(M::ShareExceeded, &[&resource, &principal], count);
+        }
         let [produce, fetch] = self.server.quotas.throttled_time();
         scrape.add(
             M::Throttled,

@@ -159,6 +159,7 @@ impl Harness {
         let mut rejected = Vec::new();
         for effect in effects {
             match effect {
+                Effect::Limited(_) => {}
                 Effect::Respond(token, response) => {
                     let before = self.responses.insert(token, response);
                     assert!(before.is_none(), "{token:?} got two responses");

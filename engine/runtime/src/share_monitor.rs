@@ -1,0 +1,103 @@
+//! Logs and counts which principals were limited to their share of a resource.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use highwater_types::{Principal, ShareExceeded};
+
+use crate::{Lock, LogLimiter, Runtime, warn};
+
+/// How many principals are counted for each resource. Bounds the number of metric series.
+const PRINCIPALS_MAX: usize = 8;
+
+/// A handle to the reports of one broker. Shared by all cores.
+#[derive(Clone)]
+pub struct ShareMonitor {
+    runtime: Runtime,
+    resources: Arc<Lock<BTreeMap<&'static str, Reports>>>,
+}
+
+/// The reports about one resource.
+#[derive(Default)]
+struct Reports {
+    /// The most recently limited principal is last.
+    counts: Vec<(Principal, u64)>,
+    log: LogLimiter,
+}
+
+impl ShareMonitor {
+    /// Logs through `runtime`.
+    #[must_use]
+    pub fn new(runtime: &Runtime) -> Self {
+        Self {
+            runtime: runtime.clone(),
+            resources: Arc::default(),
+        }
+    }
+
+    /// Reports one rejection, delay or reclaim. Logs at most once a minute for each resource.
+    pub fn report(&self, exceeded: &ShareExceeded) {
+        let (resource, principal) = (exceeded.resource.name, &exceeded.principal);
+        let mut resources = self.resources.lock();
+        let reports = resources.entry(resource).or_default();
+        reports.count(principal);
+        let suppressed = reports
+            .log
+            .try_log(self.runtime.mono(), LogLimiter::INTERVAL);
+        drop(resources);
+        if let Some(suppressed) = suppressed {
+            warn!(
+                self.runtime,
+                principal = %principal,
+                resource = resource,
+                suppressed = suppressed,
+                "{exceeded}. If that load is not expected, find its connections with \
+                 `highwater client list`"
+            );
+        }
+    }
+
+    /// The number of reports by resource name and principal.
+    #[must_use]
+    pub fn counts(&self) -> Vec<(&'static str, Principal, u64)> {
+        let mut all = Vec::new();
+        for (resource, reports) in self.resources.lock().iter() {
+            let counts = reports.counts.iter().cloned();
+            all.extend(counts.map(|(principal, count)| (*resource, principal, count)));
+        }
+        all
+    }
+}
+
+impl fmt::Debug for ShareMonitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.counts()).finish()
+    }
+}
+
+impl Reports {
+    fn count(&mut self, principal: &Principal) {
+        let known = self.counts.iter().position(|(it, _)| it == principal);
+        let before = known.map_or(0, |at| self.counts.remove(at).1);
+        if self.counts.len() == PRINCIPALS_MAX {
+            self.counts.remove(0);
+        }
+        self.counts.push((principal.clone(), before + 1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_principal_that_keeps_being_limited_keeps_its_count_among_many() {
+        let (mut reports, greedy) = (Reports::default(), Principal::user("greedy"));
+        for user in 0..100 {
+            reports.count(&Principal::user(&user.to_string()));
+            reports.count(&greedy);
+        }
+        assert_eq!(reports.counts[PRINCIPALS_MAX - 1..], [(greedy, 100)]);
+    }
+}
