@@ -7,6 +7,7 @@
 //!   | (len u16 | bytes)*     client id (bit 2), content type (3), response topic (4),
 //!                            correlation data (5)
 //!   | routing_epoch u32      (if bit 6)
+//!   | len u16 | user         (if bit 7)
 //! ```
 //!
 //! Specified in `docs/format/record.md`; the headers in `docs/users/mqtt.md`.
@@ -20,6 +21,7 @@ use crate::{Flags, FrameView, Headers, HeadersBuilder, facts, headers, wire_len}
 const QOS: &[u8] = b"mqtt.qos";
 const RETAIN: &[u8] = b"mqtt.retain";
 const CLIENT_ID: &[u8] = b"mqtt.client-id";
+const USER: &[u8] = b"mqtt.user";
 const CONTENT_TYPE: &[u8] = b"mqtt.content-type";
 const RESPONSE_TOPIC: &[u8] = b"mqtt.response-topic";
 const CORRELATION_DATA: &[u8] = b"mqtt.correlation-data";
@@ -38,6 +40,8 @@ pub struct MqttFields<'a> {
     pub client_id: Option<&'a [u8]>,
     /// Whether Kafka consumers get no header for the client id.
     pub is_client_id_hidden: bool,
+    /// The name of the user who published; `None` without a login.
+    pub user: Option<&'a [u8]>,
     /// The content type.
     pub content_type: Option<&'a [u8]>,
     /// The response topic.
@@ -79,7 +83,7 @@ impl<'a> MqttFields<'a> {
 
     /// Reads the fields from the reserved headers of a Kafka producer's record. The default QoS
     /// is 1. An invalid number or an overlong value is ignored, and the last valid one of a name
-    /// counts. `mqtt.client-id` is not trusted. Text is not validated.
+    /// counts. `mqtt.client-id` and `mqtt.user` are not trusted. Text is not validated.
     #[must_use]
     pub fn from_headers(block: &'a [u8]) -> Self {
         let mut fields = Self {
@@ -136,6 +140,7 @@ impl<'a> MqttFields<'a> {
                 CLIENT_ID,
                 self.client_id.filter(|_| !self.is_client_id_hidden),
             ),
+            (USER, self.user),
             (CONTENT_TYPE, self.content_type),
             (RESPONSE_TOPIC, self.response_topic),
             (CORRELATION_DATA, self.correlation_data),
@@ -171,18 +176,20 @@ impl<'a> MqttFields<'a> {
         let present = numbers.into_iter().chain(strings.map(|it| it.is_some()));
         let present = present.rfold(0, |bits, is_present| bits << 1 | u8::from(is_present));
         let has_epoch = self.routing_epoch != RoutingEpoch::default();
-        out.extend([flags, present | u8::from(has_epoch) << 6]);
+        let present = present | u8::from(has_epoch) << 6 | u8::from(self.user.is_some()) << 7;
+        out.extend([flags, present]);
         out.extend(self.payload_format);
         if let Some(expiry_ms) = self.expiry_ms {
             out.extend(expiry_ms.to_be_bytes());
         }
         for string in strings.into_iter().flatten() {
-            let len = u16::try_from(string.len()).expect("MQTT limits a field to 65,535 bytes");
-            out.extend(len.to_be_bytes());
-            out.extend_from_slice(string);
+            put_string(out, string);
         }
         if has_epoch {
             out.extend(self.routing_epoch.0.to_be_bytes());
+        }
+        if let Some(user) = self.user {
+            put_string(out, user);
         }
     }
 
@@ -209,16 +216,31 @@ impl<'a> MqttFields<'a> {
         ];
         for (string, bit) in strings.into_iter().zip(2..) {
             if present & 1 << bit != 0 {
-                let len = u16::from_be_bytes(*rest.split_off(..2)?.as_array()?);
-                *string = Some(rest.split_off(..usize::from(len))?);
+                *string = Some(take_string(&mut rest)?);
             }
         }
         if present & 1 << 6 != 0 {
             fields.routing_epoch.0 = u32::from_be_bytes(*rest.split_off(..4)?.as_array()?);
         }
+        if present & 1 << 7 != 0 {
+            fields.user = Some(take_string(&mut rest)?);
+        }
         let is_valid = rest.is_empty() && fields.qos <= 2 && fields.payload_format <= Some(1);
         is_valid.then_some(fields)
     }
+}
+
+#[inline]
+fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    let len = u16::try_from(string.len()).expect("MQTT limits a field to 65,535 bytes");
+    out.extend(len.to_be_bytes());
+    out.extend_from_slice(string);
+}
+
+#[inline]
+fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = u16::from_be_bytes(*rest.split_off(..2)?.as_array()?);
+    rest.split_off(..usize::from(len))
 }
 
 #[cfg(test)]
@@ -230,6 +252,7 @@ mod tests {
         retain: true,
         client_id: Some(b"id"),
         is_client_id_hidden: false,
+        user: Some(b"u"),
         content_type: Some(b""),
         response_topic: Some(b"r/t"),
         correlation_data: Some(b"\0\xff"),
@@ -240,7 +263,8 @@ mod tests {
 
     #[test]
     fn the_stored_form_has_only_present_fields_and_every_prefix_is_rejected() {
-        let all = b"\x06\x7f\x01\0\0\0\0\0\0\x01\x02\0\x02id\0\0\0\x03r/t\0\x02\0\xff\0\0\0\x07";
+        let all =
+            b"\x06\xff\x01\0\0\0\0\0\0\x01\x02\0\x02id\0\0\0\x03r/t\0\x02\0\xff\0\0\0\x07\0\x01u";
         for (fields, golden) in [(ALL, &all[..]), (MqttFields::default(), b"\0\0")] {
             let mut bytes = Vec::new();
             fields.encode(&mut bytes);
@@ -253,19 +277,19 @@ mod tests {
     }
 
     #[test]
-    fn headers_follow_the_stored_ones_and_parse_back_without_the_client_id() {
+    fn headers_follow_the_stored_ones_and_parse_back_without_the_publisher() {
         let (stored, mut builder) = (b"\x02\x02a\x02b", HeadersBuilder::default());
         let block = ALL.to_headers(stored, &mut builder);
         let names = Headers::new(block).map(|(name, _)| String::from_utf8_lossy(name));
         assert_eq!(
             names.collect::<Vec<_>>().join(" "),
-            "a mqtt.qos mqtt.retain mqtt.client-id mqtt.content-type mqtt.response-topic \
+            "a mqtt.qos mqtt.retain mqtt.client-id mqtt.user mqtt.content-type mqtt.response-topic \
              mqtt.correlation-data mqtt.payload-format mqtt.expiry"
         );
         assert_eq!(ALL.headers_len(stored), block.len());
-        let client_id = None;
         let expected = MqttFields {
-            client_id,
+            client_id: None,
+            user: None,
             routing_epoch: RoutingEpoch(0),
             ..ALL
         };

@@ -49,6 +49,7 @@ pub(super) fn to_json(fields: &MqttFields<'_>) -> Value {
 fn byte_strings<'a>(fields: &MqttFields<'a>) -> impl Iterator<Item = (&'static str, &'a [u8])> {
     let all = [
         ("client_id", fields.client_id),
+        ("user", fields.user),
         ("content_type", fields.content_type),
         ("response_topic", fields.response_topic),
         ("correlation_data", fields.correlation_data),

@@ -95,6 +95,7 @@ impl MqttFrontend {
             let encoder = RecordEncoder {
                 settings: &self.ctx.settings,
                 client_id: BROWSER_CLIENT_ID,
+                user: who.user(),
                 routing_epoch,
             };
             let mut batch = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, None, len);

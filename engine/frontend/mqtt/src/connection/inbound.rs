@@ -227,7 +227,7 @@ impl Inbound {
         let appended = match session.admit(publish, verdict)? {
             Route::Nowhere => return Ok(Step::Done),
             Route::Wait => return Ok(Step::Wait),
-            Route::Writer => hub.publish(&subscriber.client_id, publish),
+            Route::Writer => hub.publish(subscriber.client(), publish),
             Route::ExactlyOnce => {
                 let ledger = &mut session
                     .stored

@@ -50,6 +50,10 @@ impl RoundOwner for Connection {
         &self.hub.publisher
     }
 
+    fn user(&self) -> &str {
+        self.subscriber.identity.user()
+    }
+
     fn client_id(&self) -> &str {
         &self.subscriber.client_id
     }

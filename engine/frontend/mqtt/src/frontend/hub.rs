@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use highwater_broker::access::{Receipt, Router};
+use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::Runtime;
 use highwater_types::SessionUser;
@@ -86,10 +87,10 @@ impl Hub {
     /// See [`Publisher::publish`].
     pub(crate) fn publish(
         &self,
-        client_id: &str,
+        client: (&Identity, &str),
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
-        self.publisher.publish(client_id, publish)
+        self.publisher.publish(client, publish)
     }
 
     /// See [`Publisher::is_exposed`].

@@ -32,6 +32,7 @@ pub(crate) trait RoundOwner {
     fn router(&self) -> &Router;
     fn publisher(&self) -> &Publisher;
     fn client_id(&self) -> &str;
+    fn user(&self) -> &str;
     fn ledger(&self) -> RefMut<'_, Ledger>;
     /// Completes when the session, as it is now, is durable.
     async fn save(&self) -> Result<(), Rejection>;
@@ -225,6 +226,7 @@ async fn append(
     let encoder = RecordEncoder {
         settings: &owner.ctx().settings,
         client_id,
+        user: owner.user(),
         routing_epoch,
     };
     let mut batch = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, Some(producer), 0);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_broker::access::{DeliveryFailed, PartitionWriter, Receipt, Reroute, Router};
+use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::MqttSettings;
 use highwater_protocol_mqtt::Publish;
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord, StagedBatch};
@@ -70,7 +71,7 @@ impl Publisher {
     /// [`Blocked`].
     pub(crate) fn publish(
         self: &Rc<Self>,
-        client_id: &str,
+        (who, client_id): (&Identity, &str),
         publish: &Publish<'_>,
     ) -> Result<Receipt, Blocked> {
         let state = &mut *self.refreshed();
@@ -83,6 +84,7 @@ impl Publisher {
         let encoder = RecordEncoder {
             settings: &self.ctx.settings,
             client_id,
+            user: who.user(),
             routing_epoch: state.current.routes.epoch,
         };
         let writer = self.writer(&mut state.current, partition);
@@ -251,6 +253,7 @@ impl State {
 pub(crate) struct RecordEncoder<'a> {
     pub(crate) settings: &'a MqttSettings,
     pub(crate) client_id: &'a str,
+    pub(crate) user: &'a str,
     pub(crate) routing_epoch: RoutingEpoch,
 }
 
@@ -266,8 +269,11 @@ impl RecordEncoder<'_> {
     ) {
         let is_client_id_hidden = !self.settings.client_id_header;
         plant!(ClientIdHeaderMissing => let is_client_id_hidden = true);
+        // The length of a name from a token or a certificate is up to its issuer.
+        let has_user = self.user != Identity::ANONYMOUS && self.user.len() <= u16::MAX.into();
         let fields = MqttFields {
             client_id: Some(self.client_id.as_bytes()),
+            user: has_user.then_some(self.user.as_bytes()),
             is_client_id_hidden,
             routing_epoch: self.routing_epoch,
             ..mapping::to_record(publish, timestamp, headers)

@@ -21,8 +21,8 @@ use crate::publish::RecordEncoder;
 /// The target of corrupt, denied and superseded wills. They are dropped, as for a deleted topic.
 const NO_PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId::NONE, 0);
 
-/// Wills with their client ids, by target.
-type Groups<'a> = BTreeMap<Option<TopicIdPartition>, Vec<(&'a Arc<str>, OwnedPublish)>>;
+/// Wills with their client ids and users, by target.
+type Groups<'a> = BTreeMap<Option<TopicIdPartition>, Vec<(&'a Arc<str>, String, OwnedPublish)>>;
 
 /// Prepares the rounds of wills of this broker's coordinators.
 #[derive(Default)]
@@ -56,13 +56,13 @@ impl WillPublisher {
         for (target, wills) in groups {
             let client_ids = wills
                 .iter()
-                .map(|(client_id, _)| Arc::clone(client_id))
+                .map(|(client_id, ..)| Arc::clone(client_id))
                 .collect();
             let mut batch = None;
             if let Some(partition) = target.filter(|it| !busy.contains(it)) {
                 let producer = Some(service.rounds.take_producer(broker, partition).await?);
                 let mut builder = BatchBuilder::new(Flags(Flags::ORIGIN_MQTT), 0, producer, 0);
-                for (client_id, will) in &wills {
+                for (client_id, user, will) in &wills {
                     runtime.mark("mqtt.will");
                     debug!(
                         runtime,
@@ -72,6 +72,7 @@ impl WillPublisher {
                     let encoder = RecordEncoder {
                         settings: &settings,
                         client_id,
+                        user,
                         routing_epoch,
                     };
                     encoder.push(
@@ -108,9 +109,13 @@ impl WillPublisher {
                     authorization::may_publish(acls, (&who, client_id), &will.message.topic)
                 }
             };
-            let (target, will) = match decode_will(&will.message) {
-                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), OwnedPublish::default()),
-                Ok(StoredWill { message: will, .. }) => {
+            let (target, (user, will)) = match decode_will(&will.message) {
+                Ok(will) if !is_allowed(&will) => (Some(NO_PARTITION), Default::default()),
+                Ok(StoredWill {
+                    message: will,
+                    user,
+                    ..
+                }) => {
                     if let Err(topic) = routes.route(&will.topic)
                         && missing.insert(Arc::clone(&topic))
                     {
@@ -129,7 +134,10 @@ impl WillPublisher {
                             );
                         }
                     };
-                    (routes.route(&will.topic).inspect_err(warn).ok(), will)
+                    (
+                        routes.route(&will.topic).inspect_err(warn).ok(),
+                        (user, will),
+                    )
                 }
                 Err(why) => {
                     error!(
@@ -137,10 +145,13 @@ impl WillPublisher {
                         client_id = &**client_id,
                         "dropping the will of an MQTT client: {why}"
                     );
-                    (Some(NO_PARTITION), OwnedPublish::default())
+                    (Some(NO_PARTITION), Default::default())
                 }
             };
-            groups.entry(target).or_default().push((client_id, will));
+            groups
+                .entry(target)
+                .or_default()
+                .push((client_id, user, will));
         }
         groups
     }
@@ -161,7 +172,7 @@ async fn drop_superseded(
         let Some(target) = target.filter(|it| !busy.contains(it)) else {
             continue;
         };
-        let candidates = wills.iter().filter_map(|&(client_id, ref will)| {
+        let candidates = wills.iter().filter_map(|&(client_id, _, ref will)| {
             Some(Candidate {
                 client_id,
                 name: &will.topic,
@@ -170,7 +181,7 @@ async fn drop_superseded(
         });
         let candidates: Vec<_> = candidates.collect();
         let found = superseded::find(&router, target, &candidates).await;
-        dropped.extend(wills.extract_if(.., |(client_id, _)| found.contains(*client_id)));
+        dropped.extend(wills.extract_if(.., |(client_id, ..)| found.contains(*client_id)));
     }
     let count = dropped.len();
     groups
