@@ -16,7 +16,7 @@ COPY packaging/container/highwater-healthcheck /usr/local/bin/highwater-healthch
 COPY packaging/container/highwater.toml /etc/highwater/highwater.toml
 RUN groupadd --gid 10001 highwater \
     && useradd --uid 10001 --gid 10001 --no-log-init --home-dir /var/lib/highwater --shell /usr/sbin/nologin highwater \
-    && install -d -o highwater -g highwater -m 0750 /var/lib/highwater
+    && install -d -o highwater -g highwater -m 0700 /var/lib/highwater
 # Numeric, so that Kubernetes can verify runAsNonRoot.
 USER 10001:10001
 ENV HIGHWATER_DATA_DIR=/var/lib/highwater

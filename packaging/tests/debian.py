@@ -81,7 +81,7 @@ def the_package_installs_serves_upgrades_and_purges(base, work):
     equal(list(machine.root.glob("usr/lib/*/librocksdb*")), [])
     run("cp", package, machine.path("/tmp/old.deb"))
     machine.shell("dpkg -i /tmp/old.deb")
-    equal(machine.shell(f"stat -c '%U %a' {DATA}"), "highwater 750\n")
+    equal(machine.shell(f"stat -c '%U %a' {DATA}"), "highwater 700\n")
     machine.shell("test -s /usr/share/man/man1/highwater-start.1.gz")
     machine.shell("bash -c '. /usr/share/bash-completion/completions/highwater; complete -p highwater'")
     service = Service(machine, unit)

@@ -173,6 +173,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::FirstListenerAdvertised) => "security/revocation-across-failovers",
     Mutant::Engine(Bug::ScramNonceRepeats) => "security/single-node-restarts",
     Mutant::Engine(Bug::PasswordCacheStale) => "security/single-node-restarts",
+    Mutant::Engine(Bug::PublisherHeaderUnchecked) => "security/single-node-restarts",
     Mutant::Engine(Bug::InitialUsersKept) => "security/single-node-restarts",
     Mutant::Engine(Bug::LoginNeverExpires) => "security/single-node-restarts",
     Mutant::Engine(Bug::LoginChangesUser) => "security/single-node-restarts",

@@ -254,6 +254,7 @@ pub const OF_CLIENTS: [&str; 9] = [
 /// Coverage events of login, ACLs and quotas, which are required along with both [`RARELY`] and
 /// [`IN_CLUSTERS`].
 pub const OF_SECURITY: &[&str] = &[
+    "workload.forgery-rejected",
     "workload.login-rejected",
     "workload.mqtt-publish-denied",
     "workload.mqtt-reauthenticated",

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
-use highwater_broker::ClusterConfig;
 use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::{Address, Listener, Protocol};
 use highwater_real_runtime::runtime::RealRuntime;
@@ -79,11 +78,7 @@ impl LocalBroker {
         let settings = settings.clone().overridden_by(own);
         let settings = settings.expect("each setting was validated or is generated here");
         let members = Members::of(&settings)?;
-        let cluster = members.as_ref().map(Members::config).transpose()?;
-        let cluster = cluster.map(|cluster| ClusterConfig {
-            secret: secret.to_vec(),
-            ..cluster
-        });
+        let cluster = members.as_ref().map(|it| it.config_with(secret.to_vec()));
         Ok(Self {
             number,
             directory: dir,

@@ -8,9 +8,10 @@
 //! others over TCP like brokers on separate machines. Each can therefore be killed independently.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 
 use highwater_metadata::StaticSettings;
-use highwater_real_runtime::disk::{reject_kafka_directory, reject_older_format};
+use highwater_real_runtime::disk::{PRIVATE_MODE, reject_kafka_directory, reject_older_format};
 use highwater_real_runtime::runtime::os_random;
 use tokio::sync::mpsc;
 
@@ -77,12 +78,16 @@ impl LocalCluster {
             ephemeral,
             settings.value("data_dir").unwrap_or(DEFAULT_DIRECTORY),
         )?;
-        fs::create_dir_all(dir.path()).map_err(|error| {
-            NodeError::failed(format!(
-                "cannot create directory {}: {error}. Choose another one with --data-dir.",
-                dir.path().display()
-            ))
-        })?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(PRIVATE_MODE)
+            .create(dir.path())
+            .map_err(|error| {
+                NodeError::failed(format!(
+                    "cannot create directory {}: {error}. Choose another one with --data-dir.",
+                    dir.path().display()
+                ))
+            })?;
         // Checked here because `ports::nodes` writes to the cluster's directory.
         reject_kafka_directory(dir.path())
             .map_err(|error| start_error::directory_failed(&error))?;

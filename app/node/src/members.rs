@@ -26,6 +26,8 @@ pub(crate) struct Members {
     /// This node's inter-broker listen address.
     listener: Address,
     secret_file: Option<String>,
+    /// Whether the brokers enforce ACLs or connect to each other by TLS.
+    is_secured: bool,
 }
 
 impl Members {
@@ -64,11 +66,15 @@ impl Members {
                 })
             }
         };
+        let has_tls = settings
+            .listener_settings()
+            .is_ok_and(|it| it.inter_broker_tls.is_some());
         let members = Self {
             me,
             nodes,
             listener,
             secret_file,
+            is_secured: known.security.has_authorizer || has_tls,
         };
         members.check_secret()?;
         Ok(Some(members))
@@ -103,15 +109,26 @@ impl Members {
     /// The engine's configuration of the cluster, with the secret from its file.
     ///
     /// # Errors
-    /// When the file cannot be read, or the secret is too short.
+    /// When the file cannot be read, the secret is too short, or a secured cluster has none.
     pub(crate) fn config(&self) -> Result<ClusterConfig, NodeError> {
         let secret = self.secret_file.as_deref().map(read_secret).transpose()?;
+        if secret.is_none() && self.is_secured {
+            return Err(NodeError::usage(format!(
+                "a cluster with ACLs or with TLS between its nodes needs a secret, also on loopback: \
+                 without one, a client on this machine could pose as a broker. {CREATE_SECRET_HINT}."
+            )));
+        }
+        Ok(self.config_with(secret.unwrap_or_default()))
+    }
+
+    /// The engine's configuration of the cluster, with `secret`.
+    pub(crate) fn config_with(&self, secret: Vec<u8>) -> ClusterConfig {
         let nodes = self.nodes.iter();
-        Ok(ClusterConfig {
+        ClusterConfig {
             nodes: nodes.map(|node| (node.id, node.address.addr())).collect(),
             internal: self.listener.addr(),
-            secret: secret.unwrap_or_default(),
-        })
+            secret,
+        }
     }
 
     /// This node's id.

@@ -4,6 +4,7 @@
 //! cannot be renamed. Its entries are then moved up, [`Layout::commit_file`] last. The result is
 //! unusable without that file, so that rename is the commit.
 
+use highwater_real_runtime::disk::make_private;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Component, Path, PathBuf};
@@ -81,6 +82,7 @@ impl Staging {
                  {option}."
             )));
         }
+        make_private(&out);
         remove_uncommitted(&out, layout).map_err(failed)?;
         create_durably(&path).map_err(failed)?;
         Ok(Self {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
+use highwater_sasl::MockKey;
 use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
 
 use crate::settings::{Configs, Durability};
@@ -35,6 +36,7 @@ const CREDENTIAL_CHANGED: u8 = 16;
 const USERS_INITIALIZED: u8 = 17;
 const QUOTAS_CHANGED: u8 = 18;
 const GROUP_CONFIGURED: u8 = 19;
+const MOCK_KEY_GENERATED: u8 = 24;
 
 /// The version that this code writes and reads.
 pub const VERSION: u8 = 7;
@@ -128,6 +130,10 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             security::put_change(change, out);
         }
         MetadataRecord::UsersInitialized => out.put_u8(USERS_INITIALIZED),
+        MetadataRecord::MockKeyGenerated { key } => {
+            out.put_u8(MOCK_KEY_GENERATED);
+            out.put_slice(&key.0);
+        }
         MetadataRecord::BrokerRemoved { broker } => {
             out.put_u8(BROKER_REMOVED);
             out.put_u32(broker.0);
@@ -239,6 +245,9 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
             change: security::change(input)?,
         },
         USERS_INITIALIZED => MetadataRecord::UsersInitialized,
+        MOCK_KEY_GENERATED => MetadataRecord::MockKeyGenerated {
+            key: MockKey(*input.split_off(..32)?.as_array()?),
+        },
         SEGMENTS_SEALED => MetadataRecord::SegmentsSealed {
             id: topic_id(input)?,
             partition: input.try_get_u32().ok()?,

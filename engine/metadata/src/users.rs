@@ -1,17 +1,22 @@
 //! The users who can log in with a password. Source: KIP-554.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use highwater_sasl::{Credential, CredentialError, ScramHash};
+use highwater_sasl::{Credential, CredentialError, HashProfile, MockKey, ScramHash};
 
 /// The maximum length of a user name.
 pub const USER_NAME_BYTES_MAX: usize = 1_024;
 
 /// The SCRAM credentials of all users. A user exists while it has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Users(BTreeMap<Arc<str>, Arc<BTreeMap<ScramHash, Credential>>>);
+pub struct Users {
+    by_name: BTreeMap<Arc<str>, Arc<BTreeMap<ScramHash, Credential>>>,
+    /// The number of users with each profile; never 0.
+    profiles: BTreeMap<HashProfile, usize>,
+}
 
 /// Sets or deletes one credential of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,34 +32,63 @@ pub struct CredentialChange {
 impl Users {
     /// The names, sorted.
     pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.0.keys()
+        self.by_name.keys()
     }
 
     /// The credentials of `user`, SHA-256 first; none if the user does not exist.
     pub fn credentials(&self, user: &str) -> impl Iterator<Item = &Credential> + use<'_> {
-        self.0.get(user).into_iter().flat_map(|it| it.values())
+        self.by_name
+            .get(user)
+            .into_iter()
+            .flat_map(|it| it.values())
     }
 
     /// The credential of `user` for `hash`.
     #[must_use]
     pub fn credential(&self, user: &str, hash: ScramHash) -> Option<&Credential> {
-        self.0.get(user)?.get(&hash)
+        self.by_name.get(user)?.get(&hash)
+    }
+
+    /// The credential against which a login of `user` is checked: with the SCRAM mechanism of
+    /// `scram`, or with PLAIN if that is `None`. If there is none, returns a mock credential.
+    #[must_use]
+    pub fn for_login(&self, key: &MockKey, user: &str, scram: Option<ScramHash>) -> Credential {
+        // Also computed for a real user, so that both take the same time.
+        let assigned = key.profile_of(user, self.profiles.keys().copied());
+        let profile = self.profile(user).unwrap_or(black_box(assigned));
+        let mock = black_box(key.credential(user, profile, scram));
+        let stored = match scram {
+            Some(hash) => self.credential(user, hash).filter(|it| !it.is_imported()),
+            None => self.credentials(user).next(),
+        };
+        stored.unwrap_or(&mock).clone()
+    }
+
+    fn profile(&self, user: &str) -> Option<HashProfile> {
+        HashProfile::of(self.credentials(user))
     }
 
     pub(crate) fn apply(&mut self, change: &CredentialChange) {
-        let own = Arc::make_mut(self.0.entry(Arc::clone(&change.user)).or_default());
+        if let Some(old) = self.profile(&change.user) {
+            *self.profiles.get_mut(&old).expect("it was counted") -= 1;
+            self.profiles.retain(|_, count| *count > 0);
+        }
+        let own = Arc::make_mut(self.by_name.entry(Arc::clone(&change.user)).or_default());
         match &change.credential {
             Some(credential) => own.insert(change.hash, credential.clone()),
             None => own.remove(&change.hash),
         };
         if own.is_empty() {
-            self.0.remove(&change.user);
+            self.by_name.remove(&change.user);
+        }
+        if let Some(new) = self.profile(&change.user) {
+            *self.profiles.entry(new).or_default() += 1;
         }
     }
 
     /// The changes that build these users from none.
     pub(crate) fn changes(&self) -> impl Iterator<Item = CredentialChange> {
-        self.0.iter().flat_map(|(user, own)| {
+        self.by_name.iter().flat_map(|(user, own)| {
             own.iter().map(|(hash, credential)| CredentialChange {
                 user: Arc::clone(user),
                 hash: *hash,

@@ -81,6 +81,16 @@ impl<'a> MqttFields<'a> {
     /// The prefix of all header names that are reserved for these fields.
     pub const HEADER_PREFIX: &'static [u8] = b"mqtt.";
 
+    /// The first header name in `block` that consumers would take for `mqtt.user` or
+    /// `mqtt.client-id`. librdkafka returns names as C strings, which end at a zero byte.
+    #[must_use]
+    pub fn find_publisher_header(block: &[u8]) -> Option<&'static [u8]> {
+        Headers::new(block).find_map(|(name, _)| {
+            let is_named = |it: &&[u8]| matches!(name.strip_prefix(*it), Some([] | [0, ..]));
+            [USER, CLIENT_ID].into_iter().find(is_named)
+        })
+    }
+
     /// Reads the fields from the reserved headers of a Kafka producer's record. The default QoS
     /// is 1. An invalid number or an overlong value is ignored, and the last valid one of a name
     /// counts. `mqtt.client-id` and `mqtt.user` are not trusted. Text is not validated.
@@ -294,6 +304,22 @@ mod tests {
             ..ALL
         };
         assert_eq!(MqttFields::from_headers(block), expected);
+    }
+
+    #[test]
+    fn a_publisher_header_is_found_also_if_a_zero_byte_ends_its_name() {
+        let mut builder = HeadersBuilder::default();
+        for (name, found) in [
+            ("mqtt.user", Some(USER)),
+            ("mqtt.user\0x", Some(USER)),
+            ("mqtt.client-id", Some(CLIENT_ID)),
+            ("mqtt.users", None),
+            ("mqtt.escaped.user", None),
+        ] {
+            builder.start(b"\x02\x02a\x01");
+            builder.push(&[name.as_bytes()], b"ann");
+            assert_eq!(MqttFields::find_publisher_header(builder.finish()), found);
+        }
     }
 
     #[test]

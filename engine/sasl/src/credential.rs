@@ -8,7 +8,7 @@ use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
-use crate::Mechanism;
+use crate::{ImportedHash, ImportedScheme, Mechanism};
 
 /// The hash function of a SCRAM mechanism. The values are Kafka's codes (KIP-554).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +75,8 @@ impl ScramHash {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
     pub(crate) hash: ScramHash,
+    /// How another broker hashed the password; `None` for a SCRAM credential.
+    pub(crate) imported: Option<ImportedScheme>,
     pub(crate) iterations: u32,
     pub(crate) salt: Vec<u8>,
     pub(crate) stored_key: Vec<u8>,
@@ -87,6 +89,11 @@ pub enum CredentialError {
     /// The iteration count is out of bounds.
     #[error("the iteration count must be from 4096 to 16384")]
     Iterations,
+    /// The parameters of an imported hash are out of bounds.
+    #[error(
+        "an imported hash must have 64 bytes, a salt of 1 to 256 bytes, and 1 to 250000 iterations"
+    )]
+    Imported,
     /// The salt is empty or too long.
     #[error("the salt must have 1 to 256 bytes")]
     Salt,
@@ -129,29 +136,38 @@ impl Credential {
         iterations: u32,
     ) -> Result<Self, CredentialError> {
         check_parameters(salt, iterations)?;
+        Ok(Self::with_keys(hash, salted, salt, iterations))
+    }
+
+    /// The credential for a password that another broker has hashed. It takes the place of the
+    /// user's SCRAM-SHA-512 credential.
+    ///
+    /// # Errors
+    /// [`CredentialError::Imported`].
+    pub fn from_imported(hash: &ImportedHash) -> Result<Self, CredentialError> {
+        hash.check()?;
         Ok(Self {
+            imported: Some(hash.scheme),
+            ..Self::with_keys(ScramHash::Sha512, &hash.digest, &hash.salt, hash.iterations)
+        })
+    }
+
+    fn with_keys(hash: ScramHash, salted: &[u8], salt: &[u8], iterations: u32) -> Self {
+        Self {
             hash,
+            imported: None,
             iterations,
             salt: salt.to_vec(),
             stored_key: hash.digest(&hash.hmac(salted, b"Client Key")),
             server_key: hash.hmac(salted, b"Server Key"),
-        })
+        }
     }
 
-    /// A credential that no password matches, for a `user` who does not exist: the login then takes
-    /// the same steps as with a wrong password. Its salt is derived from the secret part of another
-    /// user's credential, so it is the same on every broker and a client cannot compute it.
+    /// Whether it comes from [`Credential::from_imported`]. It then must not serve a SCRAM login, for
+    /// which the imported hash would be as good as the password.
     #[must_use]
-    pub fn for_unknown_user(hash: ScramHash, user: &str, other: Option<&Self>) -> Self {
-        // A key of its own: the server key also signs what clients send.
-        let key = hash.hmac(other.map_or(&[], |it| &it.server_key), b"Unknown User");
-        Self {
-            hash,
-            iterations: Self::ITERATIONS_MIN,
-            salt: hash.hmac(&key, user.as_bytes())[..Self::SALT_LEN].to_vec(),
-            stored_key: vec![0; hash.output_len()],
-            server_key: vec![0; hash.output_len()],
-        }
+    pub fn is_imported(&self) -> bool {
+        self.imported.is_some()
     }
 
     /// The hash function.
@@ -169,7 +185,12 @@ impl Credential {
     /// Whether this is the credential for `password`. Takes milliseconds.
     #[must_use]
     pub fn matches(&self, password: &[u8]) -> bool {
-        let salted = (self.hash).salted_password(password, &self.salt, self.iterations);
+        let salted = match self.imported {
+            Some(ImportedScheme::Sha512) => self.hash.digest(&[password, &self.salt].concat()),
+            Some(ImportedScheme::Pbkdf2Sha512) | None => {
+                (self.hash).salted_password(password, &self.salt, self.iterations)
+            }
+        };
         self.has_client_key(&self.hash.hmac(&salted, b"Client Key"))
     }
 
@@ -189,7 +210,8 @@ impl Credential {
     /// The form that [`FromStr`] reads; at most 600 bytes. Source: RFC 5803, section 3.
     #[must_use]
     pub fn to_text(&self) -> String {
-        let (mechanism, iterations) = (Mechanism::Scram(self.hash), self.iterations);
+        let (scram, iterations) = (Mechanism::Scram(self.hash).name(), self.iterations);
+        let mechanism = self.imported.map_or(scram, ImportedScheme::name);
         let [salt, stored, server] =
             [&self.salt, &self.stored_key, &self.server_key].map(|it| BASE64.encode(it));
         format!("{mechanism}${iterations}:{salt}${stored}:{server}")
@@ -202,8 +224,12 @@ impl FromStr for Credential {
     fn from_str(text: &str) -> Result<Self, CredentialError> {
         let parse = || {
             let (mechanism, rest) = text.split_once('$')?;
-            let Mechanism::Scram(hash) = Mechanism::from_name(mechanism)? else {
-                return None;
+            let (hash, imported) = match Mechanism::from_name(mechanism) {
+                Some(Mechanism::Scram(hash)) => (hash, None),
+                _ => (
+                    ScramHash::Sha512,
+                    Some(ImportedScheme::from_name(mechanism)?),
+                ),
             };
             let (parameters, keys) = rest.split_once('$')?;
             let (iterations, salt) = parameters.split_once(':')?;
@@ -211,6 +237,7 @@ impl FromStr for Credential {
             let key = |it| (BASE64.decode(it).ok()).filter(|key| key.len() == hash.output_len());
             Some(Self {
                 hash,
+                imported,
                 iterations: iterations.parse().ok()?,
                 salt: BASE64.decode(salt).ok()?,
                 stored_key: key(stored)?,
@@ -218,7 +245,10 @@ impl FromStr for Credential {
             })
         };
         let credential = parse().ok_or(CredentialError::Syntax)?;
-        check_parameters(&credential.salt, credential.iterations)?;
+        match credential.imported {
+            Some(scheme) => scheme.check_parameters(&credential.salt, credential.iterations)?,
+            None => check_parameters(&credential.salt, credential.iterations)?,
+        }
         Ok(credential)
     }
 }
@@ -252,18 +282,5 @@ mod tests {
             assert!(read == made && read.matches(b"pencil") && !read.matches(b"pencil "));
             assert!((0..text.len()).all(|cut| text[..cut].parse::<Credential>().is_err()));
         }
-    }
-
-    #[test]
-    fn an_unknown_user_gets_a_stable_salt_of_its_own() {
-        let other = Credential::from_salted_password(ScramHash::Sha256, b"p", b"salt", 4_096).ok();
-        let of = |user| Credential::for_unknown_user(ScramHash::Sha256, user, other.as_ref());
-        assert_ne!(
-            of("a").salt,
-            Credential::for_unknown_user(ScramHash::Sha256, "a", None).salt
-        );
-        assert_eq!(of("a").salt, of("a").salt);
-        assert_ne!(of("a").salt, of("b").salt);
-        assert!(!of("a").matches(b""));
     }
 }

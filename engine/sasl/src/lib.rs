@@ -7,14 +7,20 @@
 
 mod credential;
 mod error;
+mod imported;
 mod mechanism;
+mod mock;
 mod oauth;
 mod plain;
 mod scram;
 
 pub use credential::{Credential, CredentialError, ScramHash};
 pub use error::SaslError;
+pub use imported::{ImportError, ImportedHash, ImportedScheme};
 pub use mechanism::Mechanism;
-pub use oauth::{Jwks, JwksError, Token, TokenError, TokenRules, bearer_message, bearer_token};
+pub use mock::{HashProfile, MockKey};
+pub use oauth::{
+    Jwks, JwksError, Token, TokenError, TokenRules, as_jwt, bearer_message, bearer_token,
+};
 pub use plain::{plain_login, plain_message};
 pub use scram::{ClientFirst, ScramClient, ScramServer, ServerSignature};

@@ -32,6 +32,16 @@ pub fn bearer_token(message: &[u8]) -> Result<(Option<String>, &str), SaslError>
     parse().ok_or(SaslError::Malformed("OAUTHBEARER message"))
 }
 
+/// Returns `password` if it has the form of a JWT: three parts, of which the first encodes a JSON
+/// object. Nothing is verified.
+#[must_use]
+pub fn as_jwt(password: &[u8]) -> Option<&str> {
+    let token = str::from_utf8(password).ok()?;
+    let mut parts = token.splitn(4, '.');
+    let header = BASE64_URL_SAFE_NO_PAD.decode(parts.next()?).ok()?;
+    (parts.count() == 2 && matches!(header.trim_ascii(), [b'{', .., b'}'])).then_some(token)
+}
+
 /// What a token must claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRules {

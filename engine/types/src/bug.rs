@@ -213,6 +213,8 @@ bugs! {
     ProducersNotCopied = "producers-not-copied",
     /// PUBACK is sent before the record is committed.
     PubackBeforeCommit = "puback-before-commit",
+/// A compressed Kafka batch may carry the header `mqtt.user` into a topic of MQTT publishes.
+PublisherHeaderUnchecked = "publisher-header-unchecked",
     /// A PUBREL is not resent after a resume.
     PubrelNotResent = "pubrel-not-resent",
     /// A tombstone is removed although an absent replica has not seen it, as in Kafka.

@@ -10,9 +10,11 @@ mod file;
 mod files;
 mod lock;
 mod map;
+mod permissions;
 mod publish;
 mod writeback;
 
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use crate::blocking::{Blocking, JobLost};
 
 pub use error::OpenError;
 pub use file::RealFile;
+pub use permissions::{PRIVATE_MODE, make_private};
 
 use descriptor::{Descriptor, DescriptorCache, PROCESS_CACHE};
 use error::disk_error;
@@ -77,7 +80,8 @@ struct Inner {
 
 impl RealDisk {
     /// Opens and locks the data directory `root`, creating it if it is missing. If it is never
-    /// initialised as a data directory, its original state is restored.
+    /// initialised as a data directory, its original content is restored. It becomes private to its
+    /// owner: see [`make_private`].
     ///
     /// # Errors
     /// [`OpenError::Locked`] with the pid of the lock holder. Other errors need operator action.
@@ -85,6 +89,9 @@ impl RealDisk {
         reject_older_format(root)?;
         reject_kafka_directory(root)?;
         let lock = DirectoryLock::take(root)?;
+        if permissions::is_dedicated(root) {
+            make_private(root);
+        }
         Ok(Self::over(root, Some(lock), Arc::clone(&PROCESS_CACHE)))
     }
 
@@ -260,7 +267,7 @@ impl DiskBackend for RealDisk {
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
         self.check_writable("create_dir", path)?;
         let absolute = self.absolute(path);
-        match fs::create_dir(&absolute) {
+        match fs::DirBuilder::new().mode(PRIVATE_MODE).create(&absolute) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && absolute.is_dir() => {
                 Ok(())
             }

@@ -15,6 +15,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::time::Validity;
 
+use super::broker_verifier::BrokerVerifier;
 use super::pem::{PemFile, TlsFileError};
 use super::session::{Session, Side};
 use super::stream::TlsStream;
@@ -201,6 +202,7 @@ impl Files {
                     WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
                 let verifier = match client_auth {
                     ClientAuth::Required => verifier.build(),
+                    ClientAuth::Broker => verifier.build().map(BrokerVerifier::wrap),
                     _ => verifier.allow_unauthenticated().build(),
                 };
                 let verifier = verifier.map_err(|error| truststore.error(error.to_string()))?;

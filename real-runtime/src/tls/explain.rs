@@ -22,6 +22,11 @@ pub(super) fn explain(error: &Error) -> String {
                     check that it sends its intermediate certificates"
                 .to_owned();
         }
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            return "it presented a client's certificate; a broker's names its host and allows \
+                    serverAuth (`highwater secure cert --host` issues one)"
+                .to_owned();
+        }
         Error::InvalidCertificate(why) => {
             return format!("its certificate is rejected: {}", certificate(why));
         }

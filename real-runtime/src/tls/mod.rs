@@ -4,6 +4,7 @@
 //! encrypts and decrypts without I/O, inside a `TlsStream`, which both halves of the connection
 //! share.
 
+mod broker_verifier;
 mod client;
 mod context;
 mod explain;

@@ -10,8 +10,12 @@ use super::clients::acls::{ACLS, Access, Resource};
 use super::clients::users::User;
 use super::model::{Entry, Model, PRESENT, Value, View, Window};
 use crate::exemption::Exemption;
-use crate::history::Failure;
+use crate::history::{Failure, Header};
 use crate::workload::Workload;
+
+/// The property of the headers `mqtt.user` and `mqtt.client-id`.
+pub const PUBLISHER: &str =
+    "publisher: mqtt.user names the user who published, and is never forged";
 
 /// A record, MQTT message or will of a tenant. Its value is its index in [`Checker::messages`].
 pub struct Message {
@@ -175,6 +179,23 @@ impl Checker {
         let what = format!("{reader} read the message {}", value.escape_ascii());
         self.check_decision(&what, &message.window, message.write(), true);
         index
+    }
+
+    /// Checks the `headers` with which a Kafka consumer has read the message `index`.
+    pub fn check_publisher(&self, index: usize, headers: &[Header]) {
+        let message = &self.messages.borrow()[index];
+        let expected = message
+            .mqtt_name
+            .iter()
+            .map(|_| Some(message.user.name().as_bytes()));
+        let named = headers.iter().filter(|(name, _)| name == "mqtt.user");
+        if !named.map(|(_, value)| value.as_deref()).eq(expected) {
+            let detail = format!(
+                "message {index} of {} has the headers {headers:?}",
+                message.user
+            );
+            self.fail(PUBLISHER, detail, message.window.start());
+        }
     }
 
     /// Records the violation of a safety property whose cause is not older than `since`.

@@ -236,7 +236,9 @@ async fn audit(checker: Rc<Checker>, topic: &'static str) {
         });
         match records {
             Ok(records) => records.into_iter().for_each(|record| {
-                checker.check_stored(NAME, &record.value.unwrap_or_default());
+                if let Some(index) = checker.check_stored(NAME, &record.value.unwrap_or_default()) {
+                    checker.check_publisher(index, &record.headers);
+                }
             }),
             Err(error) => workload.log_error(NAME, &error),
         }

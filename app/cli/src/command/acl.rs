@@ -1,6 +1,7 @@
 //! `highwater acl`: create, list, delete and test the ACLs of Kafka and MQTT clients.
 
 mod can;
+mod import;
 mod syntax;
 
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use super::Bootstrap;
 use super::confirm::confirmed;
 use super::failure::Failure;
+use super::mosquitto::ImportArgs;
 use super::output::{self, Output};
 use syntax::{Operations, Resource, WILDCARD, operation_name};
 
@@ -89,6 +91,9 @@ pub enum AclCommand {
     /// Show whether a user may perform an operation, and which rule decides.
     #[command(after_help = can::EXAMPLES)]
     Can(can::CanArgs),
+    /// Create the ACLs of a mosquitto ACL file.
+    #[command(after_help = import::EXAMPLES)]
+    Import(ImportArgs),
 }
 
 /// Arguments of `acl allow` and `acl deny`.
@@ -168,6 +173,7 @@ pub fn run(command: AclCommand) -> Result<(), Failure> {
         AclCommand::List(args) => list(&args),
         AclCommand::Delete(args) => delete(&args),
         AclCommand::Can(args) => can::run(&args),
+        AclCommand::Import(args) => import::run(&args),
     }
 }
 

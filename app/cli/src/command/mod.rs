@@ -27,6 +27,7 @@ pub mod log;
 mod login_args;
 mod man;
 pub mod map;
+mod mosquitto;
 mod mqtt_args;
 pub mod output;
 pub mod place;

@@ -81,14 +81,11 @@ impl MqttListener {
 /// Rejects credentials that MQTT cannot carry.
 pub(super) fn check_login(login: &Login) -> Result<(), Failure> {
     match &login.sasl {
-        Some(Sasl::Token { .. }) => Err(Failure::usage(
-            "MQTT clients cannot log in with a token. Use --user NAME or --cert FILE.",
-        )),
         Some(Sasl::Password { user, .. }) => match string(user) {
             Ok(_) => Ok(()),
             Err(why) => Err(Failure::usage(format!("invalid user name: {why}"))),
         },
-        None => Ok(()),
+        Some(Sasl::Token { .. }) | None => Ok(()),
     }
 }
 

@@ -101,7 +101,7 @@ pub struct StartArgs {
     /// Inter-broker listen address [default: this node's address in --cluster].
     #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
     internal: Option<String>,
-    /// File with the shared secret that authenticates nodes; required for non-loopback addresses.
+    /// File with the shared secret that authenticates nodes; required with ACLs, TLS or non-loopback addresses.
     #[arg(long, value_name = "FILE", help_heading = "Cluster")]
     secret_file: Option<PathBuf>,
 }

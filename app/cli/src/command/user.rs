@@ -1,5 +1,7 @@
 //! `highwater user`: list, set and delete the users that log in with a password.
 
+mod import;
+
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -12,6 +14,7 @@ use serde_json::json;
 use super::confirm::confirmed;
 use super::failure::Failure;
 use super::login_args::prompt;
+use super::mosquitto::ImportArgs;
 use super::{Bootstrap, ListArgs, output};
 
 const EXAMPLES: &str = "\
@@ -60,6 +63,9 @@ pub enum UserCommand {
     /// Delete a user.
     #[command(after_help = DELETE_EXAMPLES)]
     Delete(DeleteArgs),
+    /// Create the users of a mosquitto password file.
+    #[command(after_help = import::EXAMPLES)]
+    Import(ImportArgs),
 }
 
 /// Arguments of `user set`.
@@ -104,6 +110,7 @@ pub fn run(command: UserCommand) -> Result<(), Failure> {
         UserCommand::List(args) => list(&args),
         UserCommand::Set(args) => set(&args),
         UserCommand::Delete(args) => delete(&args),
+        UserCommand::Import(args) => import::run(&args),
     }
 }
 
@@ -119,8 +126,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let (mut json, mut rows) = (Vec::new(), Vec::new());
     for (name, credentials) in args.bootstrap.connect()?.users()? {
         let names = credentials
-            .keys()
-            .map(|hash| Mechanism::Scram(*hash).name());
+            .iter()
+            .map(|(hash, iterations)| match iterations {
+                0 => "imported",
+                _ => Mechanism::Scram(*hash).name(),
+            });
         let names: Vec<_> = names.collect();
         let counts: Vec<_> = credentials.values().map(i32::to_string).collect();
         let described = names.iter().zip(credentials.values());

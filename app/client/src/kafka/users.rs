@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_sasl::{Credential, ScramHash};
+use highwater_sasl::{Credential, ImportedHash, ScramHash};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -17,7 +17,7 @@ use crate::login::random_bytes;
 const DESCRIBE_MAX: i16 = 0;
 const ALTER_MAX: i16 = 0;
 
-/// The iteration count of each credential, by user name.
+/// The iteration count of each credential, by user name; 0 for an imported password.
 pub type Users = BTreeMap<String, BTreeMap<ScramHash, i32>>;
 
 impl Client {
@@ -65,6 +65,24 @@ impl Client {
             .with_salted_password(salted.into());
         let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
         self.alter_user(&request, &format!("set the password of {user:?}"))
+    }
+
+    /// Creates `users` with passwords that another broker has hashed. Only Highwater accepts this.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Some of the users may have been created.
+    pub fn import_users(&mut self, users: &[(&str, ImportedHash)]) -> Result<(), ClientError> {
+        let upsertions = users.iter().map(|(user, hash)| {
+            ScramCredentialUpsertion::default()
+                .with_name(StrBytes::from_string((*user).to_owned()))
+                .with_mechanism(hash.scheme as i8)
+                .with_iterations(hash.iterations.cast_signed())
+                .with_salt(hash.salt.clone().into())
+                .with_salted_password(hash.digest.clone().into())
+        });
+        let request =
+            AlterUserScramCredentialsRequest::default().with_upsertions(upsertions.collect());
+        self.alter_user(&request, "import the users")
     }
 
     /// Deletes one credential of `user`.

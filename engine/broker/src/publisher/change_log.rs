@@ -95,6 +95,7 @@ impl MetadataPublisher {
             | MetadataRecord::GroupConfigured { .. }
             | MetadataRecord::PartitionChanged { .. }
             | MetadataRecord::Cluster { .. }
+            | MetadataRecord::MockKeyGenerated { .. }
             | MetadataRecord::UsersInitialized
             | MetadataRecord::ProducerIdsAllocated { .. }
             | MetadataRecord::BrokerRegistered { .. }

@@ -57,6 +57,7 @@ impl MetadataPublisher {
                 }
                 MetadataRecord::BrokerRemoved { broker } => self.broker_changed(*broker),
                 MetadataRecord::Cluster { .. }
+                | MetadataRecord::MockKeyGenerated { .. }
                 | MetadataRecord::MappingChanged { .. }
                 | MetadataRecord::AclChanged { .. }
                 | MetadataRecord::CredentialChanged { .. }

@@ -146,9 +146,10 @@ impl Security {
         let mechanism = login.mechanism;
         let error = match proven {
             Ok((user, lifetime_ms, response)) => {
-                let limits = lifetime_ms
-                    .into_iter()
-                    .chain(self.settings.reauthentication_ms);
+                // MQTT has no way to ask a client to log in again.
+                let periodic_ms = (self.settings.reauthentication_ms)
+                    .filter(|_| login.protocol != Protocol::Mqtt);
+                let limits = lifetime_ms.into_iter().chain(periodic_ms);
                 let client = Authenticated {
                     identity: self.identity(&user, login.peer.ip()),
                     lifetime: limits.min().map(Duration::from_millis),
@@ -180,8 +181,7 @@ impl Security {
         password: &[u8],
     ) -> Result<Proven, SaslError> {
         login.user = user.to_owned();
-        let stored = self.users().credentials(user).next().cloned();
-        let credential = stored.unwrap_or_else(|| self.unknown_user(ScramHash::Sha256, user));
+        let credential = self.credential_for(user, None);
         let (checked, password) = (credential.clone(), password.to_vec());
         let (cache, users, name) = (Arc::clone(&self.passwords), self.users(), user.to_owned());
         // The cache is read on the pool. A login then profits from those queued before it, and a
@@ -201,8 +201,7 @@ impl Security {
     }
 
     fn challenge(&self, mut login: Login, hash: ScramHash, first: &ClientFirst<'_>) -> Step {
-        let stored = self.users().credential(&first.user, hash).cloned();
-        let credential = stored.unwrap_or_else(|| self.unknown_user(hash, &first.user));
+        let credential = self.credential_for(&first.user, Some(hash));
         let words = [(); 3].map(|()| self.runtime.draw("scram-nonce").to_le_bytes());
         let random = words
             .as_flattened()
@@ -250,20 +249,18 @@ impl Security {
 
     /// Checks that `credential` is still that of `user`, who may have been changed during a login.
     fn check_current(&self, user: &str, credential: &Credential) -> Result<(), SaslError> {
-        match self.users().credential(user, credential.hash()) {
+        let users = self.users();
+        let current = users.credential(user, credential.hash());
+        match current.filter(|it| it.is_imported() == credential.is_imported()) {
             None => Err(SaslError::UnknownUser),
             Some(current) if current != credential => Err(SaslError::WrongPassword),
             Some(_) => Ok(()),
         }
     }
 
-    fn unknown_user(&self, hash: ScramHash, user: &str) -> Credential {
-        let users = self.users();
-        let first = users
-            .names()
-            .next()
-            .and_then(|it| users.credentials(it).next());
-        Credential::for_unknown_user(hash, user, first)
+    fn credential_for(&self, user: &str, scram: Option<ScramHash>) -> Credential {
+        let key = self.metadata.state().mock_key();
+        self.users().for_login(&key, user, scram)
     }
 
     /// Runs `job` off the serving cores, after the checks of earlier logins.

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::binding::PLACEHOLDERS;
+use super::placeholders::Placeholders;
 use super::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::MetadataState;
 use crate::mapping::filter;
@@ -148,12 +149,13 @@ impl Authorizer {
         if !holds_any && history.is_none() {
             return decision;
         }
+        let values = Placeholders {
+            user: who.user(),
+            client_id: None,
+        };
         let may_hold = |acl: &&Acl| {
-            let filter = acl
-                .name
-                .replace(PLACEHOLDERS[0], "+")
-                .replace(PLACEHOLDERS[1], "+");
-            history.as_ref().is_none_or(|it| it.may_match(&filter))
+            let both = history.as_ref().zip(values.widest_filter(acl));
+            both.is_none_or(|(history, filter)| history.may_match(&filter))
         };
         let own = acls
             .of(who.principal())
@@ -273,21 +275,16 @@ impl Authorizer {
         operation: Operation,
         name: &str,
     ) -> Decision<'_> {
-        let values = [who.user(), client_id];
-        let placeholder = |level: &str| PLACEHOLDERS.iter().position(|it| *it == level);
-        // A value must not act as a wildcard, span levels, or reach `$SYS`.
-        let is_level =
-            |it: &str| !it.is_empty() && !it.contains(['/', '+', '#']) && !it.starts_with('$');
-        let is_own = |level: &str, other: &str| match placeholder(level) {
-            Some(at) => other == values[at] && is_level(other),
-            None => level == other,
+        let values = Placeholders {
+            user: who.user(),
+            client_id: Some(client_id),
         };
-        let is_anyones = |level: &str, other: &str| placeholder(level).is_some() || level == other;
+        let is_anyones = |level: &str, other: &str| PLACEHOLDERS.contains(&level) || level == other;
         self.search(
             who,
             operation,
             (ResourceType::MqttTopic, name),
-            |acl| filter::covers_by(&acl.name, name, is_own),
+            |acl| values.matches(acl, name),
             |acl| filter::covers_by(&acl.name, name, is_anyones),
         )
     }

@@ -7,6 +7,7 @@ mod authorizer;
 mod binding;
 mod filter;
 mod index;
+mod placeholders;
 #[cfg(test)]
 mod tests;
 

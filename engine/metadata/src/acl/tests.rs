@@ -73,6 +73,64 @@ fn ann() -> Identity {
 }
 
 #[test]
+fn a_deny_with_a_placeholder_applies_whatever_the_value() {
+    let acls = authorizer(
+        &[
+            "allow * all mqtt:#",
+            "deny * all mqtt:users/%u/key",
+            "deny * all mqtt:+/ids/%c",
+        ],
+        false,
+    );
+    for value in [
+        "ann",
+        "a/b",
+        "/",
+        "+",
+        "#",
+        "a+",
+        "$a",
+        "",
+        "%u",
+        "ANONYMOUS",
+    ] {
+        let who = Identity::new(value, ann().host);
+        for name in [format!("users/{value}/key"), format!("x/ids/{value}")] {
+            assert!(!acls.publish(&who, value, &name).is_allowed(), "{name}");
+            assert!(!acls.subscribe(&who, value, &name).is_allowed(), "{name}");
+            assert!(
+                !acls.deliver(&who, value, &name, None).is_allowed(),
+                "{name}"
+            );
+        }
+        for name in ["users", "users2/a/key", "x/y/z"] {
+            assert!(
+                acls.publish(&who, value, name).is_allowed(),
+                "{value}: {name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_deny_with_a_placeholder_in_its_first_level_reaches_names_with_a_dollar() {
+    let acls = authorizer(&["allow * all mqtt:$a/#", "deny * all mqtt:%u/key"], false);
+    assert!(acls.publish(&ann(), "c", "$a/key").is_allowed());
+    assert!(
+        !acls
+            .publish(&Identity::new("$a", ann().host), "c", "$a/key")
+            .is_allowed()
+    );
+}
+
+#[test]
+fn an_allow_with_the_user_name_gives_nothing_to_a_client_without_a_login() {
+    let acls = authorizer(&["allow * all mqtt:users/%u"], false);
+    let who = Identity::new(Identity::ANONYMOUS, ann().host);
+    assert!(!acls.publish(&who, "c", "users/ANONYMOUS").is_allowed());
+}
+
+#[test]
 fn kafka_rules_decide() {
     for (acls, operation, is_allowed) in [
         (&[][..], Read, false),

@@ -81,6 +81,9 @@ fn every_record() -> Vec<MetadataRecord> {
             is_present: true,
         },
         MetadataRecord::UsersInitialized,
+        MetadataRecord::MockKeyGenerated {
+            key: highwater_sasl::MockKey([7; 32]),
+        },
         set,
         deleted,
         MetadataRecord::BrokerRegistered {

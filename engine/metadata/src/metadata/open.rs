@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_quorum::{Quorum, StartMode, Transport, Truncation};
 use highwater_runtime::{DiskError, Lock, Runtime};
+use highwater_sasl::MockKey;
 use highwater_types::BrokerId;
 use thiserror::Error;
 
@@ -100,7 +101,11 @@ impl Metadata {
         } else {
             let id = Arc::from(cluster_id(&runtime));
             StartMode::Bootstrap {
-                snapshot: codec::encode_all(&[MetadataRecord::Cluster { id }]).into(),
+                snapshot: codec::encode_all(&[
+                    MetadataRecord::Cluster { id },
+                    new_mock_key(&runtime),
+                ])
+                .into(),
             }
         };
         let bounds = highwater_quorum::Options {
@@ -149,9 +154,21 @@ impl Metadata {
 /// Returns the path and content of the quorum's Raft log for a new cluster with the metadata
 /// `state`, whose only voter is `broker`. `state` must have a cluster id.
 #[must_use]
-pub fn bootstrap_raft_log(broker: BrokerId, state: &MetadataState) -> (String, Bytes) {
+pub fn bootstrap_raft_log(
+    runtime: &Runtime,
+    broker: BrokerId,
+    state: &MetadataState,
+) -> (String, Bytes) {
     assert!(state.has_cluster_id(), "a new cluster needs an id");
-    highwater_quorum::bootstrap_raft_log(broker, codec::encode_all(&state.records()).into())
+    let mut records = state.records();
+    records.push(new_mock_key(runtime));
+    highwater_quorum::bootstrap_raft_log(broker, codec::encode_all(&records).into())
+}
+
+fn new_mock_key(runtime: &Runtime) -> MetadataRecord {
+    let words = [(); 4].map(|()| runtime.draw("metadata.mock-key").to_le_bytes());
+    let key = MockKey(words.concat().try_into().expect("4 words have 32 bytes"));
+    MetadataRecord::MockKeyGenerated { key }
 }
 
 /// The transport of a node without peers: drops every message.

@@ -65,7 +65,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "cluster.secret.file",
         Kind::Text,
         None,
-        "The file that holds the shared secret with which the nodes authenticate each other. It must be the same on all nodes. Without it, nodes communicate over loopback addresses only.",
+        "The file that holds the shared secret with which the nodes authenticate each other. It must be the same on all nodes. Without it, nodes communicate over loopback addresses only, without TLS and without `authorizer.enable`.",
     )
     .at_start(),
     key("compression.gzip.level", Kind::GzipLevel, Some("-1"), "Default of the topic setting `compression.gzip.level`."),

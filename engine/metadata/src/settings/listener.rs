@@ -163,4 +163,6 @@ pub enum ClientAuth {
     Requested,
     /// Every client must present a valid certificate.
     Required,
+    /// Every client must present a certificate that is also valid for a server, as a broker's is.
+    Broker,
 }

@@ -184,7 +184,8 @@ impl StaticSettings {
         let content = "the broker's certificate and key (`highwater secure init` creates one)";
         let keystore = file("ssl.keystore.location", "uses TLS", content)?;
         let client_auth = match (listener, value("ssl.client.auth").as_deref()) {
-            (None, _) | (_, Some("required")) => ClientAuth::Required,
+            (None, _) => ClientAuth::Broker,
+            (_, Some("required")) => ClientAuth::Required,
             (_, Some("requested")) => ClientAuth::Requested,
             _ => ClientAuth::None,
         };

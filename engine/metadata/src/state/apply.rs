@@ -143,6 +143,7 @@ impl MetadataState {
             MetadataRecord::CredentialChanged { change } => {
                 Arc::make_mut(self.users.get_or_insert_default()).apply(change);
             }
+            MetadataRecord::MockKeyGenerated { key } => self.mock_key = Some(*key),
             MetadataRecord::UsersInitialized => {
                 self.users.get_or_insert_default();
             }
@@ -195,6 +196,10 @@ impl MetadataState {
             self.cluster_id
                 .clone()
                 .map(|id| MetadataRecord::Cluster { id }),
+        );
+        records.extend(
+            self.mock_key
+                .map(|key| MetadataRecord::MockKeyGenerated { key }),
         );
         if self.next_producer_id > 0 {
             let end = self.next_producer_id;

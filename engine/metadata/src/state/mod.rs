@@ -23,6 +23,7 @@ mod unverified;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_sasl::MockKey;
 use highwater_types::{BrokerId, ProducerId, TopicId, TopicIdPartition, TopicPartition};
 
 use crate::Users;
@@ -60,6 +61,7 @@ pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataState {
     cluster_id: Option<Arc<str>>,
+    mock_key: Option<MockKey>,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,
     names: BTreeMap<TopicId, Arc<str>>,
     /// Names with `.` or `_`, by their form with `_` for each `.`: names with equal forms collide.
@@ -174,6 +176,13 @@ impl MetadataState {
     #[must_use]
     pub fn users(&self) -> Option<&Arc<Users>> {
         self.users.as_ref()
+    }
+
+    /// The key for the mock credentials of unknown users. It is committed with the cluster id, so a
+    /// broker has it before it serves clients.
+    #[must_use]
+    pub fn mock_key(&self) -> MockKey {
+        self.mock_key.unwrap_or_default()
     }
 
     /// The cluster-wide dynamic broker settings.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_sasl::MockKey;
 use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, TopicId};
 
 use crate::CredentialChange;
@@ -18,6 +19,11 @@ pub enum MetadataRecord {
     Cluster {
         /// The cluster id, 22 characters.
         id: Arc<str>,
+    },
+    /// The key for the mock credentials of unknown users was generated, with the cluster.
+    MockKeyGenerated {
+        /// The secret key.
+        key: MockKey,
     },
     /// A topic was created.
     TopicCreated {
@@ -155,6 +161,7 @@ impl MetadataRecord {
             | Self::BrokerChanged { .. }
             | Self::BrokerRemoved { .. } => true,
             Self::Cluster { .. }
+            | Self::MockKeyGenerated { .. }
             | Self::UsersInitialized
             | Self::ProducerIdsAllocated { .. }
             | Self::SegmentsSealed { .. } => false,

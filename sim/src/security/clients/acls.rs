@@ -65,7 +65,7 @@ pub const ACLS: [Acl; 16] = {
         acl(Allow, ann, Write, Filter("$tenants/%u/#")),
         acl(Allow, ann, Read, TopicPrefix("secure.")),
         acl(Allow, bob, Read, Topic(KAFKA_TOPIC)),
-        acl(Allow, None, Write, Topic(KAFKA_TOPIC)),
+        acl(Allow, None, Write, TopicPrefix("secure.")),
         acl(Allow, ann, AlterConfigs, Topic(KAFKA_TOPIC)),
         acl(Allow, bob, Alter, Cluster),
         acl(Allow, None, Describe, Group(GROUP)),

@@ -110,6 +110,15 @@ impl Connection {
     pub async fn produce(&mut self, name: &str, value: Bytes) -> Result<(i16, i32), ClientError> {
         let record = SentRecord::single(0, 0, value, exec::now());
         let batch = encode(&[record], ProducerSequence::NONE, Compression::None);
+        self.produce_batch(name, batch).await
+    }
+
+    /// Like [`Connection::produce`], for an encoded batch.
+    pub async fn produce_batch(
+        &mut self,
+        name: &str,
+        batch: Bytes,
+    ) -> Result<(i16, i32), ClientError> {
         let data = PartitionProduceData::default().with_records(Some(batch));
         let data = TopicProduceData::default()
             .with_name(topic(name))

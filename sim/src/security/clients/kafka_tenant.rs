@@ -1,6 +1,7 @@
 //! The Kafka client of a tenant. It logs in, produces, fetches with a session and sends admin
 //! requests, whatever the ACLs are. It also skips and replays logins.
 
+mod forgery;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -136,6 +137,7 @@ impl KafkaTenant {
                 2 => self.describe_cluster(connection).await?,
                 3 => self.ask_for_token(connection).await?,
                 4 | 5 => self.send_to_controller(connection).await?,
+                6 if self.can_forge() => self.forge_publisher(connection).await?,
                 6..10 => self.produce(connection).await?,
                 _ => self.fetch(connection, session).await?,
             };

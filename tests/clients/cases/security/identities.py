@@ -67,13 +67,13 @@ class Issuer:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         return f"http://127.0.0.1:{server.server_port}/{self.file.name}"
 
-    def token(self, user, forged=False):
-        """A token that is valid for an hour. A `forged` one has the signature of other claims."""
+    def token(self, user, forged=False, seconds=3600):
+        """A token that is valid for `seconds`. A `forged` one has the signature of other claims."""
         now = int(time.time())
 
         def content(subject):
             parts = ({"alg": "RS256", "kid": "first"},
-                     {"sub": subject, "aud": AUDIENCE, "iss": ISSUER, "iat": now, "exp": now + 3600})
+                     {"sub": subject, "aud": AUDIENCE, "iss": ISSUER, "iat": now, "exp": now + seconds})
             return ".".join(base64url(json.dumps(part).encode()) for part in parts)
 
         signed = content("somebody" if forged else user).encode()

@@ -54,7 +54,8 @@ pub(super) fn run(args: &CanArgs) -> Result<(), Failure> {
     let query = AccessQuery {
         user: syntax::user(&args.principal).to_owned(),
         host: args.host.map(|host| host.to_string()),
-        client_id: args.client_id.clone().unwrap_or_default(),
+        // No topic name has this level. An empty id would make every deny with %c apply.
+        client_id: args.client_id.as_deref().unwrap_or("\0").to_owned(),
         resource_type: args.resource.kind as u8,
         name: args.resource.name.clone(),
         operation: args.operation as u8,

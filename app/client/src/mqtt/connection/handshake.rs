@@ -1,4 +1,4 @@
-//! CONNECT to CONNACK, with a password or with SCRAM as enhanced authentication (MQTT 5, 4.12).
+//! CONNECT to CONNACK, with a password, a token, or SCRAM as enhanced authentication (MQTT 5, 4.12).
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use highwater_protocol_mqtt::{
 use highwater_sasl::Mechanism;
 
 use super::{Connection, VERSION};
-use crate::login::{Exchange, Sasl};
+use crate::login::{Exchange, Sasl, read_secret};
 use crate::mqtt::{Cause, MqttError};
 
 impl Connection {
@@ -31,7 +31,7 @@ impl Connection {
             password: None,
         };
         let mut scram = None;
-        let properties;
+        let (properties, token);
         match &sasl {
             None => {}
             Some(Sasl::Password {
@@ -41,6 +41,10 @@ impl Connection {
             }) => {
                 connect.username = Some(user);
                 connect.password = Some(password.as_bytes());
+            }
+            Some(Sasl::Token { file }) => {
+                token = read_secret(file, "the token file")?;
+                connect.password = Some(token.trim().as_bytes());
             }
             Some(sasl) => {
                 let (exchange, first) = Exchange::start(sasl, &self.addr)?;

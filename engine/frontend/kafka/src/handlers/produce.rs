@@ -2,6 +2,7 @@
 
 mod await_acks;
 mod batch;
+mod publisher_headers;
 mod repeated_partition;
 mod transactional;
 

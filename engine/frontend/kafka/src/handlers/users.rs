@@ -17,7 +17,7 @@ use highwater_protocol_kafka::message::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use highwater_protocol_kafka::message::{ApiKey, StrBytes};
-use highwater_sasl::{Credential, ScramHash};
+use highwater_sasl::{Credential, ImportedHash, ImportedScheme, ScramHash};
 
 use super::topics::{ApiError, Occurrence, count_occurrences, error_fields, text};
 use crate::KafkaFrontend;
@@ -45,9 +45,15 @@ pub(crate) async fn describe(
         .into_iter()
         .map(|(name, times)| {
             let infos = users.credentials(&name).map(|credential| {
+                // No SCRAM credential has 0 iterations, so that marks an imported password.
+                let iterations = if credential.is_imported() {
+                    0
+                } else {
+                    credential.iterations()
+                };
                 CredentialInfo::default()
                     .with_mechanism(credential.hash() as i8)
-                    .with_iterations(credential.iterations().cast_signed())
+                    .with_iterations(iterations.cast_signed())
             });
             let infos: Vec<CredentialInfo> = infos.collect();
             let result = DescribeUserScramCredentialsResult::default().with_user(name);
@@ -149,9 +155,19 @@ fn deletion(name: &str, mechanism: i8) -> Result<CredentialChange, ApiError> {
 }
 
 fn upsertion(asked: &ScramCredentialUpsertion) -> Result<CredentialChange, ApiError> {
-    let mut change = deletion(&asked.name, asked.mechanism)?;
+    let imported = ImportedScheme::from_code(asked.mechanism);
+    let mechanism = imported.map_or(asked.mechanism, |_| ScramHash::Sha512 as i8);
+    let mut change = deletion(&asked.name, mechanism)?;
     let (salted, iterations) = (&asked.salted_password, asked.iterations.cast_unsigned());
-    let credential = Credential::from_salted_password(change.hash, salted, &asked.salt, iterations);
+    let credential = match imported {
+        Some(scheme) => Credential::from_imported(&ImportedHash {
+            scheme,
+            iterations,
+            salt: asked.salt.to_vec(),
+            digest: salted.to_vec(),
+        }),
+        None => Credential::from_salted_password(change.hash, salted, &asked.salt, iterations),
+    };
     let credential =
         credential.map_err(|it| (ResponseError::UnacceptableCredential, it.to_string()));
     change.credential = Some(credential?);

@@ -211,7 +211,10 @@ async fn admit(
     connect: &Connect<'_>,
     (
         LoggedIn {
-            identity, exchange, ..
+            identity,
+            exchange,
+            expires_at,
+            ..
         },
         peer,
     ): (LoggedIn, SocketAddr),
@@ -272,6 +275,7 @@ async fn admit(
     .await?;
     debug!(runtime, client_address = %peer, client_id = &*client_id, session_present = is_present, "MQTT client {peer} connected");
     driver.connection.session().respond(connack(is_present));
+    driver.connection.session().liveness.token_expires_at = expires_at;
     Ok(driver)
 }
 

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //!  password:  CONNECT(user name, password) --> CONNACK
+//!  JWT:       CONNECT(any or no user name, token as the password) --> CONNACK
 //!  SCRAM:     CONNECT(client-first) --> AUTH(server-first) --> AUTH(client-final) --> CONNACK(server-final)
 //!  again:     AUTH(client-first) --> AUTH(server-first) --> AUTH(client-final) --> AUTH(server-final)
 //! ```
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, Login, Step};
@@ -14,7 +16,7 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
 use highwater_runtime::Writer;
-use highwater_sasl::Mechanism;
+use highwater_sasl::{Mechanism, as_jwt, bearer_message};
 
 use super::Connection;
 use super::connect::decode_connect;
@@ -30,6 +32,8 @@ pub(super) struct LoggedIn {
     pub(super) exchange: Option<(Mechanism, Vec<u8>)>,
     /// The length of the AUTH packets that follow the CONNECT in the input.
     pub(super) auth_len: usize,
+    /// When the client's token expires, on the monotonic clock.
+    pub(super) expires_at: Option<Duration>,
 }
 
 /// Authenticates the client whose valid CONNECT is the first `len` bytes of `input`. The caller
@@ -51,6 +55,7 @@ pub(super) async fn log_in(
         identity,
         exchange: None,
         auth_len: 0,
+        expires_at: None,
     };
     if !listener.security.has_sasl() {
         if method.is_some() {
@@ -61,6 +66,22 @@ pub(super) async fn log_in(
         let user = client.certificate_user.as_deref();
         let identity = security.identity(user.unwrap_or(Identity::ANONYMOUS), peer.ip());
         return Ok(without_exchange(identity));
+    }
+    if method.is_none()
+        && is_enabled(Mechanism::OAuthBearer.name())
+        && let Some(token) = connect.password.and_then(as_jwt)
+    {
+        let (login, now) = (
+            Login::new(Protocol::Mqtt, Mechanism::OAuthBearer, *peer),
+            hub.runtime().mono(),
+        );
+        let Ok(Step::Done(client, _)) = security.step(login, &bearer_message(token)).await else {
+            return Err(Some(ReasonCode::BAD_USER_NAME_OR_PASSWORD));
+        };
+        return Ok(LoggedIn {
+            expires_at: client.lifetime.map(|it| now + it),
+            ..without_exchange(client.identity)
+        });
     }
     let mechanism = method.map(|name| Mechanism::from_name(name).filter(|_| is_enabled(name)));
     let (reason, why) = match (mechanism, connect.username) {
@@ -113,6 +134,7 @@ async fn exchange(
                     identity: client.identity,
                     exchange: Some((mechanism, last)),
                     auth_len: end - len,
+                    expires_at: None,
                 });
             }
             Err(_) => return Err(Some(ReasonCode::BAD_USER_NAME_OR_PASSWORD)),

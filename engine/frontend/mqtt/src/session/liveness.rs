@@ -1,4 +1,5 @@
-//! The timers that end a connection: the keep alive, and the last input after a request to stop.
+//! The timers that end a connection: the keep alive, the expiry of a token, and the last input
+//! after a request to stop.
 
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ pub(crate) struct Liveness {
     paused: Duration,
     /// When a client sends its next PINGREQ.
     ping_at: Option<Duration>,
+    /// When the token with which the client has logged in expires.
+    pub(crate) token_expires_at: Option<Duration>,
     stop: Option<Box<Stop>>,
 }
 
@@ -43,6 +46,7 @@ impl Liveness {
             is_reading: false,
             paused: Duration::ZERO,
             ping_at: None,
+            token_expires_at: None,
             stop: None,
         }
     }
@@ -110,6 +114,7 @@ impl Liveness {
         [
             self.expires_at(),
             self.ping_at,
+            self.token_expires_at,
             self.stop.as_ref().map(|it| it.check_at),
         ]
         .into_iter()
@@ -124,6 +129,9 @@ impl Liveness {
                 return Some(stop.reason);
             }
             (stop.check_at, stop.has_input) = (now + LAST_INPUT_PAUSE, false);
+        }
+        if self.token_expires_at.is_some_and(|at| at <= now) {
+            return Some(ReasonCode::MAXIMUM_CONNECT_TIME);
         }
         if !self.is_reading && !is_writing {
             self.last_input = now;

@@ -87,6 +87,8 @@ pub struct Decoded {
     /// they have undefined attribute bits, a non-canonical record or an unusual compression
     /// framing.
     pub is_original: bool,
+    /// Whether any record has a header.
+    pub has_headers: bool,
 }
 
 impl Decoded {
@@ -305,6 +307,7 @@ struct Records {
     bad_timestamps: Vec<RecordError>,
     /// Whether every client can read the producer's bytes, as far as they have been decoded.
     is_portable: bool,
+    has_headers: bool,
 }
 
 impl Records {
@@ -330,6 +333,7 @@ impl Records {
             index: 0,
             bad_timestamps: Vec::new(),
             is_portable: attributes == header.attributes,
+            has_headers: false,
         }
     }
 
@@ -403,6 +407,9 @@ impl Records {
             self.bad_timestamp(timestamp);
         }
         self.index += 1;
+        if !record.headers.is_empty() {
+            self.has_headers = true;
+        }
         if !record.is_canonical {
             return self.push_non_canonical(record, timestamp);
         }
@@ -528,6 +535,7 @@ impl Records {
             codec,
             wire_len,
             is_original,
+            has_headers: self.has_headers,
         })
     }
 }

@@ -138,6 +138,9 @@ impl Shared<'_> {
         if topic.settings.cleanup_policy.compact {
             decoded.check_keys()?;
         }
+        if decoded.has_headers && !self.context.access.is_exempt() {
+            self.check_publisher_headers(topic.id, &decoded.batch)?;
+        }
         if decoded.is_transactional() {
             self.check_transactional(partition, decoded.batch.facts())?;
         }

@@ -1,0 +1,99 @@
+//! `highwater user import`: creates the users of a mosquitto password file.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use highwater_client::kafka::Client;
+use highwater_metadata::acl::{CLUSTER_NAME, Operation, ResourceType};
+use highwater_protocol_admin::AccessQuery;
+use highwater_sasl::ImportedHash;
+
+use crate::command::failure::Failure;
+use crate::command::mosquitto::{self, BATCH_COUNT, ImportArgs};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater user import /etc/mosquitto/passwd --dry-run
+  highwater user import /etc/mosquitto/passwd
+
+Reads $6$ and $7$ hashes. The users keep their passwords for MQTT and PLAIN; SCRAM needs
+`highwater user set`. Existing users are not changed. Lines that cannot be imported are reported
+and skipped, and the exit code is then 1.";
+
+pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
+    let text = args.read()?;
+    let mut client = args.bootstrap.connect()?;
+    let existing = client.users()?;
+    // No user has the empty name, so it has only the rights of everyone.
+    let is_open = is_administrator(&mut client, "")?;
+    let (mut users, mut skipped_count) = (Vec::new(), 0);
+    for (number, name, hash) in parse(&text) {
+        let why = match hash {
+            _ if existing.contains_key(name) => {
+                args.report(
+                    number,
+                    format_args!("note: user {name:?} exists and keeps its current password"),
+                )?;
+                continue;
+            }
+            Err(why) => why,
+            Ok(_) if !is_open && is_administrator(&mut client, name)? => format!(
+                "the name {name:?} may administer this cluster; rename the user, or create it with \
+                 `highwater user set`"
+            ),
+            Ok(hash) => {
+                users.push((name, hash));
+                continue;
+            }
+        };
+        args.report(number, format_args!("skipped: {why}"))?;
+        skipped_count += 1;
+    }
+    for batch in users.chunks(BATCH_COUNT) {
+        let done = if args.dry_run {
+            "would create"
+        } else {
+            client.import_users(batch)?;
+            "created"
+        };
+        for (name, _) in batch {
+            writeln!(io::stdout(), "{done} user {name:?}")?;
+        }
+    }
+    mosquitto::conclude(skipped_count)
+}
+
+/// The number, the user name and the hash of each line. No error quotes a line, which may hold a
+/// password.
+fn parse(text: &str) -> impl Iterator<Item = (usize, &str, Result<ImportedHash, String>)> {
+    let entries = move || {
+        mosquitto::lines(text).map(|(number, line)| {
+            let (name, hash) = line.split_once(':').unwrap_or_default();
+            (number, name.trim_ascii(), hash.trim_ascii())
+        })
+    };
+    let mut counts = BTreeMap::<&str, usize>::new();
+    entries().for_each(|(_, name, _)| *counts.entry(name).or_default() += 1);
+    entries().map(move |(number, name, hash)| {
+        let checked = match name {
+            "" => Err("expected USER:HASH".to_owned()),
+            _ if counts[name] > 1 => Err(format!("user {name:?} has several lines; keep one")),
+            _ => mosquitto::check_user(name),
+        };
+        let parse = |()| ImportedHash::parse_mosquitto(hash).map_err(|it| it.to_string());
+        (number, name, checked.and_then(parse))
+    })
+}
+
+/// An administrator who logs in with a certificate or a token is not among the existing users.
+fn is_administrator(client: &mut Client, user: &str) -> Result<bool, Failure> {
+    let query = AccessQuery {
+        user: user.to_owned(),
+        host: None,
+        client_id: String::new(),
+        resource_type: ResourceType::Cluster as u8,
+        name: CLUSTER_NAME.to_owned(),
+        operation: Operation::Alter as u8,
+    };
+    Ok(client.authorize(query)?.0)
+}
