@@ -68,6 +68,11 @@ impl Drop for ClockGuard {
     }
 }
 
+/// Whether the simulation has ended. Its remaining tasks are then dropped, without a clock.
+pub fn has_ended() -> bool {
+    CLOCK.with_borrow(Option::is_none)
+}
+
 /// Virtual time since the simulation began.
 pub fn now() -> Duration {
     with_clock(TimeHandle::elapsed)

@@ -169,6 +169,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::SwapWithoutFsync) => "compaction/power-loss-on-only-replica",
     Mutant::Engine(Bug::UnlinksBeforeRename) => "packing/crash-before-swap",
     Mutant::Engine(Bug::PackedBlockUnchecked) => "packing/corrupt-blocks",
+    Mutant::Engine(Bug::AuditSkipsForwarded) => "security/revocation-across-failovers",
     Mutant::Engine(Bug::ForwardedRequestUnchecked) => "security/revocation-across-failovers",
     Mutant::Engine(Bug::FirstListenerAdvertised) => "security/revocation-across-failovers",
     Mutant::Engine(Bug::ScramNonceRepeats) => "security/single-node-restarts",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use highwater_broker::audit::Category;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Disk, Kv, KvError, Lock, LogEvent, Net, Pool, Runtime, RuntimeBackend};
 use highwater_sim_runtime::{SimDisk, SimKv, SimNet, chance, stream};
@@ -80,9 +81,18 @@ pub struct MachineState {
     past_steps_ms: Arc<Lock<Vec<(Duration, i64)>>>,
     /// Set when the faults end. Disables all buggify sites.
     buggify_disabled: Arc<AtomicBool>,
+    /// The audit log's events about changes, with their times.
+    audited: Arc<Lock<Vec<(Duration, LogEvent)>>>,
 }
 
 impl MachineState {
+    /// The changes that the machine's brokers have written to the audit log from `since` on.
+    pub fn audited_changes(&self, since: Duration) -> Vec<LogEvent> {
+        let all = self.audited.lock();
+        let recent = all.iter().filter(|(at, _)| *at >= since);
+        recent.map(|(_, event)| event.clone()).collect()
+    }
+
     /// Sets the wall clock to `to` milliseconds ahead of its original time. Returns whether
     /// that changed it.
     pub fn step_wall_ms(&self, to: i64) -> bool {
@@ -242,6 +252,10 @@ impl RuntimeBackend for Process {
     }
 
     fn wall_ms(&self) -> i64 {
+        // A request that is dropped writes an audit record.
+        if exec::has_ended() {
+            return EPOCH_MS;
+        }
         let clock = self.env.clock;
         let stepped_ms = self.env.machine_state.stepped_ms.load(Ordering::Relaxed);
         EPOCH_MS + clock.offset_ms + stepped_ms + clock.seen(exec::now()).as_millis() as i64
@@ -278,9 +292,19 @@ impl RuntimeBackend for Process {
     }
 
     fn log(&self, event: LogEvent) {
+        if exec::has_ended() {
+            return;
+        }
         let ProcessEnv { node, trace, .. } = &self.env;
         let what = event.to_string().into();
         trace.add(exec::now(), Event::Broker { node: *node, what });
+        if event.target == Category::Change.target() {
+            self.env
+                .machine_state
+                .audited
+                .lock()
+                .push((exec::now(), event));
+        }
     }
 
     fn run_job(&self, _: Pool, job: Box<dyn FnOnce() + Send>) -> LocalBoxFuture<'static, ()> {

@@ -319,6 +319,7 @@ fn secure(fields: &Fields<'_>) -> Result<SecurePlan, String> {
         kafka: fields.flag("kafka")?.unwrap_or(false),
         mqtt: fields.flag("mqtt")?.unwrap_or(false),
         quota: fields.flag("quota")?.unwrap_or(false),
+        audit_topic: fields.flag("audit")?.unwrap_or(false),
     };
     fields.done().map(|()| plan)
 }

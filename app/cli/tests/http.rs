@@ -1,5 +1,6 @@
 //! The HTTP listener, against the binary: browser security, logins, limits and probes.
 
+mod audit;
 mod cluster_view;
 mod overload;
 mod records;
@@ -7,6 +8,7 @@ mod records;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -47,9 +49,13 @@ impl Site {
     }
 
     fn start(dir: TempDir, args: &str) -> Self {
+        Self::start_with_log(dir, args, Stdio::inherit())
+    }
+
+    fn start_with_log(dir: TempDir, args: &str, log: Stdio) -> Self {
         let args: Vec<_> = args.split_whitespace().collect();
         let mut command = Broker::command(dir.path(), "127.0.0.1:0", &args);
-        command.current_dir(&dir);
+        command.current_dir(&dir).stderr(log);
         let broker = Broker::launch(command, dir.path()).expect("the broker starts");
         let ready = fs::read(dir.path().join("ready.json")).expect("it is ready");
         let ready = serde_json::from_slice(&ready).expect("it is JSON");

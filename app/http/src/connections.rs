@@ -1,17 +1,31 @@
 //! The bounds on open connections and on their unsent responses, and their timeouts.
 //!
-//! At a bound, the connection that has been waiting for its client the longest is closed. Rejecting
-//! the new connection or response would let slow clients lock out the others.
+//! At a bound, the principal that holds the most loses the connection that has been waiting for its
+//! client the longest. Rejecting the new connection or response would let slow clients lock out the
+//! others.
 
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_types::{Principal, Resource, Shares};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use crate::EngineHandle;
+
+const CONNECTIONS: Resource = Resource {
+    name: "http_connections",
+    limit: "fixed",
+};
+const UNSENT_BYTES: Resource = Resource {
+    name: "http_unsent_bytes",
+    limit: "fixed",
+};
 
 /// How long a new connection may take for its TLS handshake and the headers of its first request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,10 +41,13 @@ const UNSENT_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Connections {
     open: RefCell<Vec<Weak<Connection>>>,
     max: usize,
+    engine: EngineHandle,
 }
 
 /// One connection. It counts as open until it is dropped or displaced.
 pub(crate) struct Connection {
+    /// The user of the last authenticated request, or else the address.
+    owner: RefCell<Principal>,
     last_active: Cell<Instant>,
     /// Never moves backwards.
     deadline: Cell<Instant>,
@@ -41,20 +58,23 @@ pub(crate) struct Connection {
 }
 
 impl Connections {
-    pub(crate) fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize, engine: EngineHandle) -> Self {
         let open = RefCell::default();
-        Self { open, max }
+        Self { open, max, engine }
     }
 
     /// Registers a new connection. Returns `None` if the bound is reached and all are busy.
-    pub(crate) fn admit(&self) -> Option<Rc<Connection>> {
+    pub(crate) fn admit(&self, owner: Principal) -> Option<Rc<Connection>> {
         let mut open = self.open.borrow_mut();
         open.retain(|connection| connection.strong_count() > 0);
         if open.len() >= self.max {
-            displace_oldest(&mut open, &|connection| !connection.is_busy.get())?;
+            self.displace(&mut open, (CONNECTIONS, self.max), |_| 1, &|it| {
+                !it.is_busy.get()
+            })?;
         }
         let now = Instant::now();
         let connection = Rc::new(Connection {
+            owner: RefCell::new(owner),
             last_active: Cell::new(now),
             deadline: Cell::new(now + HEADER_TIMEOUT),
             is_busy: Cell::new(false),
@@ -66,35 +86,49 @@ impl Connections {
     }
 
     /// Counts `body` as an unsent response of `connection` until the result is dropped, and closes
-    /// other connections to make room for it.
+    /// connections until the total is within the limit.
     pub(crate) fn track_unsent(&self, connection: &Connection, body: Bytes) -> Bytes {
         let count = Arc::clone(&connection.unsent_bytes);
         count.fetch_add(body.len(), Ordering::Relaxed);
         let mut open = self.open.borrow_mut();
         let all = open.iter().filter_map(Weak::upgrade);
         let mut total: usize = all.map(|it| it.unsent_bytes()).sum();
-        let has_unsent = |it: &Connection| it.unsent_bytes() > 0 && !std::ptr::eq(it, connection);
+        let has_unsent = |it: &Connection| it.unsent_bytes() > 0;
+        // The new response is not spared, because its principal could then displace all others.
+        let pool = (UNSENT_BYTES, UNSENT_BYTES_MAX);
         while total > UNSENT_BYTES_MAX
-            && let Some(closed) = displace_oldest(&mut open, &has_unsent)
+            && total > connection.unsent_bytes()
+            && let Some(closed) =
+                self.displace(&mut open, pool, Connection::unsent_bytes, &has_unsent)
         {
             total -= closed.unsent_bytes();
         }
         Bytes::from_owner(UnsentBody { body, count })
     }
-}
 
-/// Closes the least recently active connection that `is_candidate`, and removes it from `open`.
-fn displace_oldest(
-    open: &mut Vec<Weak<Connection>>,
-    is_candidate: &dyn Fn(&Connection) -> bool,
-) -> Option<Rc<Connection>> {
-    let all = open.iter().enumerate();
-    let all = all.filter_map(|(index, it)| Some((index, it.upgrade()?)));
-    let candidates = all.filter(|(_, it)| is_candidate(it));
-    let (index, oldest) = candidates.min_by_key(|(_, it)| it.last_active.get())?;
-    oldest.displaced.notify_one();
-    open.remove(index);
-    Some(oldest)
+    /// Closes a connection that `is_candidate`, and removes it from `open`: the least recently active
+    /// one of the principal whose connections hold the largest `amount`.
+    fn displace(
+        &self,
+        open: &mut Vec<Weak<Connection>>,
+        (resource, limit): (Resource, usize),
+        amount: fn(&Connection) -> usize,
+        is_candidate: &dyn Fn(&Connection) -> bool,
+    ) -> Option<Rc<Connection>> {
+        let all = open.iter().enumerate();
+        let all = all.filter_map(|(index, it)| Some((index, it.upgrade()?)));
+        let mut shares = Shares::new(resource);
+        for (_, it) in all.clone() {
+            shares.add(&it.owner(), amount(&it));
+        }
+        let candidates = all.filter(|(_, it)| is_candidate(it));
+        let (index, closed) = candidates
+            .min_by_key(|(_, it)| (Reverse(shares.held(&it.owner())), it.last_active.get()))?;
+        closed.displaced.notify_one();
+        open.remove(index);
+        self.engine.report(&shares.exceeded(&closed.owner(), limit));
+        Some(closed)
+    }
 }
 
 struct UnsentBody {
@@ -115,6 +149,16 @@ impl Drop for UnsentBody {
 }
 
 impl Connection {
+    /// The principal to which the connection and its responses are charged.
+    pub(crate) fn owner(&self) -> Principal {
+        self.owner.borrow().clone()
+    }
+
+    /// Records that a request was authenticated as `owner`.
+    pub(crate) fn set_owner(&self, owner: &Principal) {
+        self.owner.replace(owner.clone());
+    }
+
     /// Records that a request has arrived or that its response is ready.
     pub(crate) fn touch(&self) {
         let now = Instant::now();
@@ -142,5 +186,40 @@ impl Connection {
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_open(connections: &Connections, connection: &Rc<Connection>) -> bool {
+        let open = connections.open.borrow();
+        open.iter().any(|it| it.as_ptr() == Rc::as_ptr(connection))
+    }
+
+    #[test]
+    fn the_principal_with_the_most_connections_loses_its_oldest() {
+        let connections = Connections::new(3, EngineHandle::default());
+        let all =
+            ["ann", "eve", "eve", "eve"].map(|it| connections.admit(Principal::user(it)).unwrap());
+        assert_eq!(
+            all.each_ref().map(|it| is_open(&connections, it)),
+            [true, false, true, true]
+        );
+    }
+
+    #[test]
+    fn the_principal_with_the_most_unsent_bytes_loses_its_responses() {
+        let connections = Connections::new(16, EngineHandle::default());
+        let all = [("ann", 1), ("eve", 40), ("eve", 64)].map(|(user, mib)| {
+            let connection = connections.admit(Principal::user(user)).unwrap();
+            let body = connections.track_unsent(&connection, vec![0; mib << 20].into());
+            (connection, body)
+        });
+        assert_eq!(
+            all.each_ref().map(|it| is_open(&connections, &it.0)),
+            [true, false, false]
+        );
     }
 }

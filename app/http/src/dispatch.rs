@@ -4,11 +4,10 @@
 //! authenticated, takes a permit and runs on the API thread or the scrape thread, so no handler can
 //! omit a check or delay a probe.
 //!
-//! Work that needs no login never takes a permit of `calls`. It waits for its permit in the order
-//! of arrival, because rejecting the excess would reject valid credentials along with a flood of
-//! invalid ones.
+//! Work that needs no login never takes a permit of `calls`. It waits for its permit, because
+//! rejecting the excess would reject valid credentials along with a flood of invalid ones. Waiting
+//! principals are served in turn.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,12 +17,14 @@ use axum::http::{HeaderValue, Method, Request, StatusCode, header, response};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use highwater_metadata::settings::ConsoleMode;
+use highwater_runtime::SharedPool;
+use highwater_runtime::task::Semaphore;
 use highwater_server::health::Report;
 use highwater_server::logins::Accepted;
+use highwater_types::Resource;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
 use crate::api::session::{LOGIN_PATH, LOGOUT_PATH, SESSION_PATH};
 use crate::connections::{Connection, Connections};
@@ -32,6 +33,11 @@ use crate::user::Credentials;
 use crate::{
     ApiError, AppState, EngineHandle, Engines, HttpConfig, Lifecycle, User, console, headers,
     origin,
+};
+
+const CALLS: Resource = Resource {
+    name: "http_requests",
+    limit: "fixed",
 };
 
 const METRICS_PATH: &str = "/metrics";
@@ -46,7 +52,7 @@ const PUBLIC_BODY_BYTES_MAX: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Each call of the engine holds a clone, because it continues if its client disconnects.
-type Permit = Arc<OwnedSemaphorePermit>;
+type Permit = Arc<dyn Send + Sync>;
 
 /// Responds to the requests of all connections.
 pub(crate) struct Dispatcher {
@@ -55,20 +61,21 @@ pub(crate) struct Dispatcher {
     lifecycle: Lifecycle,
     router: TowerToHyperService<Router>,
     /// The API's checks of passwords and OAuth tokens, which are slow.
-    logins: Arc<Semaphore>,
+    logins: Semaphore,
     /// The API's other work that needs no login, such as checks of session tokens.
-    checks: Arc<Semaphore>,
+    checks: Semaphore,
     /// Requests for `/metrics` and their logins, which must succeed however busy the API is.
-    scrapes: Arc<Semaphore>,
-    /// API requests of authenticated users.
-    calls: Arc<Semaphore>,
+    scrapes: Semaphore,
+    /// API requests of authenticated users. This also bounds their bodies, their long polls and
+    /// the queue of the API thread.
+    calls: SharedPool,
 }
 
 impl Dispatcher {
     pub(crate) fn new(config: HttpConfig, lifecycle: Lifecycle, engines: Engines) -> Self {
-        let permits = |divisor| Arc::new(Semaphore::new(config.connections_max / divisor));
-        let [logins, checks, scrapes, calls] = [4, 8, 8, 4].map(permits);
-        let connections = Connections::new(config.connections_max);
+        let permits = |divisor| Semaphore::new(config.connections_max / divisor);
+        let [logins, checks, scrapes] = [4, 8, 8].map(permits);
+        let connections = Connections::new(config.connections_max, engines.api.clone());
         let state = AppState {
             engine: engines.api,
             scraper: engines.scrapes,
@@ -82,7 +89,7 @@ impl Dispatcher {
             logins,
             checks,
             scrapes,
-            calls,
+            calls: SharedPool::new(CALLS),
         }
     }
 
@@ -190,6 +197,21 @@ impl Dispatcher {
         Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
     }
 
+    /// # Errors
+    /// 429 if the user of `connection` has reached its share of the API requests.
+    fn admit_call(&self, connection: &Connection) -> Result<Permit, ApiError> {
+        let limit = self.state.config.connections_max / 4;
+        match self.calls.try_charge(&connection.owner(), 1, limit) {
+            Ok(charge) => Ok(Arc::new(charge)),
+            Err(exceeded) => {
+                self.state.engine.report(&exceeded);
+                let message =
+                    format!("Too many concurrent requests: {exceeded}. Retry in a moment.");
+                Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message))
+            }
+        }
+    }
+
     async fn call_handler(
         &self,
         mut request: Parts,
@@ -214,16 +236,18 @@ impl Dispatcher {
             (false, false) => &self.checks,
         };
         let check = async |permit| match credentials {
-            Some(it) => (authenticate(engine, it, client.peer, is_scrape, permit).await).map(Some),
+            Some(it) => (authenticate(engine, it, client.clone(), is_scrape, permit).await)
+                .inspect(|User(who)| connection.set_owner(who.owner()))
+                .map(Some),
             None => Ok(None),
         };
         // Only a client that has logged in may hold a permit while it sends a body.
         let is_call = ![METRICS_PATH, SESSION_PATH, LOGIN_PATH, LOGOUT_PATH].contains(&path);
         let (user, permit, body) = if is_call {
             let user = check(wait_for(permits, connection).await).await?;
-            let permit = Arc::clone(&self.calls).try_acquire_owned().map_err(busy)?;
+            let permit = self.admit_call(connection)?;
             let body = read_body(body, BODY_BYTES_MAX).await?;
-            (user, Arc::new(permit), body)
+            (user, permit, body)
         } else {
             let body = read_body(body, PUBLIC_BODY_BYTES_MAX).await?;
             let permit = wait_for(permits, connection).await;
@@ -255,13 +279,13 @@ impl Dispatcher {
 async fn authenticate(
     engine: &EngineHandle,
     credentials: Credentials,
-    peer: SocketAddr,
+    client: Accepted,
     is_scrape: bool,
     permit: Permit,
 ) -> Result<User, ApiError> {
     let call = engine.call(move |engine| async move {
         let _permit = permit;
-        let who = credentials.check(&engine.logins, peer).await?;
+        let who = credentials.check(&engine.logins, &client).await?;
         if is_scrape && !engine.logins.may_describe_cluster(&who) {
             let message = format!(
                 "{} needs DESCRIBE on the cluster to read the metrics. Add an ACL, or set \
@@ -289,16 +313,11 @@ fn not_found() -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, message)
 }
 
-fn busy(_: TryAcquireError) -> ApiError {
-    let message = "The broker is handling too many HTTP requests. Retry in a moment.";
-    ApiError::new(StatusCode::TOO_MANY_REQUESTS, message)
-}
-
 /// The connection can be displaced while it waits, so waiting requests do not lock out the probes.
-async fn wait_for(permits: &Arc<Semaphore>, connection: &Connection) -> Permit {
-    let permit = Arc::clone(permits).acquire_owned().await;
+async fn wait_for(permits: &Semaphore, connection: &Connection) -> Permit {
+    let permit = permits.acquire_for(&connection.owner()).await;
     connection.set_busy();
-    Arc::new(permit.expect("the semaphore is never closed"))
+    Arc::new(permit)
 }
 
 async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {

@@ -5,10 +5,12 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
+use highwater_runtime::ShareMonitor;
 use highwater_server::browser::Browser;
 use highwater_server::cluster_view::ClusterView;
 use highwater_server::logins::Logins;
 use highwater_server::metrics::Metrics;
+use highwater_types::ShareExceeded;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::ApiError;
@@ -23,13 +25,15 @@ pub struct Engine {
     pub logins: Arc<Logins>,
     /// Records, MQTT publishes, sessions and the topic tree.
     pub browser: Browser,
+    /// Where to report that a principal was limited to its share.
+    pub shares: ShareMonitor,
 }
 
 type Job = Box<dyn FnOnce(Rc<Engine>) + Send>;
 
 /// Runs calls on the [`Engine`]. The engine's futures are not `Send`, and axum's must be.
 #[derive(Clone, Default)]
-pub struct EngineHandle(Arc<OnceLock<mpsc::UnboundedSender<Job>>>);
+pub struct EngineHandle(Arc<OnceLock<(mpsc::UnboundedSender<Job>, ShareMonitor)>>);
 
 /// The engines of two threads, so that no load on the API delays a scrape.
 #[derive(Clone, Default)]
@@ -48,13 +52,23 @@ impl EngineHandle {
     /// If it is called twice.
     pub fn attach(&self, engine: Engine) {
         let (sender, mut jobs) = mpsc::unbounded_channel::<Job>();
-        assert!(self.0.set(sender).is_ok(), "an engine is attached once");
+        assert!(
+            self.0.set((sender, engine.shares.clone())).is_ok(),
+            "an engine is attached once"
+        );
         let engine = Rc::new(engine);
         spawn(Box::pin(async move {
             while let Some(job) = jobs.recv().await {
                 job(Rc::clone(&engine));
             }
         }));
+    }
+
+    /// Passes `exceeded` to the broker's share monitor, unless the broker is still starting.
+    pub(crate) fn report(&self, exceeded: &ShareExceeded) {
+        if let Some((_, monitor)) = self.0.get() {
+            monitor.report(exceeded);
+        }
     }
 
     pub(crate) fn is_attached(&self) -> bool {
@@ -79,7 +93,7 @@ impl EngineHandle {
     }
 
     fn send(&self, job: Job) -> Result<(), ApiError> {
-        let jobs = self.0.get().expect("the dispatcher has checked it");
+        let (jobs, _) = self.0.get().expect("the dispatcher has checked it");
         jobs.send(job).map_err(|_| stopped())
     }
 }

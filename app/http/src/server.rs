@@ -1,12 +1,13 @@
 //! Serves HTTP/1.1 on the connections that the process accepts.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
 use highwater_metadata::settings::HttpSettings;
 use highwater_server::logins::Accepted;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Principal};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -53,9 +54,13 @@ impl HttpServer {
         }
     }
 
-    /// Spawns the task that serves a new connection.
-    pub fn serve(&self, handshake: Handshake) {
-        let Some(connection) = self.dispatcher.connections.admit() else {
+    /// Spawns the task that serves a new connection from `address`.
+    pub fn serve(&self, address: IpAddr, handshake: Handshake) {
+        let Some(connection) = self
+            .dispatcher
+            .connections
+            .admit(Principal::address(address))
+        else {
             return;
         };
         let dispatcher = Rc::clone(&self.dispatcher);

@@ -1,7 +1,5 @@
 //! Who sent a request: the `Authorization` header on a SASL listener, else the client certificate.
 
-use std::net::SocketAddr;
-
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -95,20 +93,20 @@ impl Credentials {
     pub(crate) async fn check(
         &self,
         logins: &Logins,
-        peer: SocketAddr,
+        client: &Accepted,
     ) -> Result<Identity, ApiError> {
         match self {
-            Self::Connection(user) => Ok(logins.identity(user, peer.ip())),
+            Self::Connection(user) => Ok(logins.identity(user, client)),
             Self::Password { user, password } => {
-                let checked = logins.check_password(peer, user, password).await;
+                let checked = logins.check_password(client, user, password).await;
                 checked.map_err(|_| wrong_password())
             }
             Self::Session(token) => {
                 let ended = || unauthorized("The session has ended. Log in again.");
-                logins.check_session(peer, token).ok_or_else(ended)
+                logins.check_session(client, token).ok_or_else(ended)
             }
             Self::Jwt(jwt) => {
-                let checked = logins.check_jwt(peer, jwt).await;
+                let checked = logins.check_jwt(client, jwt).await;
                 checked.map_err(|error| unauthorized(&format!("{error}.")))
             }
         }

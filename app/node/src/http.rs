@@ -46,6 +46,7 @@ fn engine(
         metrics: Box::new(ProcessMetrics::new(server, runtime, certificates)),
         logins,
         browser: server.browser(),
+        shares: server.broker().share_monitor().clone(),
     }
 }
 
@@ -192,12 +193,16 @@ async fn accept(
             continue;
         };
         let (from, runtime, log) = ((peer, Arc::clone(&listener)), runtime.clone(), log.clone());
-        server.serve(Box::pin(async move {
-            let client = Accepted::establish(&runtime, handshake_limit, &mut reader, from, &log);
-            let client = client.await?;
-            let stream: Box<dyn Stream> = Box::new(ByteStream::new(reader, writer));
-            Some((stream, client))
-        }));
+        server.serve(
+            peer.ip(),
+            Box::pin(async move {
+                let client =
+                    Accepted::establish(&runtime, handshake_limit, &mut reader, from, &log);
+                let client = client.await?;
+                let stream: Box<dyn Stream> = Box::new(ByteStream::new(reader, writer));
+                Some((stream, client))
+            }),
+        );
         // Lets a displaced connection close, and a probe finish before a burst displaces it.
         tokio::task::yield_now().await;
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::settings::Listener;
+use highwater_metadata::settings::{Interface, Listener};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{LogLimiter, NetError, Reader, Runtime, warn};
 
@@ -27,6 +27,12 @@ pub struct Accepted {
 }
 
 impl Accepted {
+    /// The protocol and the name of the listener.
+    #[must_use]
+    pub fn interface(&self) -> Interface {
+        Interface::from(&*self.listener)
+    }
+
     /// Completes the TLS handshake, if the listener has TLS, within `limit`. Returns `None` if the
     /// connection must be closed; the reason is logged as far as `log` allows.
     pub async fn establish(

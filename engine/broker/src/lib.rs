@@ -11,10 +11,11 @@
 //! | layer | module | responsibility |
 //! |---|---|---|
 //! | 13 | `lifecycle` | startup, shutdown |
+//! | 13 | `security` | logins and authorization, for all front ends |
+//! | 12 | `audit` | the audit log and its topic |
 //! | 12 | `dispatch` | collects the handlers of peer requests, and passes requests to them |
 //! | 12 | `coordinator` | runs the state machines of coordinators on the partitions of internal topics |
 //! | 11 | `access` | appends and reads for front ends, on whichever broker leads the partition |
-//! | 11 | `security` | logins and authorization, for all front ends |
 //! | 10 | `broker` | creates the services, and offers them to front ends |
 //! | 9 | `isr_updater` | ISR changes and resignations |
 //! | 8 | `recovery` | data loss reports, unclean recovery |
@@ -49,6 +50,7 @@
 
 mod accepted;
 pub mod access;
+pub mod audit;
 mod broker;
 mod catalog;
 mod config;

@@ -30,7 +30,7 @@ pub use tracing::Level;
 pub struct LogEvent {
     /// The severity.
     pub level: Level,
-    /// The path of the module that logged the event.
+    /// The path of the module that logged the event, or a target of the audit log.
     pub target: &'static str,
     /// What happened, why, and what to do.
     pub message: String,
@@ -59,51 +59,52 @@ impl fmt::Display for LogEvent {
 /// Logs that data is lost or unavailable, or that an operator must act. See [`log`](crate::log).
 #[macro_export]
 macro_rules! error {
-    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(ERROR, $runtime, [] $($rest)+) };
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(ERROR, module_path!(), $runtime, [] $($rest)+) };
 }
 
 /// Logs a fault that the broker handles, or a rejected client. See [`log`](crate::log).
 #[macro_export]
 macro_rules! warn {
-    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(WARN, $runtime, [] $($rest)+) };
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(WARN, module_path!(), $runtime, [] $($rest)+) };
 }
 
 /// Logs a normal change of state. See [`log`](crate::log).
 #[macro_export]
 macro_rules! info {
-    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(INFO, $runtime, [] $($rest)+) };
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(INFO, module_path!(), $runtime, [] $($rest)+) };
 }
 
 /// Logs a detail that is hidden by default. See [`log`](crate::log).
 #[macro_export]
 macro_rules! debug {
-    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(DEBUG, $runtime, [] $($rest)+) };
+    ($runtime:expr, $($rest:tt)+) => { $crate::log_event!(DEBUG, module_path!(), $runtime, [] $($rest)+) };
 }
 
-/// Moves one field at a time into the brackets, then emits the event.
-#[doc(hidden)]
+/// Logs with an explicit level and target. Pass empty brackets: the macro moves one field at a time
+/// into them, then emits the event.
 #[macro_export]
 macro_rules! log_event {
-    ($level:ident, $runtime:expr, [$($done:tt)*] $name:ident = %$value:expr, $($rest:tt)+) => {
+    ($level:ident, $target:expr, $runtime:expr, [$($done:tt)*] $name:ident = %$value:expr, $($rest:tt)+) => {
         $crate::log_event!(
-            $level, $runtime,
+            $level, $target, $runtime,
             [$($done)* ($name, $crate::log::private::tracing::field::display(&$value))] $($rest)+
         )
     };
-    ($level:ident, $runtime:expr, [$($done:tt)*] $name:ident = $value:expr, $($rest:tt)+) => {
-        $crate::log_event!($level, $runtime, [$($done)* ($name, $value)] $($rest)+)
+    ($level:ident, $target:expr, $runtime:expr, [$($done:tt)*] $name:ident = $value:expr, $($rest:tt)+) => {
+        $crate::log_event!($level, $target, $runtime, [$($done)* ($name, $value)] $($rest)+)
     };
-    ($level:ident, $runtime:expr, [$(($name:ident, $value:expr))*] $($message:tt)+) => {{
+    ($level:ident, $target:expr, $runtime:expr, [$(($name:ident, $value:expr))*] $($message:tt)+) => {{
         let runtime: &$crate::Runtime = &$runtime;
         if runtime.is_simulated() {
             $crate::log::private::emit(
                 runtime,
-                ($crate::log::Level::$level, module_path!()),
+                ($crate::log::Level::$level, $target),
                 format_args!($($message)+),
                 &[$((stringify!($name), &$value)),*],
             );
         } else {
             $crate::log::private::tracing::event!(
+                target: $target,
                 $crate::log::Level::$level,
                 node = runtime.node_id().map(|id| id.0),
                 $($name = $value,)*

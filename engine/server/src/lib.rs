@@ -92,6 +92,7 @@ impl Server {
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
         let frontends: [Arc<dyn Frontend>; 3] = [kafka.clone(), mqtt.clone(), reporter.clone()];
         let report = startup.run(&frontends, on_registered).await;
+        security.audit().start(&broker);
         mqtt.activate_rules().await;
         Ok((
             Self {
@@ -165,10 +166,14 @@ impl Server {
         .await;
     }
 
-    /// Disconnects the MQTT clients and publishes their wills. The broker keeps running. Before
+    /// Disconnects the MQTT clients, publishes their wills and flushes the audit log. The broker
+    /// keeps running. Before
     /// stopping a whole cluster, drain every broker: a will needs the others to be committed.
     pub fn drain(&self) -> LocalBoxFuture<'_, ()> {
-        Box::pin(self.mqtt.drain())
+        Box::pin(async {
+            self.mqtt.drain().await;
+            self.security.audit().flush().await;
+        })
     }
 
     /// Drains, then shuts down cleanly: see

@@ -1,5 +1,6 @@
 //! Logins and ACLs of Kafka clients. `tests/clients/test_acls.py` compares error codes with Kafka's.
 
+mod audit;
 mod consumer_groups;
 mod every_api;
 mod logins;

@@ -58,6 +58,8 @@ bugs! {
     AppendAckedBeforeFsync = "append-acked-before-fsync",
     /// A partition goes to its next owner before its owner has revoked it.
     AssignsBeforeRevoked = "assigns-before-revoked",
+    /// A change that was forwarded to the controller gets no audit record.
+    AuditSkipsForwarded = "audit-skips-forwarded",
     /// A resumed session waits to resend a lost record at the log end offset.
     AwaitsLostRecord = "awaits-lost-record",
     /// A lagging MQTT session reads past a routing boundary.

@@ -6,6 +6,7 @@
 
 pub(super) mod acls;
 mod admin;
+mod audit_log;
 mod connection;
 mod kafka_tenant;
 mod login;
@@ -65,6 +66,7 @@ pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
     let users = User::ALL.map(|user| format!("{user}={}", user.credential(0).to_text()));
     let reauthentication_ms = plan.reauthentication.unwrap_or_default().as_millis();
     vec![
+        ("audit.topic.enable", plan.audit_topic.to_string()),
         ("authorizer.enable", "true".to_owned()),
         ("super.users", "User:ANONYMOUS".to_owned()),
         ("sasl.initial.users", users.join(",")),
@@ -173,6 +175,9 @@ impl SecureWorkload {
                     && (!self.plan.mqtt || mqtt.probe(node).await?))
             };
             retry(workload, until, &format!("{user} on broker {node}"), probe).await?;
+        }
+        if self.plan.audit_topic {
+            audit_log::check_topic(checker, &mut admin).await?;
         }
         Ok(())
     }

@@ -24,6 +24,8 @@ pub struct SecurePlan {
     pub mqtt: bool,
     /// Whether a client produces and fetches faster than its quotas allow.
     pub quota: bool,
+    /// The brokers' `audit.topic.enable`.
+    pub audit_topic: bool,
 }
 
 impl SecurePlan {
@@ -47,6 +49,7 @@ impl Plan {
             kafka: !mqtt || chance(rng, 600),
             mqtt,
             quota: chance(rng, 400),
+            audit_topic: chance(rng, 400),
         });
     }
 }

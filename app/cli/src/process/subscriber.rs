@@ -4,8 +4,10 @@
 use std::fmt::Write as _;
 use std::{env, io};
 
+use highwater_broker::audit::Category;
 pub use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 
 use super::log::{self, LogFormat};
@@ -29,7 +31,7 @@ pub(crate) fn install(format: LogFormat, level: Option<LevelFilter>) {
     };
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
-        .with_writer(|| QueueWriter);
+        .with_writer(QueueWriter(None));
     let lines = match format {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
@@ -61,11 +63,27 @@ fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
 }
 
 /// Queues each write as one line. The formatter writes an event in a single call.
-struct QueueWriter;
+struct QueueWriter(Option<Category>);
+
+impl MakeWriter<'_> for QueueWriter {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(None)
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
+        Self(
+            Category::ALL
+                .into_iter()
+                .find(|it| it.target() == event.target()),
+        )
+    }
+}
 
 impl io::Write for QueueWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        log::write(single_line(&String::from_utf8_lossy(event)));
+        log::write_as(single_line(&String::from_utf8_lossy(event)), self.0);
         Ok(event.len())
     }
 

@@ -81,3 +81,63 @@ fn unread_responses_hold_no_permit_and_the_oldest_is_dropped_at_the_byte_limit()
     });
     assert_eq!(is_complete, [false, true, true, true, true, true]);
 }
+
+#[test]
+fn one_users_long_polls_bodies_and_connections_leave_room_for_others() {
+    let (site, _) = Site::secured(
+        "--http 127.0.0.1:0 -c listener.security.protocol.map=HTTPS:SASL_SSL,HTTP:SASL_PLAINTEXT",
+    );
+    let client = HttpClient::new(site.ready["http"].as_str().expect("an address"));
+    for user in ["ann", "eve"] {
+        site.set_password(user, "secret");
+        site.admin(&format!("acl allow {user} read topic:t"));
+    }
+    site.admin("acl allow ann describe cluster");
+    site.admin("topic create t");
+    let [ann, eve] = ["ann", "eve"].map(|it| bearer(&log_in(&client, it, "secret")));
+    let send = |request: String| {
+        let mut socket = client.connect().expect("the port is open");
+        socket.write_all(request.as_bytes()).expect("it is open");
+        socket
+    };
+    let keep_alive = |login: &str| {
+        let mut socket = send(format!("GET /api/session HTTP/1.1\r\n{login}\r\n\r\n"));
+        socket.read_exact(&mut [0]).expect("a response");
+        socket
+    };
+    let mut oldest = keep_alive(&ann);
+    let mut flood = Vec::from_iter((0..300).map(|_| keep_alive(&eve)));
+    eventually("the limit on API requests", || {
+        flood.extend(
+            [
+                format!(
+                    "GET /api/records?topic=t&from=end&wait_ms=10000 HTTP/1.1\r\n{eve}\r\n\r\n"
+                ),
+                format!(
+                    "POST /api/records HTTP/1.1\r\n{eve}\r\n{JSON}\r\nContent-Length: 9\r\n\r\n"
+                ),
+            ]
+            .map(send),
+        );
+        client.get("/api/topics", &[&eve]).status == 429
+    });
+    assert_all_are_served(&client);
+    for path in ["/live", "/ready", "/api/records?topic=t"] {
+        assert_eq!(client.get(path, &[&ann]).status, 200, "{path}");
+    }
+    let mut responses = String::new();
+    oldest
+        .write_all(b"GET /live HTTP/1.1\r\nConnection: close\r\n\r\n")
+        .expect("it is open");
+    oldest.read_to_string(&mut responses).expect("it is open");
+    assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
+    let metrics = client.get("/metrics", &[&ann]).body;
+    for resource in ["http_connections", "http_requests"] {
+        assert!(
+            metrics
+                .lines()
+                .any(|it| it.contains(resource) && it.contains("User:eve")),
+            "{resource}"
+        );
+    }
+}

@@ -53,9 +53,7 @@ async fn log_in(
     }
     user::require_passwords(&client.listener)?;
     let log_in = state.engine.call(move |engine| async move {
-        let login = engine
-            .logins
-            .log_in(client.peer, &user, password.as_bytes());
+        let login = engine.logins.log_in(&client, &user, password.as_bytes());
         let session = login.await.map_err(|_| user::wrong_password())?;
         let (token, expires_ms) = (session.token, session.expires_ms);
         Ok(json!({ "token": token, "user": user, "expires_ms": expires_ms }))

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_kafka_log::metadata::{ClusterMetadata, METADATA_TOPIC, TopicMetadata};
 use highwater_metadata::settings::Configs;
 use highwater_metadata::state::{
-    Limits, OFFSETS_TOPIC, PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
-    check_topic_name,
+    AUDIT_TOPIC, Limits, OFFSETS_TOPIC, PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC,
+    TRANSACTIONS_TOPIC, check_topic_name,
 };
 use highwater_metadata::{PartitionState, StaticSettings, Topic};
 use highwater_types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
@@ -19,8 +19,9 @@ use crate::ToolError;
 use crate::bulk_load::BulkLoader;
 
 /// Internal topics whose records would mean nothing, or something else, to Highwater.
-const SKIPPED_TOPICS: [&str; 4] = [
+const SKIPPED_TOPICS: [&str; 5] = [
     "__share_group_state",
+    AUDIT_TOPIC,
     PRESENCE_TOPIC,
     RETAINED_TOPIC,
     SESSIONS_TOPIC,

@@ -12,20 +12,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::Protocol;
-use highwater_runtime::{Pool, warn};
+use highwater_metadata::settings::{Interface, Protocol};
+use highwater_runtime::Pool;
 use highwater_sasl::{
     ClientFirst, Credential, Mechanism, SaslError, ScramHash, ScramServer, TokenError,
     bearer_token, plain_login,
 };
 use highwater_types::plant;
 
-use super::{LOG_PAUSE, Security, logged};
+use super::Security;
 
 /// A login in progress.
 #[derive(Debug)]
 pub struct Login {
-    protocol: Protocol,
+    interface: Interface,
     mechanism: Mechanism,
     peer: SocketAddr,
     /// The name that the client claims; empty until it has sent one.
@@ -36,9 +36,9 @@ pub struct Login {
 impl Login {
     /// Starts a login of the client at `peer`. Its listener must have `mechanism` enabled.
     #[must_use]
-    pub fn new(protocol: Protocol, mechanism: Mechanism, peer: SocketAddr) -> Self {
+    pub fn new(interface: Interface, mechanism: Mechanism, peer: SocketAddr) -> Self {
         Self {
-            protocol,
+            interface,
             mechanism,
             peer,
             user: String::new(),
@@ -105,31 +105,25 @@ impl Security {
     /// [`LoginFailed`].
     pub async fn check_password(
         &self,
-        protocol: Protocol,
+        interface: Interface,
         peer: SocketAddr,
         user: &str,
         password: &[u8],
     ) -> Result<Authenticated, LoginFailed> {
-        let mut login = Login::new(protocol, Mechanism::Plain, peer);
+        let mut login = Login::new(interface, Mechanism::Plain, peer);
         let proven = self.verify_password(&mut login, user, password).await;
         Ok(self.conclude(&login, proven).await?.0)
     }
 
     /// Logs and counts that the login of `peer` failed for a reason that only the front end sees.
-    pub fn log_failure(&self, protocol: Protocol, peer: SocketAddr, why: std::fmt::Arguments<'_>) {
-        self.counters.count_failure(protocol, None);
-        self.warn_of_failure(peer, why);
-    }
-
-    fn warn_of_failure(&self, peer: SocketAddr, why: std::fmt::Arguments<'_>) {
-        if let Some(suppressed) = self.failure_log.try_log(self.runtime.mono(), LOG_PAUSE) {
-            warn!(
-                self.runtime,
-                client_address = %peer,
-                suppressed = suppressed,
-                "login from {peer} failed: {why}"
-            );
-        }
+    pub fn log_failure(
+        &self,
+        interface: Interface,
+        peer: SocketAddr,
+        why: std::fmt::Arguments<'_>,
+    ) {
+        self.counters.count_failure(interface.protocol, None);
+        self.audit.failed_login((peer.ip(), &interface), None, why);
     }
 
     /// Waits for `connection.failed.authentication.delay.ms`.
@@ -148,22 +142,24 @@ impl Security {
             Ok((user, lifetime_ms, response)) => {
                 // MQTT has no way to ask a client to log in again.
                 let periodic_ms = (self.settings.reauthentication_ms)
-                    .filter(|_| login.protocol != Protocol::Mqtt);
+                    .filter(|_| login.interface.protocol != Protocol::Mqtt);
                 let limits = lifetime_ms.into_iter().chain(periodic_ms);
                 let client = Authenticated {
-                    identity: self.identity(&user, login.peer.ip()),
+                    identity: self
+                        .identity(&user, login.peer.ip())
+                        .via(login.interface.clone()),
                     lifetime: limits.min().map(Duration::from_millis),
                 };
                 return Ok((client, response));
             }
             Err(error) => error,
         };
-        let user = match login.user.as_str() {
-            "" => String::new(),
-            user => format!(" as \"{}\"", logged(user)),
-        };
-        self.counters.count_failure(login.protocol, Some(mechanism));
-        self.warn_of_failure(login.peer, format_args!("{mechanism}{user}: {error}"));
+        let user = Some(&*login.user).filter(|it| self.users().credentials(it).next().is_some());
+        self.counters
+            .count_failure(login.interface.protocol, Some(mechanism));
+        let client = (login.peer.ip(), &login.interface);
+        self.audit
+            .failed_login(client, user, format_args!("{mechanism}: {error}"));
         self.delay_failure().await;
         let why = match error {
             SaslError::UnknownUser | SaslError::WrongPassword => {

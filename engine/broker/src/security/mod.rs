@@ -7,30 +7,24 @@ mod counters;
 mod login;
 mod password_cache;
 
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
 use highwater_metadata::settings::SecuritySettings;
 use highwater_metadata::{Metadata, Users};
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{Lock, LogLimiter, Runtime, info};
+use highwater_runtime::{Lock, Runtime};
 use highwater_sasl::{Jwks, JwksError};
 use highwater_types::plant;
 
 use self::password_cache::PasswordCache;
 use crate::Broker;
+use crate::audit::AuditLog;
 pub use counters::SecurityCounters;
 pub use login::{Authenticated, Login, LoginFailed, Step};
 
-/// Minimum interval between log lines about failed logins, and between those about denials.
-const LOG_PAUSE: Duration = Duration::from_millis(100);
-
-/// Maximum length of a name from a client in a log line, in bytes.
-const LOGGED_BYTES_MAX: usize = 256;
 /// How many checks may be queued on [`highwater_runtime::Pool::Login`]. They keep the pool busy
 /// while the serving cores are. Further logins wait where a timeout can still cancel them.
 const CHECKS_MAX: usize = 256;
@@ -44,8 +38,7 @@ pub struct Security {
     has_unknown_key: AtomicBool,
     checks: Semaphore,
     passwords: Arc<PasswordCache>,
-    failure_log: LogLimiter,
-    denial_log: LogLimiter,
+    audit: Arc<AuditLog>,
     counters: SecurityCounters,
 }
 
@@ -61,10 +54,14 @@ impl Security {
             has_unknown_key: AtomicBool::new(false),
             checks: Semaphore::new(CHECKS_MAX),
             passwords: Arc::new(PasswordCache::new(key.concat())),
-            failure_log: LogLimiter::default(),
-            denial_log: LogLimiter::default(),
+            audit: AuditLog::new(broker),
             counters: SecurityCounters::default(),
         })
+    }
+
+    /// The audit log.
+    pub fn audit(&self) -> &Arc<AuditLog> {
+        &self.audit
     }
 
     /// The counters for metrics.
@@ -129,16 +126,10 @@ impl Security {
             return true;
         }
         self.counters.denials.add(1);
-        if let Some(suppressed) = self.denial_log.try_log(self.runtime.mono(), LOG_PAUSE) {
-            let (principal, name) = (logged(who.principal()), logged(name));
-            let (operation, kind, why) = (operation.name(), kind.name(), self.explain(decision));
-            info!(
-                self.runtime,
-                principal = %principal,
-                suppressed = suppressed,
-                "denied {operation} on {kind}:{name} to {principal} from {}: {why}", who.host
-            );
-        }
+        self.audit
+            .denial(who, operation.name(), (kind.name(), name), || {
+                self.explain(decision)
+            });
         false
     }
 
@@ -158,9 +149,4 @@ impl Security {
     pub fn take_unknown_key(&self) -> bool {
         self.has_unknown_key.swap(false, Ordering::Relaxed)
     }
-}
-
-/// `text` from a client, shortened and without control characters.
-fn logged(text: &str) -> impl fmt::Display {
-    text[..text.floor_char_boundary(LOGGED_BYTES_MAX)].escape_debug()
 }

@@ -7,6 +7,7 @@ use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Author
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
 use crate::KafkaFrontend;
+use crate::audit;
 use crate::client::Caller;
 
 /// Returns the response to `frame` if it is one of these requests.
@@ -17,7 +18,10 @@ pub(crate) async fn handle(
 ) -> Option<Vec<Bytes>> {
     let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
     let (correlation_id, request) = admin::decode_request(frame).ok()?;
-    let response = respond(frontend, caller, request).await;
+    let response = audit::observe(respond(frontend, caller, request.clone()), |response| {
+        audit::admin::record(frontend, &caller.identity, &request, response);
+    })
+    .await;
     Some(admin::encode_response(&response, correlation_id))
 }
 

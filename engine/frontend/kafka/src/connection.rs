@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, Broker, Next, PartialRequest, Throttle};
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::{Listener, Protocol};
+use highwater_metadata::settings::Listener;
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{NetError, Reader, Writer};
@@ -83,7 +83,10 @@ pub(crate) async fn serve(
         Identity::new(Identity::ANONYMOUS, peer.ip())
     } else {
         let user = certificate_user.as_deref().unwrap_or(Identity::ANONYMOUS);
-        frontend.security.identity(user, peer.ip())
+        frontend
+            .security
+            .identity(user, peer.ip())
+            .via(listener.as_ref().into())
     };
     let caller = Caller {
         allowed: Default::default(),
@@ -281,9 +284,11 @@ impl Connection {
             plant!(LoginNeverExpires => let end = std::time::Duration::MAX);
             if self.frontend.broker.runtime().mono() >= end {
                 let why = format_args!("its session expired before it logged in again (KIP-368)");
-                self.frontend
-                    .security
-                    .log_failure(Protocol::Kafka, self.caller.peer, why);
+                self.frontend.security.log_failure(
+                    self.listener.as_ref().into(),
+                    self.caller.peer,
+                    why,
+                );
                 // Earlier requests were accepted, and their batches are appended.
                 return self.send_all().await.and(Err(Closed));
             }

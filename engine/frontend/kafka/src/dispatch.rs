@@ -14,6 +14,7 @@ use highwater_protocol_kafka::message::{
 use highwater_runtime::error;
 use highwater_runtime::task::timeout;
 
+use crate::audit;
 use crate::authorization::denial;
 use crate::client::Caller;
 use crate::context::Context;
@@ -73,6 +74,9 @@ pub(crate) async fn dispatch(
     ) {
         return reply;
     }
+    if audit::is_change(&request) {
+        return Box::pin(handle_change(frontend, caller, (&header, request), frame)).await;
+    }
     let produce_len = matches!(request, Request::Produce(_)).then_some(frame.len());
     if let Some(limit) = deadline::controller_time_limit(&request) {
         let handled = handle_on_controller(frontend, caller, (&header, request), frame, limit);
@@ -89,6 +93,29 @@ pub(crate) async fn dispatch(
         Some(until) => with_throttle_time(&frontend.broker, &header, reply, until),
         None => reply,
     }
+}
+
+/// Handles an administrative change on the client's broker, and audits it before the response is
+/// sent.
+async fn handle_change(
+    frontend: &Arc<KafkaFrontend>,
+    caller: &Caller,
+    (header, request): (&RequestHeader, Request),
+    frame: Bytes,
+) -> Reply {
+    let handled = async {
+        match deadline::controller_time_limit(&request) {
+            Some(limit) => {
+                handle_on_controller(frontend, caller, (header, request), frame.clone(), limit)
+                    .await
+            }
+            None => handle_request(frontend, frontend.context(caller, header), request).await,
+        }
+    };
+    audit::observe(handled, |reply| {
+        audit::record(frontend, &caller.identity, &frame, reply)
+    })
+    .await
 }
 
 /// Has the controller, which may be this node, handle `request` within `limit`. A change that was

@@ -9,6 +9,7 @@
 mod admin;
 mod admin_errors;
 mod admin_limits;
+mod audit;
 mod authorization;
 mod buffers;
 mod client;

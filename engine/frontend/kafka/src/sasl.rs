@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use highwater_broker::{Authenticated, Login, Step};
-use highwater_metadata::settings::{Listener, Protocol};
+use highwater_metadata::settings::Listener;
 use highwater_protocol_kafka::message::messages::{
     ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
 };
@@ -77,7 +77,7 @@ impl Exchange<'_> {
             None => (None, self.frame_after_api_versions().await?),
         };
         let (mechanism, has_headers) = self.handshake(&frame, previous).await?;
-        let mut login = Login::new(Protocol::Kafka, mechanism, self.caller.peer);
+        let mut login = Login::new(self.listener.into(), mechanism, self.caller.peer);
         loop {
             let frame = self.next_frame().await?;
             let (header, message) = if has_headers {
@@ -269,7 +269,7 @@ impl Exchange<'_> {
     fn fail<T>(&self, why: std::fmt::Arguments<'_>) -> Option<T> {
         self.frontend
             .security
-            .log_failure(Protocol::Kafka, self.caller.peer, why);
+            .log_failure(self.listener.into(), self.caller.peer, why);
         None
     }
 }

@@ -19,6 +19,7 @@ use super::placeholders::Placeholders;
 use super::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::MetadataState;
 use crate::mapping::filter;
+use crate::settings::Interface;
 use crate::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
 
 /// Who a client is.
@@ -29,6 +30,8 @@ pub struct Identity {
     pub host: IpAddr,
     /// Whether ACLs do not apply, because authorization is off or this is a super user.
     pub is_exempt: bool,
+    /// How the client is connected; `None` if the broker acts for it, as with a will.
+    pub interface: Option<Interface>,
 }
 
 impl Identity {
@@ -42,7 +45,15 @@ impl Identity {
             principal: Principal::user(user),
             host,
             is_exempt: false,
+            interface: None,
         }
+    }
+
+    /// The same client, connected through `interface`.
+    #[must_use]
+    pub fn via(mut self, interface: Interface) -> Self {
+        self.interface = Some(interface);
+        self
     }
 
     /// `User:NAME`.

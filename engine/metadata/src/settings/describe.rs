@@ -36,9 +36,10 @@ impl Layers<'_> {
     /// Describes every setting of `topic`, sorted by name.
     #[must_use]
     pub fn describe_topic(&self, topic: &Topic) -> Vec<SettingDescription> {
+        let overrides = self.overrides_of(topic);
         sorted(topic_keys())
             .map(|key| {
-                let mut effective = self.topic_value(key.name, &topic.configs);
+                let mut effective = self.topic_value(key.name, &overrides);
                 let mut synonyms = Vec::new();
                 if effective.source == Source::DynamicTopic {
                     synonyms.push(effective.clone());

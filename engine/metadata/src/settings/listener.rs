@@ -37,6 +37,24 @@ impl Listener {
     }
 }
 
+/// The protocol and the listener through which a client is connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Interface {
+    /// The protocol.
+    pub protocol: Protocol,
+    /// The listener's name on the client's broker.
+    pub listener: Arc<str>,
+}
+
+impl From<&Listener> for Interface {
+    fn from(listener: &Listener) -> Self {
+        Self {
+            protocol: listener.protocol,
+            listener: Arc::clone(&listener.name),
+        }
+    }
+}
+
 /// The client protocol that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {

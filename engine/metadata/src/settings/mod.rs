@@ -1,6 +1,7 @@
 //! The settings registry: the supported keys, their validation, and their effective values.
 
 mod address;
+mod audit_topic;
 mod broker_keys;
 mod compat_keys;
 mod coordinators;
@@ -42,7 +43,7 @@ pub use http_keys::{ConsoleMode, HttpSettings};
 pub use key::{Key, SettingsLimits, Support, Synonym, Update};
 pub use kind::{Kind, ValueType};
 pub use layers::{Layers, Source, SourcedValue};
-pub use listener::{ClientAuth, Listener, Protocol, SecurityProtocol, TlsSettings};
+pub use listener::{ClientAuth, Interface, Listener, Protocol, SecurityProtocol, TlsSettings};
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
 pub use metrics_keys::{MetricsDetail, MetricsSettings};

@@ -15,6 +15,12 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 /// Sorted by name.
 pub(super) static SECURITY_KEYS: &[Key] = &[
     key("allow.everyone.if.no.acl.found", bool(), Some("false"), "Whether everyone may use a resource that no ACL names. If false, only super users may.").at_start(),
+    key("audit.topic.enable", bool(), Some("false"),
+        "Whether this broker also writes its audit log to the internal topic `__audit_log`. Use the same value on all brokers.").at_start(),
+    key("audit.topic.retention.bytes", long(-1), Some("1073741824"),
+        "The `retention.bytes` of each of the four partitions of `__audit_log`; -1 for no limit. Use the same value on all brokers.").at_start(),
+    key("audit.topic.retention.ms", long(-1), Some("7776000000"),
+        "The `retention.ms` of `__audit_log`; -1 for no limit. Use the same value on all brokers.").at_start(),
     key("authorizer.class.name", Kind::Choice { supported: &[STANDARD_AUTHORIZER, ""] }, Some(""), "Kafka's way to set `authorizer.enable`. Other authorizers are not supported.").at_start(),
     key("authorizer.enable", bool(), Some("false"), "Whether ACLs are enforced, for Kafka and MQTT clients. If false, every client may do everything. Use the same value on all brokers.").at_start(),
     key("connection.failed.authentication.delay.ms", int(0), Some("100"), "How long the broker waits before it responds to a failed login.").at_start(),
@@ -38,6 +44,8 @@ pub struct SecuritySettings {
     pub has_authorizer: bool,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_unprotected: bool,
+    /// `audit.topic.enable`.
+    pub has_audit_topic: bool,
     /// `super.users`, each as `User:NAME`.
     pub super_users: Vec<String>,
     /// `sasl.initial.users`.
@@ -73,6 +81,7 @@ impl Layers<'_> {
             has_authorizer: text("authorizer.enable") == "true"
                 || text("authorizer.class.name") == STANDARD_AUTHORIZER,
             allows_unprotected: text("allow.everyone.if.no.acl.found") == "true",
+            has_audit_topic: text("audit.topic.enable") == "true",
             super_users: list("super.users", ';'),
             initial_users: Arc::new(users.expect("values are checked when they are set")),
             failure_delay_ms: count("connection.failed.authentication.delay.ms"),

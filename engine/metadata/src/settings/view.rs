@@ -285,7 +285,7 @@ impl Layers<'_> {
     /// Returns the effective settings of `topic`.
     #[must_use]
     pub fn topic_settings(&self, topic: &Topic) -> TopicSettings {
-        let overrides = &topic.configs;
+        let overrides = &*self.overrides_of(topic);
         let text = |name| self.topic_value(name, overrides).value;
         let number = |name| -> i64 {
             text(name)

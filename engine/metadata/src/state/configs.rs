@@ -201,6 +201,9 @@ fn topic_configured(
     changes: Vec<ConfigChange>,
     default: Durability,
 ) -> Result<MetadataRecord, AlterConfigError> {
+    if &*topic.name == super::AUDIT_TOPIC {
+        return Err(AlterConfigError::AuditTopic);
+    }
     overrides_after(topic.configs.clone(), &changes)?;
     // Removing an override selects the current default. No other change may alter the durability.
     let is_overridden = Durability::of_overrides(&topic.configs).is_some();

@@ -89,6 +89,9 @@ pub const SESSIONS_TOPIC: &str = "__mqtt_sessions";
 /// The internal topic with the connects and disconnects of MQTT clients.
 pub const PRESENCE_TOPIC: &str = "__mqtt_presence";
 
+/// The internal topic with the audit log. Only a broker creates it, and its settings are static.
+pub const AUDIT_TOPIC: &str = "__audit_log";
+
 /// The defaults of [`PRESENCE_TOPIC`], which is a bounded history. A Kafka consumer may create it.
 const PRESENCE_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "delete"),
@@ -158,6 +161,7 @@ impl MetadataState {
             }
         };
         let internal = [
+            AUDIT_TOPIC,
             OFFSETS_TOPIC,
             TRANSACTIONS_TOPIC,
             RETAINED_TOPIC,
@@ -174,6 +178,7 @@ impl MetadataState {
         let mut configs = overrides_after(Configs::new(), &changes)?;
         let defaults = match &*new.name {
             PRESENCE_TOPIC => PRESENCE_CONFIGS,
+            AUDIT_TOPIC => &[],
             // Not left to the MQTT front end, because a Kafka client may create the topic first.
             crate::mapping::MESSAGES_TOPIC => &[("retention.budget.enable", "true")],
             _ if internal => &[("cleanup.policy", "compact")],
@@ -202,7 +207,8 @@ impl MetadataState {
     /// [`CreateTopicError`] for a name that is not allowed, taken, or too similar to a taken one.
     pub fn check_new_name(&self, name: &str) -> Result<(), CreateTopicError> {
         check_topic_name(name)?;
-        if name == "__cluster_metadata" {
+        let blocks_audit = name != AUDIT_TOPIC && folded(name).as_deref() == Some(AUDIT_TOPIC);
+        if name == "__cluster_metadata" || blocks_audit {
             return Err(CreateTopicError::Reserved {
                 name: name.to_owned(),
             });
@@ -282,7 +288,9 @@ impl MetadataState {
 /// and of MQTT must be at least as durable as every topic that it refers to.
 pub(super) fn default_durability_of(name: &str, default: Durability) -> Durability {
     match name {
-        TRANSACTIONS_TOPIC | RETAINED_TOPIC | SESSIONS_TOPIC | PRESENCE_TOPIC => Durability::Fsync,
+        AUDIT_TOPIC | TRANSACTIONS_TOPIC | RETAINED_TOPIC | SESSIONS_TOPIC | PRESENCE_TOPIC => {
+            Durability::Fsync
+        }
         _ => default,
     }
 }

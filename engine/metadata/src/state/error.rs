@@ -269,6 +269,11 @@ pub enum AlterConfigError {
     /// The key or the value is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
+    /// No client may change the settings of the audit log.
+    #[error(
+        "The settings of __audit_log are static: see audit.topic.retention.ms and audit.topic.retention.bytes."
+    )]
+    AuditTopic,
     /// A value that internal topics must not have.
     #[error("Invalid value {value:?} for setting {key}: nothing in an internal topic may expire")]
     Internal {

@@ -41,8 +41,8 @@ pub(crate) use capacity::Capacity;
 pub use capacity::CapacityError;
 pub use configs::{ConfigOp, ConfigOpKind};
 pub use create::{
-    Assignment, Limits, NewTopic, OFFSETS_TOPIC, PRESENCE_TOPIC, PlacementRules, RETAINED_TOPIC,
-    SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
+    AUDIT_TOPIC, Assignment, Limits, NewTopic, OFFSETS_TOPIC, PRESENCE_TOPIC, PlacementRules,
+    RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
 pub use elect::{BrokerStatus, ElectError, Election, ElectionContext};
 pub use error::{

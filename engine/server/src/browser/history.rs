@@ -47,7 +47,7 @@ impl Browser {
         check_limit(limit)?;
         let quotas = (self.server.broker.runtime(), &*self.server.quotas);
         let mut throttle = await_quota(quotas, QuotaKey::ConsumerByteRate, who).await?;
-        let _permit = self.scans.acquire().await;
+        let _permit = self.scans.acquire_for(who.owner()).await;
         let history = self
             .server
             .mqtt

@@ -24,8 +24,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
+use highwater_broker::audit::{Change, Outcome};
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
 use highwater_runtime::task::Semaphore;
+use highwater_types::Offset;
 use serde::Serialize;
 
 pub use highwater_broker::access::BrowseError;
@@ -40,7 +42,8 @@ use crate::Server;
 /// The maximum `limit` of every request.
 pub const LIMIT_MAX: u32 = 500;
 
-/// How many requests scan at once, which bounds their memory. The others wait.
+/// How many requests scan at once, which bounds their memory. The others wait, and their
+/// users are served in turn.
 const SCANS_MAX: usize = 4;
 
 /// Where a read starts.
@@ -136,6 +139,35 @@ impl Server {
 }
 
 impl Browser {
+    /// Records a write in the audit log, with its partition and offset but without its content.
+    fn audit(
+        &self,
+        who: &Identity,
+        action: &'static str,
+        resource: (&'static str, &str),
+        written: Result<(u32, Offset), &BrowseError>,
+    ) {
+        let outcome = match written {
+            Ok(_) => Outcome::Success,
+            // The authorizer has recorded the denial.
+            Err(BrowseError::Denied(_)) => return,
+            Err(BrowseError::OutcomeUnknown(why)) => Outcome::Unknown(why.clone()),
+            Err(error) => Outcome::Failed(error.to_string()),
+        };
+        let place =
+            written.map(|(partition, offset)| format!("partition={partition}, offset={offset}"));
+        let details = &place.unwrap_or_default();
+        self.server.security.audit().change(
+            who,
+            &Change {
+                action,
+                resource,
+                details,
+                outcome,
+            },
+        );
+    }
+
     /// Checks the ACLs, and logs a denial.
     fn authorize(
         &self,

@@ -75,8 +75,24 @@ impl Browser {
         who: &Identity,
         message: SingleMessage,
     ) -> Result<Written, BrowseError> {
-        let published = self.server.mqtt.publish_single(&self.router, who, message);
-        let (TopicIdPartition { topic, partition }, offset) = published.await?;
+        let action = match (message.retain, message.payload.is_empty()) {
+            (false, _) => "Publish",
+            (true, false) => "PublishRetained",
+            (true, true) => "DeleteRetained",
+        };
+        let name = message.topic.clone();
+        let published = self
+            .server
+            .mqtt
+            .publish_single(&self.router, who, message)
+            .await;
+        self.audit(
+            who,
+            action,
+            ("mqtt", &name),
+            published.as_ref().map(|it| (it.0.partition, it.1)),
+        );
+        let (TopicIdPartition { topic, partition }, offset) = published?;
         let state = self.server.broker.metadata().state();
         let name = state.topic_by_id(topic).map(|it| it.name.to_string());
         let is_visible =
@@ -99,7 +115,7 @@ impl Browser {
     ) -> Result<SessionList, BrowseError> {
         self.authorize(who, Operation::Describe, CLUSTER)?;
         check_limit(limit)?;
-        let (_permit, mqtt) = (self.scans.acquire().await, &self.server.mqtt);
+        let (_permit, mqtt) = (self.scans.acquire_for(who.owner()).await, &self.server.mqtt);
         Ok(mqtt.sessions(&self.router, (after, filter), limit).await)
     }
 
@@ -110,7 +126,7 @@ impl Browser {
         client_id: String,
     ) -> Result<SessionView, BrowseError> {
         self.authorize(who, Operation::Describe, CLUSTER)?;
-        let _permit = self.scans.acquire().await;
+        let _permit = self.scans.acquire_for(who.owner()).await;
         self.server.mqtt.session(&self.router, client_id).await
     }
 
@@ -126,7 +142,7 @@ impl Browser {
         check_limit(limit)?;
         let quotas = (self.server.broker.runtime(), &*self.server.quotas);
         let mut throttle = await_quota(quotas, QuotaKey::ConsumerByteRate, who).await?;
-        let _permit = self.scans.acquire().await;
+        let _permit = self.scans.acquire_for(who.owner()).await;
         let rights = (who, self.allows(who, Operation::Describe, CLUSTER));
         // One more child tells whether there is a next page.
         let level = (self.server.mqtt).tree(&self.router, rights, (path.clone(), after), limit + 1);

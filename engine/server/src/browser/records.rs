@@ -53,7 +53,7 @@ impl Browser {
             Seek::Latest | Seek::Before(_) => Some(SeekTarget::Offset(Offset::ZERO)),
             _ => None,
         };
-        let mut is_done = self.scan_round(&mut scan, first).await;
+        let mut is_done = self.scan_round(who, &mut scan, first).await;
         while !is_done && runtime.mono() < deadline {
             // The caller learns of an unavailable partition after one wait.
             let has_unavailable = scan.has_unavailable();
@@ -63,7 +63,7 @@ impl Browser {
             runtime.sleep(ROUND_PAUSE).await;
             // The right may have been revoked during the wait.
             self.authorize(who, Operation::Read, resource)?;
-            is_done = self.scan_round(&mut scan, None).await || has_unavailable;
+            is_done = self.scan_round(who, &mut scan, None).await || has_unavailable;
         }
         throttle.record(quotas, scan.response_bytes);
         Ok(scan.finish(&broker.metadata().state(), runtime.wall_ms()))
@@ -92,7 +92,14 @@ impl Browser {
             &self.server.kafka,
             TopicIdPartition::new(found.id, partition),
         );
-        let offset = kafka.produce_single(&self.router, who, key, record).await?;
+        let written = kafka.produce_single(&self.router, who, key, record).await;
+        self.audit(
+            who,
+            "Produce",
+            ("topic", topic),
+            written.as_ref().map(|it| (partition, *it)),
+        );
+        let offset = written?;
         Ok(Written {
             topic: Some(topic.to_owned()),
             partition,
@@ -104,7 +111,7 @@ impl Browser {
 impl Browser {
     /// Scans what is committed now, from `first` or else from the cursor. Returns the result of
     /// [`Scan::end_round`].
-    async fn scan_round(&self, scan: &mut Scan, first: Option<SeekTarget>) -> bool {
+    async fn scan_round(&self, who: &Identity, scan: &mut Scan, first: Option<SeekTarget>) -> bool {
         let broker = &self.server.broker;
         let seeks = Seeks::new(scan, &broker.metadata().state(), first, None);
         let replies = self
@@ -112,7 +119,7 @@ impl Browser {
             .call_each(seeks.calls, SEEK_TIMEOUT, false)
             .await;
         scan.start(ranges(scan, seeks.slots, replies));
-        let _permit = self.scans.acquire().await;
+        let _permit = self.scans.acquire_for(who.owner()).await;
         let runtime = broker.runtime();
         let deadline = runtime.mono() + SCAN_TIMEOUT;
         while let Some((slot, from, bytes_max)) = scan.next_read(runtime.mono() >= deadline) {

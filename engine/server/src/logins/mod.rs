@@ -2,15 +2,13 @@
 
 mod sessions;
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use highwater_broker::{Accepted, LoginFailed};
 use highwater_broker::{Login, Security, Step};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
-use highwater_metadata::settings::Protocol;
-use highwater_runtime::{Lock, Runtime};
+use highwater_runtime::{Lock, Runtime, ShareMonitor};
 use highwater_sasl::{Mechanism, bearer_message};
 
 use crate::Server;
@@ -34,6 +32,7 @@ impl Server {
             runtime: self.broker().runtime().clone(),
             security: Arc::clone(self.security()),
             sessions: Lock::default(),
+            shares: self.broker().share_monitor().clone(),
         })
     }
 }
@@ -44,44 +43,45 @@ pub struct Logins {
     runtime: Runtime,
     security: Arc<Security>,
     sessions: Lock<Sessions>,
+    shares: ShareMonitor,
 }
-
-impl Logins {}
 
 impl Logins {
     /// The identity of a user who has authenticated by certificate, or of
     /// [`Identity::ANONYMOUS`].
-    pub fn identity(&self, user: &str, host: IpAddr) -> Identity {
-        self.security.identity(user, host)
+    pub fn identity(&self, user: &str, from: &Accepted) -> Identity {
+        self.security
+            .identity(user, from.peer.ip())
+            .via(from.interface())
     }
 
     /// Checks a password.
     pub async fn check_password(
         &self,
-        peer: SocketAddr,
+        from: &Accepted,
         user: &str,
         password: &[u8],
     ) -> Result<Identity, LoginFailed> {
         let client = self
             .security
-            .check_password(Protocol::Http, peer, user, password)
+            .check_password(from.interface(), from.peer, user, password)
             .await?;
         Ok(client.identity)
     }
 
     /// Checks a JWT as OAUTHBEARER does.
-    pub async fn check_jwt(&self, peer: SocketAddr, jwt: &str) -> Result<Identity, LoginFailed> {
-        let login = Login::new(Protocol::Http, Mechanism::OAuthBearer, peer);
+    pub async fn check_jwt(&self, from: &Accepted, jwt: &str) -> Result<Identity, LoginFailed> {
+        let login = Login::new(from.interface(), Mechanism::OAuthBearer, from.peer);
         match self.security.step(login, &bearer_message(jwt)).await? {
             Step::Done(client, _) => Ok(client.identity),
             Step::Challenge(..) => unreachable!("OAUTHBEARER has one step"),
         }
     }
 
-    /// Checks a password and creates a session, which may displace the oldest one.
+    /// Checks a password and creates a session, which may displace another.
     pub async fn log_in(
         &self,
-        peer: SocketAddr,
+        from: &Accepted,
         user: &str,
         password: &[u8],
     ) -> Result<NewSession, LoginFailed> {
@@ -89,27 +89,34 @@ impl Logins {
         let users = self.security.users();
         let client = self
             .security
-            .check_password(Protocol::Http, peer, user, password)
+            .check_password(from.interface(), from.peer, user, password)
             .await?;
         let lifetime = client.lifetime.unwrap_or(Duration::MAX);
         let lifetime = lifetime.min(SESSION_LIFETIME);
         let words = [(); 4].map(|()| format!("{:016x}", self.runtime.draw("session-token")));
-        let (token, expires) = (words.concat(), self.runtime.mono() + lifetime);
-        self.sessions.lock().insert(&token, user, &users, expires);
+        let now = self.runtime.mono();
+        let (token, expires) = (words.concat(), now + lifetime);
+        let exceeded = self
+            .sessions
+            .lock()
+            .insert(&token, user, &users, now..expires);
+        if let Some(exceeded) = exceeded {
+            self.shares.report(&exceeded);
+        }
         let expires_ms = self.runtime.wall_ms() + lifetime.as_millis() as i64;
         Ok(NewSession { token, expires_ms })
     }
 
     /// The user of a session. `None`, which is logged, if `token` is unknown or has expired, or if
     /// the user's credentials have changed since the login.
-    pub fn check_session(&self, peer: SocketAddr, token: &str) -> Option<Identity> {
+    pub fn check_session(&self, from: &Accepted, token: &str) -> Option<Identity> {
         let (users, now) = (self.security.users(), self.runtime.mono());
         let user = self.sessions.lock().user_of(token, &users, now);
         if user.is_none() {
             let why = format_args!("the session token is unknown or no longer valid");
-            self.security.log_failure(Protocol::Http, peer, why);
+            self.security.log_failure(from.interface(), from.peer, why);
         }
-        Some(self.security.identity(&user?, peer.ip()))
+        Some(self.identity(&user?, from))
     }
 
     /// Ends the session of `token`, if there is one.

@@ -1,23 +1,41 @@
 //! The bounded table of sessions.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use highwater_metadata::Users;
 use highwater_sasl::{Credential, ScramHash};
+use highwater_types::{Principal, Resource, ShareExceeded, Shares};
 
-/// The maximum number of sessions of one user, who therefore cannot displace those of others.
+const SESSIONS: Resource = Resource {
+    name: "http_sessions",
+    limit: "fixed",
+};
+
+/// The maximum number of sessions of one user.
 const SESSIONS_PER_USER_MAX: usize = 32;
 
 /// The maximum number of sessions.
 const SESSIONS_MAX: usize = 4_096;
 
 /// Sessions by the SHA-256 of their token, so that the duration of a lookup reveals no token.
-#[derive(Default)]
-pub(super) struct Sessions(BTreeMap<Vec<u8>, Session>);
+pub(super) struct Sessions {
+    by_token: BTreeMap<Vec<u8>, Session>,
+    shares: Shares,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self {
+            by_token: BTreeMap::new(),
+            shares: Shares::new(SESSIONS),
+        }
+    }
+}
 
 struct Session {
-    user: String,
+    owner: Principal,
     /// The user's credentials at the login.
     credentials: Vec<Credential>,
     /// In monotonic time.
@@ -25,45 +43,100 @@ struct Session {
 }
 
 impl Sessions {
-    /// Adds a session of `user`, who is one of `users`. At a limit, it replaces the session that
-    /// expires first.
-    pub(super) fn insert(&mut self, token: &str, user: &str, users: &Users, expires: Duration) {
-        self.make_room(SESSIONS_PER_USER_MAX, &|session| session.user == user);
-        self.make_room(SESSIONS_MAX, &|_| true);
+    /// Adds a session of `user`, who is one of `users`; its `lifetime` starts now. If the table is
+    /// full, the user with the most sessions loses one, and is returned.
+    pub(super) fn insert(
+        &mut self,
+        token: &str,
+        user: &str,
+        users: &Users,
+        lifetime: Range<Duration>,
+    ) -> Option<ShareExceeded> {
+        for (_, expired) in self
+            .by_token
+            .extract_if(.., |_, it| it.expires <= lifetime.start)
+        {
+            self.shares.sub(&expired.owner, 1);
+        }
+        let owner = Principal::user(user);
+        if self.shares.held(&owner) >= SESSIONS_PER_USER_MAX {
+            self.remove_oldest(&owner);
+        }
+        let exceeded = self.shares.reclaim_from(SESSIONS_MAX - 1).map(|largest| {
+            // Among equals, the user who logs in makes the room.
+            let is_largest = self.shares.held(&owner) == largest.held;
+            let from = if is_largest {
+                &owner
+            } else {
+                &largest.principal
+            };
+            self.shares.exceeded(from, SESSIONS_MAX)
+        });
+        if let Some(exceeded) = &exceeded {
+            self.remove_oldest(&exceeded.principal);
+        }
+        self.shares.add(&owner, 1);
         let session = Session {
-            user: user.to_owned(),
+            owner,
             credentials: users.credentials(user).cloned().collect(),
-            expires,
+            expires: lifetime.end,
         };
-        self.0.insert(key_of(token), session);
+        self.by_token.insert(key_of(token), session);
+        exceeded
     }
 
     /// The user of `token`, if the session has not expired and the user is unchanged in `users`.
     pub(super) fn user_of(&mut self, token: &str, users: &Users, now: Duration) -> Option<String> {
-        let session = self.0.get(&key_of(token))?;
-        let is_unchanged = users.credentials(&session.user).eq(&session.credentials);
+        let session = self.by_token.get(&key_of(token))?;
+        let user = session.owner.user_name()?;
+        let is_unchanged = users.credentials(user).eq(&session.credentials);
         // The list is empty if the user was created during the login.
         if now < session.expires && is_unchanged && !session.credentials.is_empty() {
-            return Some(session.user.clone());
+            return Some(user.to_owned());
         }
         self.remove(token);
         None
     }
 
     pub(super) fn remove(&mut self, token: &str) {
-        self.0.remove(&key_of(token));
+        self.remove_key(&key_of(token));
     }
 
-    fn make_room(&mut self, max: usize, counts: &dyn Fn(&Session) -> bool) {
-        let counted: Vec<_> = self.0.iter().filter(|(_, it)| counts(it)).collect();
-        if counted.len() >= max
-            && let Some((key, _)) = counted.into_iter().min_by_key(|(_, it)| it.expires)
-        {
-            self.0.remove(&key.clone());
+    fn remove_oldest(&mut self, owner: &Principal) {
+        let own = self.by_token.iter().filter(|(_, it)| it.owner == *owner);
+        if let Some((key, _)) = own.min_by_key(|(_, it)| it.expires) {
+            self.remove_key(&key.clone());
+        }
+    }
+
+    fn remove_key(&mut self, key: &[u8]) {
+        if let Some(session) = self.by_token.remove(key) {
+            self.shares.sub(&session.owner, 1);
         }
     }
 }
 
 fn key_of(token: &str) -> Vec<u8> {
     ScramHash::Sha256.digest(token.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_logins_to_a_full_table_displace_only_the_same_user() {
+        let (mut sessions, users) = (Sessions::default(), Users::default());
+        let others = (1..SESSIONS_MAX).map(|it| format!("user-{it}"));
+        for (user, at) in others.chain(vec!["eve".to_owned(); 40]).zip(1..) {
+            sessions.insert(
+                &at.to_string(),
+                &user,
+                &users,
+                Duration::ZERO..Duration::from_secs(at),
+            );
+        }
+        assert_eq!(sessions.by_token.len(), SESSIONS_MAX);
+        assert_eq!(sessions.shares.held(&Principal::user("eve")), 1);
+    }
 }

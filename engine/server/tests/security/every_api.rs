@@ -35,13 +35,13 @@ const HIDDEN: &str = "hidden";
 
 const REQUESTS_PER_VERSION: usize = 150;
 
-fn versions() -> impl Iterator<Item = (ApiKey, i16)> {
+pub(super) fn versions() -> impl Iterator<Item = (ApiKey, i16)> {
     APIS.iter()
         .flat_map(|api| (api.served_min..=api.served_max).map(|version| (api.key, version)))
 }
 
 /// A request about the topic, group or transactional id `known`, or about one that does not exist.
-fn random_request(secured: &Secured, key: ApiKey, version: i16) -> Bytes {
+pub(super) fn random_request(secured: &Secured, key: ApiKey, version: i16) -> Bytes {
     let words = ["known", "known", "new", "1"].map(str::to_owned);
     let contents = [batch::write(&batch_of(&["a"]), Codec::None).freeze()];
     let mut ids: Vec<[u8; 16]> = secured
@@ -64,7 +64,7 @@ fn random_request(secured: &Secured, key: ApiKey, version: i16) -> Bytes {
 }
 
 /// Creates a topic with a record, a group with an offset and a transactional id, all called `name`.
-async fn populate(admin: &mut KafkaClient, name: &'static str) {
+pub(super) async fn populate(admin: &mut KafkaClient, name: &'static str) {
     admin.auto_create(name).await;
     assert_eq!(
         admin.produce(name, &batch_of(&[HIDDEN])).await.error_code,

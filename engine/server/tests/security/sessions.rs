@@ -1,23 +1,36 @@
 //! The sessions with which HTTP clients stay logged in.
 
-use std::net::SocketAddr;
-
-use highwater_server::logins::Logins;
+use highwater_metadata::settings::{Listener, Protocol, SecurityProtocol, parse_listeners};
+use highwater_server::logins::{Accepted, Logins};
 
 use super::logins::change;
 use super::*;
 
-fn peer() -> SocketAddr {
-    ([10, 0, 0, 9], 1).into()
+fn client() -> Accepted {
+    let listener = Listener {
+        name: "HTTP".into(),
+        protocol: Protocol::Http,
+        security: SecurityProtocol::SaslPlaintext,
+        address: parse_listeners("127.0.0.1:1").unwrap().remove(0).address,
+        advertised: None,
+        mechanisms: Vec::new(),
+        tls: None,
+        trusted_proxies: Default::default(),
+    };
+    Accepted {
+        peer: ([10, 0, 0, 9], 1).into(),
+        listener: Arc::new(listener),
+        certificate_user: None,
+    }
 }
 
 async fn token_of(logins: &Logins, user: &str) -> String {
-    let session = logins.log_in(peer(), user, PASSWORD).await;
+    let session = logins.log_in(&client(), user, PASSWORD).await;
     session.expect("the password is right").token
 }
 
 fn is_valid(logins: &Logins, token: &str) -> bool {
-    logins.check_session(peer(), token).is_some()
+    logins.check_session(&client(), token).is_some()
 }
 
 #[test]
@@ -31,7 +44,7 @@ fn a_session_ends_when_its_users_credential_is_changed_or_deleted() {
                 token_of(logins, "admin").await,
                 token_of(logins, "ann").await,
             );
-            let who = logins.check_session(peer(), &ann).expect("it is valid");
+            let who = logins.check_session(&client(), &ann).expect("it is valid");
             assert_eq!((who.user(), who.is_exempt), ("ann", false));
             change(&secured, "ann", password).await;
             assert_eq!(
@@ -78,7 +91,7 @@ fn a_wrong_password_gets_no_session_and_is_delayed() {
     world.block_on(async {
         let logins = Secured::start(&world, &[]).await.broker.server().logins();
         let began = world.mono();
-        assert!(logins.log_in(peer(), "ann", b"wrong").await.is_err());
+        assert!(logins.log_in(&client(), "ann", b"wrong").await.is_err());
         assert!(world.mono() - began >= Duration::from_millis(100));
     });
 }

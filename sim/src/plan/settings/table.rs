@@ -144,6 +144,11 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
         "proxy.protocol.trusted.addresses",
         Not("no simulated client is behind a proxy"),
     ),
+    ("audit.topic.enable", Planned),
+    (
+        "audit.topic.retention.bytes audit.topic.retention.ms",
+        Not("no run fills a segment of the audit topic"),
+    ),
     (
         "authorizer.class.name",
         Not("it is another name for authorizer.enable"),

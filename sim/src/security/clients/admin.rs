@@ -120,7 +120,7 @@ impl Admin {
     }
 
     /// Sets `entry` to `value`, and returns whether that was acknowledged.
-    async fn change(&mut self, entry: Entry, value: Value) -> bool {
+    pub async fn change(&mut self, entry: Entry, value: Value) -> bool {
         let checker = Rc::clone(&self.checker);
         let (workload, began) = (&checker.workload, exec::now());
         let (node, live_before) = (any_broker(workload, &mut self.rng), self.live_brokers());
@@ -133,6 +133,9 @@ impl Admin {
         };
         checker.model.borrow_mut().changes.push(change);
         let result = self.send(node, entry, value).await;
+        if result == Ok(0) {
+            super::audit_log::check_acknowledged(&checker, node, (entry, value), began);
+        }
         let what = format!("{} through broker {node}", entry.with(value));
         let outcome = match result {
             Ok(code) if code == 0 || code == RESOURCE_NOT_FOUND && value.is_none() => {

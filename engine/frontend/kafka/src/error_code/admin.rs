@@ -160,7 +160,9 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
         AlterConfigError::Setting(_)
         | AlterConfigError::Internal { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidConfig,
-        AlterConfigError::TooManyGroups { .. } => ResponseError::PolicyViolation,
+        AlterConfigError::TooManyGroups { .. } | AlterConfigError::AuditTopic => {
+            ResponseError::PolicyViolation
+        }
         AlterConfigError::UnknownBroker { .. }
         | AlterConfigError::GroupId { .. }
         | AlterConfigError::NullValue { .. }

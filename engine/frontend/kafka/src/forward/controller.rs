@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_broker::ControllerCallError;
 use highwater_metadata::acl::Identity;
+use highwater_metadata::settings::{Interface, Protocol};
 use highwater_protocol_kafka::message::messages::{ProduceRequest, RequestHeader as WireHeader};
 use highwater_protocol_kafka::message::{ApiKey, Request, StrBytes, decode_request};
 use highwater_protocol_peer::{PeerRejection, Response};
@@ -94,6 +95,11 @@ impl KafkaFrontend {
         } = request;
         let peer: SocketAddr = client.parse().ok()?;
         let mut identity = self.security.identity(user, peer.ip());
+        // The console's writes name no listener.
+        identity.interface = (!listener.is_empty()).then(|| Interface {
+            protocol: Protocol::Kafka,
+            listener: listener.as_str().into(),
+        });
         // While the brokers' settings differ, as in a rolling restart, the stricter ones apply.
         identity.is_exempt &= is_exempt;
         plant!(ForwardedRequestUnchecked => identity.is_exempt = true);

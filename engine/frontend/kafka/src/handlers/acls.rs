@@ -168,7 +168,8 @@ fn require_authorizer(frontend: &KafkaFrontend) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn acl(asked: &AclCreation) -> Result<Arc<Acl>, ApiError> {
+/// Validates one entry of CreateAcls.
+pub(crate) fn acl(asked: &AclCreation) -> Result<Arc<Acl>, ApiError> {
     let acl = Acl {
         resource_type: known(
             asked.resource_type,
@@ -194,7 +195,8 @@ fn acl(asked: &AclCreation) -> Result<Arc<Acl>, ApiError> {
     checked.map_err(|error| (ResponseError::InvalidRequest, error.to_string()))
 }
 
-fn filter(asked: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
+/// Validates one entry of DeleteAcls.
+pub(crate) fn filter(asked: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
     fn or_any<T>(code: i8, parse: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, ApiError> {
         (code != ANY).then(|| known(code, parse, what)).transpose()
     }

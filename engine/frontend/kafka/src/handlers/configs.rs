@@ -33,9 +33,9 @@ use crate::handlers::topics::{ApiError, error_fields};
 use crate::unsupported::{Feature, is_unsupported_setting};
 
 /// Kafka's resource types.
-pub(super) const TOPIC: i8 = 2;
-pub(super) const BROKER: i8 = 4;
-pub(super) const GROUP: i8 = 32;
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const BROKER: i8 = 4;
+pub(crate) const GROUP: i8 = 32;
 
 /// A config resource: the topic, group or broker that a setting applies to.
 #[derive(Clone, Debug)]

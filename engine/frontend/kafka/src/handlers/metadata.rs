@@ -8,6 +8,7 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Operation, ResourceType};
+use highwater_metadata::state::AUDIT_TOPIC;
 use highwater_metadata::state::{NewTopic, PartitionState, Topic, check_topic_name};
 use highwater_protocol_kafka::message::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -23,6 +24,7 @@ use highwater_protocol_kafka::message::{ApiKey, StrBytes};
 use highwater_types::TopicId;
 
 use crate::KafkaFrontend;
+use crate::audit;
 use crate::authorization::{Access, OPERATIONS_OMITTED};
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
@@ -223,6 +225,7 @@ async fn auto_create_missing(
     for name in names.iter().filter(|name| catalog.named(name).is_none()) {
         match state.topic(name) {
             Some(_) => coming = true,
+            None if name.as_str() == AUDIT_TOPIC => {}
             None if check_topic_name(name).is_ok() => missing.push(NewTopic::named(name)),
             None => {}
         }
@@ -242,7 +245,8 @@ async fn auto_create_missing(
     if !missing.is_empty() {
         missing.truncate(AUTO_CREATED_MAX);
         // If creation is rejected, the topic is reported as unknown and the client retries.
-        highwater_broker::access::create_topics(broker, &missing).await;
+        let create = highwater_broker::access::create_topics(broker, &missing);
+        audit::record_auto_creation(broker, access, &missing, create).await;
         coming = true;
     }
     if coming {

@@ -9,6 +9,7 @@ use highwater_protocol_kafka::message::messages::{
 };
 
 use crate::KafkaFrontend;
+use crate::audit;
 use crate::context::Context;
 use crate::error_code::ResponseError;
 use crate::handlers::transactions::{fenced_since, producer, submit};
@@ -47,7 +48,8 @@ pub(crate) async fn init(
                 current: Some(current).filter(|current| current.id.0 != NO_ID),
                 new_id: None,
             };
-            return match submit(frontend, id, init).await {
+            let submitted = submit(frontend, id, init);
+            return match audit::record_abort(frontend, context.access, id, submitted).await {
                 Ok(granted) => InitProducerIdResponse::default()
                     .with_producer_id(ProducerId(granted.producer.id.0))
                     .with_producer_epoch(granted.producer.epoch.0),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use highwater_broker::Broker;
 use highwater_metadata::acl::{Operation, ResourceType};
+use highwater_metadata::state::AUDIT_TOPIC;
 use highwater_metadata::state::{
     Assignment, CreateTopicError, DeleteTopicError, NewTopic, Topic, UnknownTopic,
 };
@@ -65,6 +66,12 @@ pub(crate) async fn create(
     let rejected: BTreeMap<&StrBytes, ApiError> = (names.iter())
         .filter_map(|(name, times)| match times {
             Occurrence::Repeated => Some((name, duplicate_topic_error())),
+            Occurrence::Once if name.as_str() == AUDIT_TOPIC => {
+                let error = CreateTopicError::Reserved {
+                    name: name.to_string(),
+                };
+                Some((name, (error.wire(), error.to_string())))
+            }
             Occurrence::Once => {
                 let denied = access.cluster_or_topic(Operation::Create, name).err()?;
                 Some((name, explained(denied)))

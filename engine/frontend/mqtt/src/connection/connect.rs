@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, ReasonCode, Sender, Version, Will,
 };
@@ -105,9 +104,11 @@ async fn handshake(
             .await
             .unwrap_or_else(|| {
                 let why = "MQTT: it took longer than connection.authentication.timeout.ms";
-                hub.ctx
-                    .security
-                    .log_failure(Protocol::Mqtt, client.peer, format_args!("{why}"));
+                hub.ctx.security.log_failure(
+                    client.interface(),
+                    client.peer,
+                    format_args!("{why}"),
+                );
                 Err(None)
             })
     };

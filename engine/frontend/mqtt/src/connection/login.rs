@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, Login, Step};
 use highwater_metadata::acl::Identity;
-use highwater_metadata::settings::Protocol;
+use highwater_metadata::settings::Interface;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
 use highwater_runtime::Writer;
 use highwater_sasl::{Mechanism, as_jwt, bearer_message};
@@ -65,14 +65,14 @@ pub(super) async fn log_in(
         }
         let user = client.certificate_user.as_deref();
         let identity = security.identity(user.unwrap_or(Identity::ANONYMOUS), peer.ip());
-        return Ok(without_exchange(identity));
+        return Ok(without_exchange(identity.via(client.interface())));
     }
     if method.is_none()
         && is_enabled(Mechanism::OAuthBearer.name())
         && let Some(token) = connect.password.and_then(as_jwt)
     {
         let (login, now) = (
-            Login::new(Protocol::Mqtt, Mechanism::OAuthBearer, *peer),
+            Login::new(client.interface(), Mechanism::OAuthBearer, *peer),
             hub.runtime().mono(),
         );
         let Ok(Step::Done(client, _)) = security.step(login, &bearer_message(token)).await else {
@@ -86,7 +86,7 @@ pub(super) async fn log_in(
     let mechanism = method.map(|name| Mechanism::from_name(name).filter(|_| is_enabled(name)));
     let (reason, why) = match (mechanism, connect.username) {
         (Some(Some(mechanism @ Mechanism::Scram(_))), _) => {
-            return exchange(hub, (input, len), writer, (mechanism, *peer)).await;
+            return exchange(hub, (input, len), writer, (mechanism, client)).await;
         }
         (Some(_), _) => (
             ReasonCode::BAD_AUTHENTICATION_METHOD,
@@ -100,7 +100,7 @@ pub(super) async fn log_in(
         (None, Some(user)) => {
             let password = connect.password.unwrap_or_default();
             return match security
-                .check_password(Protocol::Mqtt, *peer, user, password)
+                .check_password(client.interface(), *peer, user, password)
                 .await
             {
                 Ok(client) => Ok(without_exchange(client.identity)),
@@ -108,7 +108,7 @@ pub(super) async fn log_in(
             };
         }
     };
-    fail(hub, *peer, why).await;
+    fail(hub, client.interface(), *peer, why).await;
     Err(Some(reason))
 }
 
@@ -117,14 +117,17 @@ async fn exchange(
     hub: &Hub,
     (input, len): (&mut Input, usize),
     writer: &mut Writer,
-    (mechanism, peer): (Mechanism, SocketAddr),
+    (mechanism, client): (Mechanism, &Accepted),
 ) -> Result<LoggedIn, Option<ReasonCode>> {
     let (security, mut end) = (&hub.ctx.security, len);
     let connect = decode_connect(&input.buffered()[..len]);
     let packet_bytes_max = ClientOptions::of(&connect).packet_bytes_max;
     let (_, first) = authentication(connect.properties);
     let mut step = security
-        .step(Login::new(Protocol::Mqtt, mechanism, peer), first)
+        .step(
+            Login::new(client.interface(), mechanism, client.peer),
+            first,
+        )
         .await;
     let (reason, why) = loop {
         let (login, challenge) = match step {
@@ -160,7 +163,7 @@ async fn exchange(
             _ => break (ReasonCode::PROTOCOL_ERROR, NOT_CONTINUED),
         };
     };
-    fail(hub, peer, why).await;
+    fail(hub, client.interface(), client.peer, why).await;
     Err(Some(reason))
 }
 
@@ -184,9 +187,11 @@ pub(super) async fn reauthenticate(
         let why = "its AUTH exceeds sasl.server.max.receive.size";
         return Err(Rejection::new(ReasonCode::PACKET_TOO_LARGE, why));
     }
+    let interface = connection.subscriber.identity.interface.clone();
+    let interface = interface.expect("the client has logged in");
     let (current, data) = match (decode_auth(packet, mechanism), login.take()) {
         (Some((ReasonCode::RE_AUTHENTICATE, data)), None) => {
-            (Login::new(Protocol::Mqtt, mechanism, *peer), data)
+            (Login::new(interface.clone(), mechanism, *peer), data)
         }
         (Some((ReasonCode::CONTINUE_AUTHENTICATION, data)), Some(login)) => (*login, data),
         _ => return Err(Rejection::new(ReasonCode::PROTOCOL_ERROR, NOT_CONTINUED)),
@@ -200,7 +205,13 @@ pub(super) async fn reauthenticate(
             (ReasonCode::SUCCESS, last)
         }
         Ok(Step::Done(..)) => {
-            fail(hub, *peer, "a re-authentication must not change the user").await;
+            fail(
+                hub,
+                interface,
+                *peer,
+                "a re-authentication must not change the user",
+            )
+            .await;
             return Err(ReasonCode::NOT_AUTHORIZED.into());
         }
         Err(_) => return Err(ReasonCode::NOT_AUTHORIZED.into()),
@@ -213,9 +224,9 @@ pub(super) async fn reauthenticate(
 }
 
 /// Logs and delays a failure that is not about the credentials.
-async fn fail(hub: &Hub, peer: SocketAddr, why: &str) {
+async fn fail(hub: &Hub, interface: Interface, peer: SocketAddr, why: &str) {
     let security = &hub.ctx.security;
-    security.log_failure(Protocol::Mqtt, peer, format_args!("MQTT: {why}"));
+    security.log_failure(interface, peer, format_args!("MQTT: {why}"));
     security.delay_failure().await;
 }
 

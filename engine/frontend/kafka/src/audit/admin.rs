@@ -1,0 +1,74 @@
+//! The audit rules of the command line's own requests.
+
+use bytes::Bytes;
+use highwater_broker::audit::{Change, Outcome};
+use highwater_metadata::acl::Identity;
+use highwater_protocol_admin::{self as admin, DeleteSession, SkipRetained};
+use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
+
+use super::recorder::CLUSTER;
+use crate::KafkaFrontend;
+
+/// Every other request is recorded, even if it has no rule.
+const READ_ONLY: &[u16] = &[
+    admin::AccessQuery::KEY,
+    admin::DescribeMapping::KEY,
+    admin::DescribeSession::KEY,
+    admin::ListSessions::KEY,
+];
+
+/// The length prefix and the correlation id of a response.
+const RESPONSE_HEADER_BYTES: usize = 8;
+
+/// Records `request` if it is a change. Without a `response`, it was cancelled.
+pub(crate) fn record(
+    frontend: &KafkaFrontend,
+    who: &Identity,
+    request: &EncodedRequest,
+    response: Option<&AnyResponse>,
+) {
+    if READ_ONLY.contains(&request.key) {
+        return;
+    }
+    let cancelled = Err(PeerRejection::unavailable("no response"));
+    let response = response.unwrap_or(&cancelled);
+    let outcome = match response {
+        Ok(_) => Outcome::Success,
+        Err(PeerRejection::Denied(_) | PeerRejection::Unsupported) => return,
+        Err(PeerRejection::Unavailable(why)) => Outcome::Unknown(why.clone()),
+        Err(why) => Outcome::Failed(why.to_string()),
+    };
+    let write = |action, resource: (_, &str), details: &str| {
+        frontend.security.audit().change(
+            who,
+            &Change {
+                action,
+                resource,
+                details,
+                outcome,
+            },
+        );
+    };
+    if let Some((DeleteSession(id), existed)) = decode(request, response) {
+        let details = existed
+            .map(|it| format!("existed={it}"))
+            .unwrap_or_default();
+        write("DeleteSession", ("session", &id), &details);
+    } else if let Some((it, _)) = decode::<SkipRetained>(request, response) {
+        let details = format!("partition={}, before={}", it.partition, it.before);
+        write("SkipRetained", ("topic", &it.topic), &details);
+    } else {
+        write("AdminRequest", CLUSTER, &format!("key={}", request.key));
+    }
+}
+
+/// The request if it is an `R`, and its response unless it was rejected.
+fn decode<R: Request>(
+    request: &EncodedRequest,
+    response: &AnyResponse,
+) -> Option<(R, Option<R::Response>)> {
+    let request = request.is::<R>().then(|| request.clone().decode())?.ok()?;
+    let frame = Bytes::from(admin::encode_response(response, 0).concat());
+    let response = admin::decode_response::<R>(frame.slice(RESPONSE_HEADER_BYTES..));
+    Some((request, response.ok().and_then(Result::ok)))
+}

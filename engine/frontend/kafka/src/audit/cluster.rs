@@ -1,0 +1,222 @@
+//! The audit rules of the requests that change settings, ACLs, users, quotas and brokers.
+
+use highwater_metadata::settings::{SettingsLimits, broker_key, group_key, topic_key};
+use highwater_protocol_kafka::message::messages as m;
+use highwater_protocol_kafka::message::messages::create_acls_request::AclCreation;
+use highwater_sasl::{Mechanism, ScramHash};
+
+use super::recorder::{CLUSTER, Code, Codes, Recorder, list};
+use crate::handlers::acls;
+use crate::handlers::configs::{GROUP, TOPIC};
+
+pub(super) fn alter_configs(
+    out: &mut Recorder<'_>,
+    request: &m::AlterConfigsRequest,
+    response: &m::AlterConfigsResponse,
+) {
+    if request.validate_only {
+        return;
+    }
+
+    let mut codes = response.responses.iter().map(|it| it.error_code);
+    for resource in &request.resources {
+        let (kind, code) = (resource.resource_type, codes.next());
+        let configs = resource.configs.iter();
+        let configs = configs.filter_map(|it| setting(kind, code, &it.name, it.value.as_deref()));
+        out.add(config_resource(kind, &resource.resource_name), code, || {
+            list(configs)
+        });
+    }
+}
+
+pub(super) fn alter_configs_incrementally(
+    out: &mut Recorder<'_>,
+    request: &m::IncrementalAlterConfigsRequest,
+    response: &m::IncrementalAlterConfigsResponse,
+) {
+    if request.validate_only {
+        return;
+    }
+
+    let mut codes = response.responses.iter().map(|it| it.error_code);
+    for resource in &request.resources {
+        let (kind, code) = (resource.resource_type, codes.next());
+        let configs = resource.configs.iter().filter_map(|it| {
+            let (verb, value) = match it.config_operation {
+                1 => ("delete", None),
+                2 => ("append", it.value.as_deref()),
+                3 => ("subtract", it.value.as_deref()),
+                _ => ("set", it.value.as_deref()),
+            };
+            Some(format!("{verb} {}", setting(kind, code, &it.name, value)?))
+        });
+        out.add(config_resource(kind, &resource.resource_name), code, || {
+            list(configs)
+        });
+    }
+}
+
+fn config_resource(kind: i8, name: &str) -> (&'static str, &str) {
+    match kind {
+        TOPIC => ("topic", name),
+        GROUP => ("group", name),
+        _ if name.is_empty() => CLUSTER,
+        _ => ("broker", name),
+    }
+}
+
+/// Describes one setting of a resource of type `kind`.
+///
+/// A value that was not accepted is left out: it may be a password under a misspelled key, or in the
+/// URL of a bridge. Of an accepted change, only known keys and canonical values are shown, so that
+/// padding cannot push a setting out of the record.
+pub(super) fn setting(kind: i8, code: Code, name: &str, value: Option<&str>) -> Option<String> {
+    if code != Some(0) {
+        return Some(format!("{name:.100}"));
+    }
+    let key = match kind {
+        TOPIC => topic_key(name),
+        GROUP => group_key(name),
+        _ => broker_key(name),
+    };
+    let key = key.ok()?;
+    Some(
+        match value.and_then(|it| key.check(it, SettingsLimits::TINY).ok()) {
+            Some(value) => format!("{}={}", key.name, key.shown(&value)),
+            None => key.name.to_owned(),
+        },
+    )
+}
+
+pub(super) fn create_acls(
+    out: &mut Recorder<'_>,
+    request: &m::CreateAclsRequest,
+    response: &m::CreateAclsResponse,
+) {
+    let mut codes = response.results.iter().map(|it| it.error_code);
+    for creation in &request.creations {
+        add_acl(out, creation, codes.next());
+    }
+}
+
+pub(super) fn delete_acls(
+    out: &mut Recorder<'_>,
+    request: &m::DeleteAclsRequest,
+    response: &m::DeleteAclsResponse,
+) {
+    let mut results = response.filter_results.iter();
+    for filter in &request.filters {
+        let result = results.next();
+        let deleted = result.map_or(&[][..], |it| &it.matching_acls);
+        for it in deleted {
+            let acl = AclCreation::default()
+                .with_resource_type(it.resource_type)
+                .with_resource_name(it.resource_name.clone())
+                .with_resource_pattern_type(it.pattern_type)
+                .with_principal(it.principal.clone())
+                .with_host(it.host.clone())
+                .with_operation(it.operation)
+                .with_permission_type(it.permission_type);
+            add_acl(out, &acl, Some(it.error_code));
+        }
+        if deleted.is_empty() {
+            let (principal, code) = (
+                filter.principal_filter.as_deref(),
+                result.map(|it| it.error_code),
+            );
+            out.add(
+                ("acl", principal.unwrap_or_default()),
+                code,
+                || match acls::filter(filter) {
+                    Ok(_) if code == Some(0) => "no ACL matched".to_owned(),
+                    Ok(filter) => format!("{filter:?}"),
+                    Err((_, why)) => why,
+                },
+            );
+        }
+    }
+}
+
+fn add_acl(out: &mut Recorder<'_>, acl: &AclCreation, code: Code) {
+    out.add(("acl", &acl.principal), code, || {
+        acls::acl(acl).map_or_else(|(_, why)| why, |it| it.to_string())
+    });
+}
+
+pub(super) fn alter_users(
+    out: &mut Recorder<'_>,
+    request: &m::AlterUserScramCredentialsRequest,
+    response: &m::AlterUserScramCredentialsResponse,
+) {
+    let codes = Codes::of(response.results.iter().map(|it| (&it.user, it.error_code)));
+    let deletions = request
+        .deletions
+        .iter()
+        .map(|it| ("delete", &it.name, it.mechanism));
+    let upsertions = request
+        .upsertions
+        .iter()
+        .map(|it| ("set", &it.name, it.mechanism));
+    for (verb, name, mechanism) in deletions.chain(upsertions) {
+        let mechanism = ScramHash::from_code(mechanism).map(Mechanism::Scram);
+        out.add(("user", name), codes.get(&name), || {
+            format!("{verb} {}", mechanism.map_or("credential", Mechanism::name))
+        });
+    }
+}
+
+pub(super) fn alter_quotas(
+    out: &mut Recorder<'_>,
+    request: &m::AlterClientQuotasRequest,
+    response: &m::AlterClientQuotasResponse,
+) {
+    if request.validate_only {
+        return;
+    }
+
+    let mut codes = response.entries.iter().map(|it| it.error_code);
+    for entry in &request.entries {
+        let entity = list(entry.entity.iter().map(|it| {
+            format!(
+                "{}={}",
+                it.entity_type,
+                it.entity_name.as_deref().unwrap_or("<default>")
+            )
+        }));
+        let ops = entry.ops.iter().map(|it| {
+            if it.remove {
+                format!("delete {}", it.key)
+            } else {
+                format!("set {}={}", it.key, it.value)
+            }
+        });
+        out.add(("quota", &entity), codes.next(), || list(ops));
+    }
+}
+
+pub(super) fn add_voter(
+    out: &mut Recorder<'_>,
+    request: &m::AddRaftVoterRequest,
+    response: &m::AddRaftVoterResponse,
+) {
+    let id = request.voter_id.to_string();
+    out.add(("broker", &id), Some(response.error_code), String::new);
+}
+
+pub(super) fn remove_voter(
+    out: &mut Recorder<'_>,
+    request: &m::RemoveRaftVoterRequest,
+    response: &m::RemoveRaftVoterResponse,
+) {
+    let id = request.voter_id.to_string();
+    out.add(("broker", &id), Some(response.error_code), String::new);
+}
+
+pub(super) fn unregister(
+    out: &mut Recorder<'_>,
+    request: &m::UnregisterBrokerRequest,
+    response: &m::UnregisterBrokerResponse,
+) {
+    let id = request.broker_id.0.to_string();
+    out.add(("broker", &id), Some(response.error_code), String::new);
+}
