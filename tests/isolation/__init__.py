@@ -1,0 +1,1 @@
+"""One user exhausts a resource, and another must not notice."""
