@@ -171,6 +171,7 @@ const PLANTED: &[(Mutant, ScenarioFile)] = planted! {
     Mutant::Engine(Bug::PackedBlockUnchecked) => "packing/corrupt-blocks",
     Mutant::Engine(Bug::AuditSkipsForwarded) => "security/revocation-across-failovers",
     Mutant::Engine(Bug::ForwardedRequestUnchecked) => "security/revocation-across-failovers",
+    Mutant::Engine(Bug::ForeignProducerIdAccepted) => "security/single-node-restarts",
     Mutant::Engine(Bug::FirstListenerAdvertised) => "security/revocation-across-failovers",
     Mutant::Engine(Bug::ScramNonceRepeats) => "security/single-node-restarts",
     Mutant::Engine(Bug::PasswordCacheStale) => "security/single-node-restarts",

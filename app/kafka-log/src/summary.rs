@@ -32,7 +32,7 @@ pub struct Summary {
     pub aborted_omitted_count: u64,
     /// The transactions without a marker, by producer id.
     pub open: Vec<OpenTransaction>,
-    /// The greatest producer id in any batch.
+    /// The greatest plausible serial number of a producer id in any batch.
     pub producer_id_max: Option<ProducerId>,
     /// The number of batches.
     pub batch_count: u64,
@@ -94,8 +94,9 @@ impl SummaryBuilder {
         summary.batch_count += 1;
         summary.record_count += batch.header.record_count as u64;
         summary.log_end = Offset(batch.last_offset().0 + 1);
-        if id >= 0 {
-            summary.producer_id_max = summary.producer_id_max.max(Some(ProducerId(id)));
+        let serial = ProducerId(id).serial();
+        if id >= 0 && serial < ProducerId::PLAUSIBLE_SERIALS_END {
+            summary.producer_id_max = summary.producer_id_max.max(Some(serial));
         }
         if let Ok(epoch) = batch.header.leader_epoch.try_into().map(LeaderEpoch)
             && summary.epochs.last().is_none_or(|last| last.epoch < epoch)

@@ -22,7 +22,7 @@ use highwater_metadata::settings::Configs;
 use highwater_metadata::state::ConfigChange;
 use highwater_metadata::{MetadataRecord, MetadataState, Topic};
 use highwater_real_runtime::disk::META_FILE;
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ProducerId};
 
 use crate::bulk_load::{BulkLoadError, BulkLoader};
 use crate::staging::{Layout, Staging};
@@ -32,9 +32,9 @@ use report::Report;
 use source::Source;
 use topics::Importer;
 
-/// Producer ids are allocated above all imported ones that are below this limit. A larger id was
-/// invented by its client, and allocation never gets that far.
-const PRODUCER_IDS_END: i64 = 1 << 62;
+/// Serial numbers are allocated above all imported ones that are below this limit, so no imported
+/// batch has an id that the broker will use itself.
+const PRODUCER_IDS_END: i64 = ProducerId::PLAUSIBLE_SERIALS_END.0;
 
 /// Without Kafka's metadata, this many ids are skipped for producers that have no record.
 const PRODUCER_IDS_MARGIN: i64 = 1_000_000;
@@ -123,7 +123,7 @@ fn write(
     let (topic_count, partition_count) = (importer.topics.len(), importer.partition_count);
     let offset_count = coordinators::import(&mut importer)?;
 
-    let producer_ids = importer.producer_ids.iter().map(|id| id.0);
+    let producer_ids = importer.producer_ids.iter().map(|id| id.serial().0);
     let used = producer_ids.filter(|id| *id < PRODUCER_IDS_END).max();
     let next_producer_id = match (&kafka, used) {
         (Some(kafka), _) => used.map_or(0, |id| id + 1).max(kafka.next_producer_id),

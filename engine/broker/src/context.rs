@@ -16,6 +16,7 @@ use crate::config::BrokerConfig;
 use crate::counters::BrokerCounters;
 use crate::frontend::Frontends;
 use crate::limits::disk_space::DiskSpace;
+use crate::limits::producer_shares::ProducerShares;
 use crate::limits::retention_budget::RetentionBudget;
 use crate::peer::{Caller, Peers};
 use crate::read_cache::ReadCache;
@@ -43,6 +44,7 @@ pub(crate) struct BrokerContext {
     pub(crate) counters: BrokerCounters,
     pub(crate) disk_space: DiskSpace,
     pub(crate) budget: RetentionBudget,
+    pub(crate) producer_shares: ProducerShares,
     pub(crate) shares: ShareMonitor,
     stopping: AtomicBool,
 }
@@ -66,6 +68,7 @@ impl BrokerContext {
         });
         Arc::new(Self {
             settings: Lock::new(Arc::new(metadata.broker_settings())),
+            producer_shares: ProducerShares::new(),
             shares: ShareMonitor::new(&runtime),
             runtime,
             kv,

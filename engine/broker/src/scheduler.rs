@@ -92,6 +92,7 @@ impl Scheduler {
             retry_offline: start,
             index: start,
         };
+        self.count_producers().await;
         loop {
             ctx.runtime.sleep(TICK).await;
             // This task sets its busy flag and then reads `stopping`. `stop` does the reverse, so
@@ -167,6 +168,7 @@ impl Scheduler {
             self.key_index.clean_up();
             self.follower_sessions.release_idle();
             ctx.frontends.notify(|frontend| frontend.release_idle());
+            self.count_producers().await;
         }
         if due(
             &mut done.flush,
@@ -190,6 +192,13 @@ impl Scheduler {
         if due(&mut done.retry_offline, RETRY_OFFLINE_INTERVAL) {
             self.publisher.retry_offline_partitions().await;
         }
+    }
+
+    async fn count_producers(&self) {
+        let (ctx, catalog) = (&self.ctx, self.ctx.catalog());
+        ctx.producer_shares
+            .count(&ctx.runtime, catalog.partitions())
+            .await;
     }
 
     /// Flushes the topics with a `flush.ms` of which a multiple lies between `previous` and `now`.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use highwater_types::Principal;
 
 use crate::machine::RecordError;
 
@@ -32,6 +33,14 @@ pub(crate) fn put_opt(out: &mut BytesMut, text: Option<&str>) {
 pub fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     out.put_u32(u32::try_from(bytes.len()).expect("a request is shorter than 2^31 bytes"));
     out.put_slice(bytes);
+}
+
+/// Writes the user name of `owner` as `bytes`.
+pub(crate) fn put_owner(out: &mut BytesMut, owner: &Principal) {
+    put_bytes(
+        out,
+        owner.user_name().expect("an owner is a user").as_bytes(),
+    );
 }
 
 /// Writes Kafka's UNSIGNED_VARINT.
@@ -144,6 +153,12 @@ impl Input {
     pub fn bytes(&mut self) -> Result<Bytes, RecordError> {
         let len = self.u32()? as usize;
         self.take(len)
+    }
+
+    /// Reads what [`put_owner`] wrote.
+    pub(crate) fn owner(&mut self) -> Result<Principal, RecordError> {
+        let len = self.u32()? as usize;
+        Ok(Principal::user(&self.text(len)?))
     }
 
     /// Checks that no input is left.

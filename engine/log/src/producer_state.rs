@@ -25,6 +25,8 @@ pub(crate) const WINDOW: usize = 5;
 const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);
 /// The maximum number of producers with a tracked rejection. A hostile client can invent ids.
 const REJECTED_MAX: usize = 10_000;
+/// A rejection is tracked at least this long, which is longer than any batch stays in flight.
+const REJECTED_EXPIRY_MS_MIN: u64 = 3_600_000;
 
 /// The metadata of one of a producer's recent batches. Kafka: `BatchMetadata`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -154,16 +156,17 @@ pub(crate) const ALL_FORGOTTEN: ProducerId = ProducerId(i64::MAX);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerState {
     entries: BTreeMap<ProducerId, ProducerEntry>,
-    /// The largest id of a producer that may have appended but has no entry, because it expired or
-    /// its records are gone. Ids increase and are never reused, so a producer with a larger id and
-    /// no entry has never appended.
+    /// The largest serial number of a producer that may have appended but has no entry, because it
+    /// expired or its records are gone. Serial numbers increase and are never reused, so a producer
+    /// with a larger one and no entry has never appended.
     pub(crate) forgotten: ProducerId,
     /// The state of the producers from this id on may be missing or stale although they have not
     /// expired. No snapshot is taken meanwhile, so that recovery finds the same after a crash.
     pub(crate) missing_from: Option<ProducerId>,
     /// The first rejected batch of each producer that has no entry. Later in-flight batches must
     /// not overtake it. Not persisted, because no batch stays in flight across a restart.
-    rejected: BTreeMap<ProducerId, RejectedBatch>,
+    /// Each has the monotonic time of the first expiry check since the producer's last rejection.
+    rejected: BTreeMap<ProducerId, (RejectedBatch, Option<u64>)>,
     pub(crate) transactions: Transactions,
     /// The offset of the last marker that was appended or replayed. Not persisted.
     pub(crate) newest_marker: Option<Offset>,
@@ -290,12 +293,16 @@ impl ProducerState {
     }
 
     pub(crate) fn newest(&self, end: ProducerId) -> Option<ProducerId> {
-        let newest = self.entries.range(..end).next_back();
-        newest.map(|(id, _)| *id)
+        let serials = self.entries.keys().map(|id| id.serial());
+        serials.filter(|serial| *serial < end).max()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
         self.entries.iter().map(|(id, entry)| (*id, entry))
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = ProducerId> {
+        self.entries.keys().chain(self.rejected.keys()).copied()
     }
 
     /// Validates the epoch and sequence of `batch`, and detects duplicates.
@@ -312,11 +319,13 @@ impl ProducerState {
             Some(entry) => entry,
             // A new producer must start at sequence 0. Its first batch may have been rejected, and
             // later in-flight batches must not overtake it.
-            None if batch.id > self.forgotten && batch.first_sequence > 0 => return refuse(0),
+            None if batch.id.serial() > self.forgotten && batch.first_sequence > 0 => {
+                return refuse(0);
+            }
             // As in Kafka, a producer without state may continue at any sequence number
             // (KAFKA-15591), but it must not overtake its rejected batch.
             None => {
-                let rejected = self.rejected.get(&batch.id);
+                let rejected = self.rejected.get(&batch.id).map(|it| &it.0);
                 return match rejected {
                     Some(rejected)
                         if rejected.blocks_sequence(batch.epoch, batch.first_sequence) =>
@@ -386,12 +395,9 @@ impl ProducerState {
             return;
         }
         let new = RejectedBatch::new(place);
-        if !self
-            .rejected
-            .entry(place.id)
-            .or_insert(new)
-            .record_rejection(place)
-        {
+        let (first, since_ms) = self.rejected.entry(place.id).or_insert((new, None));
+        *since_ms = None;
+        if !first.record_rejection(place) {
             self.rejected.remove(&place.id);
         }
         if self.rejected.len() > REJECTED_MAX {
@@ -477,6 +483,10 @@ impl ProducerState {
                 .idle_ms
                 .saturating_add(mono_ms.saturating_sub(since_ms));
         }
+        self.rejected.retain(|_, (_, since_ms)| {
+            mono_ms.saturating_sub(*since_ms.get_or_insert(mono_ms))
+                <= expiry_ms.max(REJECTED_EXPIRY_MS_MIN)
+        });
         self.remove_idle(|entry| entry.idle_ms > expiry_ms)
     }
 
@@ -487,7 +497,7 @@ impl ProducerState {
         self.entries.retain(|id, entry| {
             let is_idle = is_idle(entry) && transactions.first_offset(*id).is_none();
             if is_idle {
-                *forgotten = (*forgotten).max(*id);
+                *forgotten = (*forgotten).max(id.serial());
             }
             !is_idle
         });

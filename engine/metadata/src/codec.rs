@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use highwater_sasl::MockKey;
-use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, SegmentNo, TopicId};
+use highwater_types::{
+    BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, SegmentNo, TopicId,
+};
 
 use crate::settings::{Configs, Durability};
 use crate::state::{
@@ -63,11 +65,13 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             id,
             first,
             partitions,
+            creator,
         } => {
             out.put_u8(PARTITIONS_ADDED);
             out.put_slice(&id.0);
             out.put_u32(*first);
             put_partitions(partitions, out);
+            put_creator(creator, out);
         }
         MetadataRecord::PartitionChanged {
             id,
@@ -94,10 +98,15 @@ pub fn encode(record: &MetadataRecord, out: &mut Vec<u8>) {
             out.put_u32(broker.map_or(NO_BROKER, |broker| broker.0));
             put_changes(changes, out);
         }
-        MetadataRecord::GroupConfigured { group, changes } => {
+        MetadataRecord::GroupConfigured {
+            group,
+            changes,
+            creator,
+        } => {
             out.put_u8(GROUP_CONFIGURED);
             put_text(group, out);
             put_changes(changes, out);
+            put_creator(creator, out);
         }
         MetadataRecord::QuotasChanged { entity, values } => {
             out.put_u8(QUOTAS_CHANGED);
@@ -199,6 +208,7 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
             id: topic_id(input)?,
             first: input.try_get_u32().ok()?,
             partitions: partitions(input)?,
+            creator: creator(input)?,
         },
         PARTITION_CHANGED => MetadataRecord::PartitionChanged {
             id: topic_id(input)?,
@@ -217,6 +227,7 @@ pub fn decode(input: &mut &[u8]) -> Option<MetadataRecord> {
         GROUP_CONFIGURED => MetadataRecord::GroupConfigured {
             group: Arc::from(text(input)?),
             changes: changes(input)?,
+            creator: creator(input)?,
         },
         QUOTAS_CHANGED => {
             let (entity, values) = quotas::quotas(input)?;
@@ -337,6 +348,11 @@ fn put_topic(topic: &Topic, out: &mut Vec<u8>) {
         put_text(value, out);
     }
     put_partitions(&topic.partitions, out);
+    out.put_u32(u32::try_from(topic.creators.len()).expect("the limits keep it small"));
+    for (first, creator) in &topic.creators {
+        out.put_u32(*first);
+        put_creator(creator, out);
+    }
 }
 
 fn topic(input: &mut &[u8]) -> Option<Topic> {
@@ -349,7 +365,10 @@ fn topic(input: &mut &[u8]) -> Option<Topic> {
         configs.insert(text(input)?, text(input)?);
     }
     let partitions = partitions(input)?;
+    let creators =
+        (0..input.try_get_u32().ok()?).map(|_| Some((input.try_get_u32().ok()?, creator(input)?)));
     Some(Topic {
+        creators: creators.collect::<Option<_>>()?,
         name: Arc::from(name),
         id,
         internal,
@@ -357,6 +376,20 @@ fn topic(input: &mut &[u8]) -> Option<Topic> {
         default_durability,
         partitions,
     })
+}
+
+/// The name in a token or a certificate can be longer than a text.
+fn put_creator(creator: &Principal, out: &mut Vec<u8>) {
+    let name = creator.user_name().expect("a creator is a user");
+    out.put_u32(u32::try_from(name.len()).expect("a request is shorter"));
+    out.put_slice(name.as_bytes());
+}
+
+fn creator(input: &mut &[u8]) -> Option<Principal> {
+    let len = input.try_get_u32().ok()? as usize;
+    Some(Principal::user(
+        str::from_utf8(input.split_off(..len)?).ok()?,
+    ))
 }
 
 fn put_durability(durability: Durability, out: &mut Vec<u8>) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::LogError;
+use highwater_log::{Log, LogError};
 use highwater_record::{BatchFacts, Producer, StagedBatch};
 use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, DiskErrorKind};
@@ -70,7 +70,7 @@ impl Partition {
         acks: Acks,
         now_ms: i64,
     ) -> Result<Appended, ProduceError> {
-        self.append_if(batch, original, acks, now_ms, &|| true)
+        self.append_if(batch, original, acks, now_ms, &mut |_| true)
     }
 
     /// Like [`Partition::append`], if `is_admitted` holds under the partition lock. Once it has become
@@ -84,11 +84,11 @@ impl Partition {
         original: Option<Bytes>,
         acks: Acks,
         now_ms: i64,
-        is_admitted: &dyn Fn() -> bool,
+        is_admitted: &mut dyn FnMut(&Log) -> bool,
     ) -> Result<Appended, ProduceError> {
         let mut state = self.lock();
         state.may_append(acks)?;
-        if !is_admitted() {
+        if !is_admitted(&state.log) {
             return Err(ProduceError::NotLeader);
         }
         self.check_verified(&state, batch.facts())?;

@@ -121,6 +121,8 @@ bugs! {
     FencedBatchRepeated = "fenced-batch-repeated",
     /// Other brokers are advertised with their first listener.
     FirstListenerAdvertised = "first-listener-advertised",
+    /// A Kafka client may write with the producer id of another user.
+    ForeignProducerIdAccepted = "foreign-producer-id-accepted",
     /// The controller does not authorize a forwarded request.
     ForwardedRequestUnchecked = "forwarded-request-unchecked",
     /// A resource that one principal has exhausted is denied to all.

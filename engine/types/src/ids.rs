@@ -77,10 +77,6 @@ impl fmt::Display for SegmentNo {
     }
 }
 
-/// An idempotent producer's id; never negative, never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ProducerId(pub i64);
-
 /// An idempotent producer's epoch. Kafka accepts -1 together with a producer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerEpoch(pub i16);

@@ -14,6 +14,7 @@ mod mqtt_session;
 mod offset;
 mod plant;
 mod principal;
+mod producer_id;
 mod replica;
 mod sealed;
 mod shares;
@@ -26,8 +27,7 @@ pub use compaction::{CleanOffsets, CompactionState};
 pub use endpoint::Endpoint;
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
 pub use ids::{
-    BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo, TopicId,
-    TopicPartition,
+    BrokerId, LeaderEpoch, ProducerEpoch, RoutingEpoch, SegmentNo, TopicId, TopicPartition,
 };
 pub use isr_change::IsrChange;
 pub use log_end::LogEndReport;
@@ -37,6 +37,7 @@ pub use mqtt_session::{
 };
 pub use offset::{Offset, Position};
 pub use principal::Principal;
+pub use producer_id::{OwnerTag, ProducerId};
 pub use replica::{ReplicaPosition, SegmentBoundary};
 pub use sealed::{SealedReport, SealedSegment};
 pub use shares::{Resource, ShareExceeded, Shares};

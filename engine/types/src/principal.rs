@@ -40,6 +40,12 @@ impl Principal {
         Self(text.into())
     }
 
+    /// Whether this is the user [`Self::ANONYMOUS`].
+    #[must_use]
+    pub fn is_anonymous(&self) -> bool {
+        self.user_name() == Some(Self::ANONYMOUS)
+    }
+
     /// The name with its prefix.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -50,6 +56,12 @@ impl Principal {
     #[must_use]
     pub fn user_name(&self) -> Option<&str> {
         self.0.strip_prefix(USER_PREFIX)
+    }
+}
+
+impl Default for Principal {
+    fn default() -> Self {
+        Self::anonymous()
     }
 }
 

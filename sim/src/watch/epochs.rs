@@ -153,6 +153,7 @@ mod tests {
                 default_durability: Default::default(),
                 configs: Default::default(),
                 partitions: vec![partition],
+                creators: Default::default(),
             };
             let mut truth = MetadataState::default();
             let created = MetadataRecord::TopicCreated {

@@ -12,8 +12,8 @@ use highwater_kafka_log::{Batch, Malformed, Partition};
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_record::TransactionOutcome;
 use highwater_types::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition,
-    TopicPartition,
+    LeaderEpoch, Offset, Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId,
+    TopicIdPartition, TopicPartition,
 };
 
 use super::internal_topic::InternalTopic;
@@ -137,6 +137,7 @@ fn end_transactions(importer: &Importer<'_>, prepared: &PreparedCommits, out: &m
         // The last epoch fences the producer, whichever epoch it has.
         let epoch = ProducerEpoch(i16::MAX);
         let metadata = TransactionMetadata {
+            owner: Principal::anonymous(),
             producer: ProducerIdAndEpoch { id, epoch },
             previous: None,
             timeout_ms: 1,
@@ -168,6 +169,7 @@ fn add_offset(
     let state = &mut topic.partitions[*index as usize];
     state.leader_epoch = state.leader_epoch.max(epoch.unwrap_or_default());
     let committed = Committed {
+        owner: Principal::anonymous(),
         offset: offset.offset,
         leader_epoch: offset.leader_epoch,
         topic_id: topic.id,

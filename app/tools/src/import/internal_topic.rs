@@ -63,6 +63,7 @@ impl InternalTopic {
                 internal: true,
                 default_durability: Default::default(),
                 configs,
+                creators: Default::default(),
             },
             partitions: (0..count).map(partition).collect(),
             buffered_len: 0,

@@ -224,6 +224,7 @@ impl<'a> Importer<'a> {
             default_durability: Default::default(),
             configs: own.map_or_else(Configs::new, |it| settings::translate(name, it, report)),
             partitions: Vec::new(),
+            creators: Default::default(),
         };
         let (mut extent, count_before) = (Extent::default(), self.partition_count);
         for index in 0..replicas.partitions.len() as u32 {

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::AppendError;
+use highwater_log::{AppendError, Log};
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Ack, Acks, Appended, Partition, ProduceError};
 use highwater_protocol_peer::{
     Append, AppendOutcome, PEER_FRAME_BYTES_MAX, PeerRejection, Response,
 };
 use highwater_record::{CrcSeed, StagedBatch};
-use highwater_types::TopicIdPartition;
+use highwater_types::{Principal, ProducerId, ShareExceeded, TopicIdPartition};
 
 use super::routing_epoch;
 use crate::Broker;
@@ -35,13 +35,17 @@ pub enum AppendRejection {
     /// the producer's earlier batches. Look up the leader and retry.
     #[error("the leadership lease of this broker has expired")]
     LeaseExpired,
+    /// The producer is new in the partition, and its user has too many.
+    #[error("{0}. Reuse producers, or wait for producer.id.expiration.ms")]
+    TooManyProducers(Box<ShareExceeded>),
     /// The partition rejected the batch.
     #[error(transparent)]
     Partition(ProduceError),
 }
 
 /// Appends `batch` to `partition`, a local replica of a topic with `settings`. `original` and
-/// `acks` are as in [`Partition::append`].
+/// `acks` are as in [`Partition::append`]. If the client `sender` chose the batch's producer id, a
+/// new producer must fit within its share.
 ///
 /// # Errors
 /// [`AppendRejection`]; nothing was appended.
@@ -51,11 +55,29 @@ pub fn append_to_leader(
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
+    sender: Option<&Principal>,
 ) -> Result<Appended, AppendRejection> {
     if broker.disk_is_full() {
         return Err(AppendRejection::DiskFull);
     }
-    append_with_space(broker, leader, batch, original, acks)
+    append_with_space(broker, leader, batch, original, acks, sender)
+}
+
+/// Charges for the state that the producer `id` of `sender` is about to get in one partition.
+///
+/// # Errors
+/// [`ShareExceeded`], which has been reported. Reject the request.
+pub fn admit_producer(
+    broker: &Broker,
+    sender: &Principal,
+    id: ProducerId,
+) -> Result<(), ShareExceeded> {
+    let limit = usize::try_from(broker.settings().producer_entries_max).unwrap_or(usize::MAX);
+    let admitted = broker
+        .ctx
+        .producer_shares
+        .admit(sender, id.owner_tag(), limit);
+    admitted.inspect_err(|exceeded| broker.share_monitor().report(exceeded))
 }
 
 /// Like [`append_to_leader`], after the free space was checked.
@@ -65,6 +87,7 @@ fn append_with_space(
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
+    sender: Option<&Principal>,
 ) -> Result<Appended, AppendRejection> {
     if batch.len() > STORED_BYTES_MAX {
         return Err(AppendRejection::TooLarge(batch.len()));
@@ -77,8 +100,22 @@ fn append_with_space(
         batch.stamp_append_time(now_ms);
     }
     let routed_in = routing_epoch::of_batch(batch.bytes());
-    let is_admitted = || routed_in.is_none_or(|it| it == routing_epoch::current(broker));
-    match partition.append_if(batch, original, acks, now_ms, &is_admitted) {
+    let (producer, mut exceeded) = (sender.zip(batch.facts().producer), None);
+    let mut is_admitted = |log: &Log| {
+        if let Some((sender, producer)) = producer
+            && log.producer(producer.id).is_none()
+        {
+            exceeded = admit_producer(broker, sender, producer.id)
+                .err()
+                .map(Box::new);
+        }
+        exceeded.is_none() && routed_in.is_none_or(|it| it == routing_epoch::current(broker))
+    };
+    let appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
+    if let Some(exceeded) = exceeded {
+        return Err(AppendRejection::TooManyProducers(exceeded));
+    }
+    match appended {
         Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {
             broker.runtime().mark("produce.lease-expired");
             Err(AppendRejection::LeaseExpired)
@@ -116,13 +153,13 @@ pub(super) fn append_and_commit(
     let appended = replica.map(|(partition, topic)| {
         let leader = (partition, &topic.settings);
         let appended = if uses_reserve && broker.disk_space().has_reserve(broker.runtime()) {
-            append_with_space(broker, leader, batch, None, Acks::All)
+            append_with_space(broker, leader, batch, None, Acks::All, None)
         } else if topic.settings.is_in_budget && broker.ctx.budget.is_throttled(key) {
             // The sender retries, and stops reading from its clients meanwhile.
             broker.runtime().mark("budget.throttled");
             Err(AppendRejection::DiskFull)
         } else {
-            append_to_leader(broker, leader, batch, None, Acks::All)
+            append_to_leader(broker, leader, batch, None, Acks::All, None)
         };
         if let (Err(_), Some(producer)) = (&appended, &batch.facts().producer) {
             partition.record_rejection(producer);

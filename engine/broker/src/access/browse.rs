@@ -204,7 +204,7 @@ pub(crate) async fn handle_append_once(
             return Err(PeerRejection::unavailable(NO_REPLICA));
         };
         let leader = (partition, &topic.settings);
-        append_to_leader(broker, leader, &mut batch, None, Acks::All)
+        append_to_leader(broker, leader, &mut batch, None, Acks::All, None)
     };
     let appended = match appended {
         Ok(appended) => appended,

@@ -7,7 +7,7 @@ use highwater_metadata::NewTopic;
 use highwater_protocol_peer::{self as peer, AllocateProducerIds, CreateTopics, PeerRejection};
 use highwater_runtime::task::select_biased;
 use highwater_runtime::warn;
-use highwater_types::ProducerId;
+use highwater_types::{Principal, ProducerId};
 
 use crate::Broker;
 
@@ -52,6 +52,7 @@ async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
         partitions: topic.partitions.try_into().ok(),
         replication: topic.replication.try_into().ok(),
         configs: topic.configs.clone(),
+        creator: (topic.creator.as_ref()).and_then(|it| Some(it.user_name()?.to_owned())),
     });
     let count = topics.len();
     let reply = if broker.is_alone() || broker.metadata().is_controller() {
@@ -73,12 +74,27 @@ async fn request_topics(broker: &Arc<Broker>, topics: &[NewTopic]) {
     warn!(broker.runtime(), "cannot create {count} topics: {why}");
 }
 
-/// Returns a producer id that was never used, after getting a new block from the controller if
-/// this broker's is used up.
+/// Returns an unused producer id for the broker's own batches. No Kafka request can use it.
 ///
 /// # Errors
 /// [`ProducerIdError`].
 pub async fn next_producer_id(broker: &Arc<Broker>) -> Result<ProducerId, ProducerIdError> {
+    Ok(next_serial(broker).await?.reserved())
+}
+
+/// Returns an unused producer id for a client of `owner`.
+///
+/// # Errors
+/// [`ProducerIdError`].
+pub async fn next_producer_id_of(
+    broker: &Arc<Broker>,
+    owner: &Principal,
+) -> Result<ProducerId, ProducerIdError> {
+    Ok(next_serial(broker).await?.owned_by(owner))
+}
+
+/// Gets a new block from the controller if this broker's is used up.
+async fn next_serial(broker: &Arc<Broker>) -> Result<ProducerId, ProducerIdError> {
     if let Some(id) = broker.metadata().take_producer_id() {
         return Ok(id);
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_metadata::state::{AlterIsrError, CreateTopicError, Loss};
+use highwater_metadata::state::{AlterIsrError, CapacityError, CreateTopicError, Loss};
 use highwater_metadata::{CommitError, NewTopic, Topic};
 use highwater_protocol_peer::{
     AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Handlers, Heartbeat, Join,
@@ -11,7 +11,7 @@ use highwater_protocol_peer::{
     Response,
 };
 use highwater_runtime::warn;
-use highwater_types::{BrokerId, TopicIdPartition};
+use highwater_types::{BrokerId, Principal, TopicIdPartition};
 
 use crate::controller::Controller;
 use crate::controller::voters::add_member;
@@ -109,6 +109,7 @@ impl Controller {
             replication: topic.replication.map_or(-1, u16::cast_signed),
             assignments: Vec::new(),
             configs: topic.configs,
+            creator: topic.creator.as_deref().map(Principal::user),
         });
         let topics: Vec<NewTopic> = topics.collect();
         let reply = match self.ctx.metadata.create_topics(&topics, false).await {
@@ -141,7 +142,9 @@ impl Controller {
         results: &[Result<Arc<Topic>, CreateTopicError>],
     ) {
         for (topic, result) in topics.iter().zip(results) {
-            if let Err(CreateTopicError::Capacity(error)) = result
+            if let Err(CreateTopicError::Capacity(CapacityError::Share(exceeded))) = result {
+                self.ctx.shares.report(exceeded);
+            } else if let Err(CreateTopicError::Capacity(error)) = result
                 && self.capacity_log.allows(self.ctx.runtime.mono())
             {
                 let name = &topic.name;

@@ -38,6 +38,7 @@ impl MetadataPublisher {
                 id,
                 first,
                 partitions: added,
+                ..
             } => {
                 let (name, count) = (self.name_of(*id), *first as usize + added.len());
                 let partitions = partitions(count);
@@ -52,7 +53,7 @@ impl MetadataPublisher {
                 let what = settings(changes);
                 info!(ctx.runtime, "settings of {whose} changed: {what}");
             }
-            MetadataRecord::GroupConfigured { group, changes } if !changes.is_empty() => {
+            MetadataRecord::GroupConfigured { group, changes, .. } if !changes.is_empty() => {
                 let what = settings(changes);
                 info!(ctx.runtime, "settings of group {group:?} changed: {what}");
             }

@@ -18,18 +18,14 @@ pub struct Config {
     pub protocols_max: usize,
     /// The maximum size in bytes of one member's metadata, summed over its protocols.
     pub member_bytes_max: usize,
-    /// The maximum total size in bytes of member metadata in all groups, and of the assignments of
-    /// consumer groups; beyond it, new members and changed subscriptions are rejected.
+    /// The memory in bytes for the members, pending members and assignments of all groups, without
+    /// the headroom (`group.coordinator.max.bytes`).
     pub all_members_bytes_max: usize,
+    /// The same for the groups themselves and their offsets (`group.coordinator.offsets.max.bytes`).
+    pub all_offsets_bytes_max: usize,
     /// The maximum size in bytes of a group's record, including members and assignments. The record
     /// is replicated, together with others, in one message of at most 128 MiB.
     pub group_bytes_max: usize,
-    /// The maximum number of groups that clients have joined but that have no record in the log
-    /// yet.
-    pub unwritten_groups_max: usize,
-    /// The maximum number of pending members per group: member ids that were issued but not yet
-    /// used in a JoinGroup.
-    pub pending_members_max: usize,
     /// How long an assignment may take to become durable before the members must rejoin.
     pub write_timeout_ms: u64,
     /// The maximum size in bytes of a committed offset's metadata (`offset.metadata.max.bytes`).
@@ -100,8 +96,7 @@ impl Default for Config {
             member_bytes_max: 4 << 20,
             all_members_bytes_max: 64 << 20,
             group_bytes_max: 48 << 20,
-            unwritten_groups_max: 10_000,
-            pending_members_max: 10_000,
+            all_offsets_bytes_max: 128 << 20,
             write_timeout_ms: 5_000,
             metadata_bytes_max: 4_096,
             offsets_retention_ms: 7 * 24 * 3_600_000,

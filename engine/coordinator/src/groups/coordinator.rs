@@ -13,6 +13,7 @@ use crate::groups::pending::{Change, Pending, PendingLog};
 use crate::groups::staged_offsets::StagedOffsets;
 use crate::groups::step::Step;
 use crate::groups::timers::{Timer, Timers};
+use crate::groups::usage::Usage;
 use crate::groups::{
     Append, AppendFailure, AppendId, Commit, Committed, Config, DeleteOffsets, Effect, Event,
     GroupError, Join, Leave, Now, Replay, Response, Signal, Token,
@@ -30,18 +31,13 @@ pub struct Coordinator {
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     pub(crate) clock: CoordinatorClock,
     timers: Timers,
-    log: PendingLog,
+    pub(crate) log: PendingLog,
     /// Offsets whose tombstones could not be written. The next expiry check retries, unless newer
     /// offsets have been committed by then.
     failed_deletes: Vec<(Arc<str>, Vec<FailedDelete>)>,
     /// The groups in which each producer's open transaction has committed offsets.
     transactions: BTreeMap<ProducerId, BTreeSet<Arc<str>>>,
-    /// An upper bound on the number of groups without a record: the last exact count, plus all
-    /// groups created since.
-    unwritten: usize,
-    /// An upper bound on the total size of member metadata in bytes: the last exact sum, plus the
-    /// growth by every request since.
-    all_members_bytes: usize,
+    pub(crate) usage: Usage,
 }
 
 /// An offset whose deletion must be retried: topic, partition, and its value when the deletion
@@ -58,6 +54,12 @@ impl Machine for Coordinator {
     fn handle(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Join(token, join) => self.join(now, token, &join, effects),
+            Event::Sync(token, sync) if !self.admit_assignments(now, &sync, effects) => {
+                effects.push(Effect::Respond(
+                    token,
+                    Response::Sync(Err(GroupError::GroupFull)),
+                ));
+            }
             Event::Sync(token, sync) => {
                 let id = Arc::clone(&sync.group);
                 if let Err(error) = self.in_group(now, &id, effects, |group, step| {
@@ -65,6 +67,11 @@ impl Machine for Coordinator {
                 }) {
                     effects.push(Effect::Respond(token, Response::Sync(Err(error))));
                 }
+            }
+            Event::Heartbeat(token, it) if !self.admit_new_topics(now, &it, effects) => {
+                // The member's JoinGroup then gets an error that a classic consumer knows.
+                let error = GroupError::RebalanceInProgress;
+                effects.push(Effect::Respond(token, Response::Heartbeat(Err(error))));
             }
             Event::Heartbeat(token, heartbeat) => {
                 let id = Arc::clone(&heartbeat.group);
@@ -97,6 +104,10 @@ impl Machine for Coordinator {
                 Signal::Unload => self.unload(now, effects),
             },
         }
+        self.timers.prune(|group, member| {
+            let group = self.groups.get(group);
+            group.is_some_and(|group| member.is_none_or(|id| group.has_member(id)))
+        });
     }
 
     fn next_deadline(&self) -> Option<u64> {
@@ -124,8 +135,7 @@ impl Coordinator {
             log: PendingLog::default(),
             failed_deletes: Vec::new(),
             transactions,
-            unwritten: 0,
-            all_members_bytes: 0,
+            usage: Usage::default(),
         };
         let mut effects = Vec::new();
         let (groups, mut step) = coordinator.split(now, &mut effects);
@@ -141,7 +151,7 @@ impl Coordinator {
             group.check();
         }
         assert!(effects.is_empty(), "loading only arms timers");
-        coordinator.count_member_bytes();
+        coordinator.usage = Usage::count(&coordinator.groups, &coordinator.log, now);
         coordinator.arm_expiry(now);
         coordinator
     }
@@ -213,7 +223,7 @@ impl Coordinator {
             Some(GroupError::UnknownMember)
         } else if has_consumers {
             return self.join_consumer_group(now, token, join, effects);
-        } else if !self.reserve_member_bytes(join) || (!exists && !self.may_create_group()) {
+        } else if !self.admit_join(now, join, effects) {
             Some(GroupError::GroupFull)
         } else {
             None
@@ -222,9 +232,9 @@ impl Coordinator {
         if let Some(error) = error {
             return step.reject_join(token, error, &join.member_id);
         }
-        let group = groups
-            .entry(Arc::clone(&join.group))
-            .or_insert_with(|| Group::new(Arc::clone(&join.group), step.time_ms));
+        let group = groups.entry(Arc::clone(&join.group)).or_insert_with(|| {
+            Group::new(Arc::clone(&join.group), join.owner.clone(), step.time_ms)
+        });
         if group.consumer.is_some()
             && let Err(error) = group.downgrade_empty(&mut step, join)
         {
@@ -232,47 +242,6 @@ impl Coordinator {
         }
         group.join(&mut step, token, join);
         group.check();
-    }
-
-    /// Whether another group may be created. Until its first record a group exists only in memory,
-    /// and clients could otherwise create an unlimited number.
-    pub(crate) fn may_create_group(&mut self) -> bool {
-        let max = self.config.unwritten_groups_max;
-        if self.unwritten >= max {
-            self.groups.retain(|_, group| !group.is_unused());
-            let groups = self.groups.values();
-            self.unwritten = groups.filter(|group| group.is_unwritten()).count();
-        }
-        let may = self.unwritten < max;
-        self.unwritten += usize::from(may);
-        may
-    }
-
-    /// Whether the metadata in `join` fits within the limit for all members. Each request has its
-    /// own limit, but clients can join any number of times. An existing member may always rejoin.
-    fn reserve_member_bytes(&mut self, join: &Join) -> bool {
-        let group = self.groups.get(&join.group);
-        let stays = group.is_some_and(|group| {
-            let instance = join.instance_id.as_ref();
-            let is_known = instance.is_some_and(|id| group.instances.contains_key(id));
-            is_known || group.members.contains_key(&join.member_id)
-        });
-        self.reserve_bytes(join.bytes(), stays)
-    }
-
-    /// Counts `bytes` of member metadata, if they fit within the limit or are `exempt` from it.
-    pub(crate) fn reserve_bytes(&mut self, bytes: usize, exempt: bool) -> bool {
-        let max = self.config.all_members_bytes_max;
-        if !exempt && self.all_members_bytes + bytes > max {
-            self.count_member_bytes();
-        }
-        let may = exempt || self.all_members_bytes + bytes <= max;
-        self.all_members_bytes += if may { bytes } else { 0 };
-        may
-    }
-
-    fn count_member_bytes(&mut self) {
-        self.all_members_bytes = self.groups.values().map(Group::member_bytes).sum();
     }
 
     fn leave(&mut self, now: Now, token: Token, leave: &Leave, effects: &mut Vec<Effect>) {
@@ -284,16 +253,21 @@ impl Coordinator {
     }
 
     fn commit(&mut self, now: Now, token: Token, commit: &Commit, effects: &mut Vec<Effect>) {
+        let over_share = self.admit_offsets(now, commit, effects);
         let (groups, mut step) = self.split(now, effects);
         let exists = groups.contains_key(&commit.group);
         if !exists && commit.generation >= 0 {
             let results = vec![Err(GroupError::IllegalGeneration); commit.offsets.len()];
             return step.respond(token, Response::Commit(results));
         }
-        let group = groups
-            .entry(Arc::clone(&commit.group))
-            .or_insert_with(|| Group::new(Arc::clone(&commit.group), step.time_ms));
-        group.commit(&mut step, token, commit);
+        let group = groups.entry(Arc::clone(&commit.group)).or_insert_with(|| {
+            Group::new(
+                Arc::clone(&commit.group),
+                commit.owner.clone(),
+                step.time_ms,
+            )
+        });
+        group.commit(&mut step, token, commit, &over_share);
         group.check();
         // Nothing was committed, and nothing else keeps the group alive.
         if group.is_unused() {

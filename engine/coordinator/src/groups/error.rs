@@ -15,10 +15,15 @@ pub enum GroupError {
     /// The member's metadata exceeds the size limit. The client's configuration must be fixed.
     #[error("the member's metadata is too long")]
     MemberTooLarge,
-    /// The group has reached its member limit, or the coordinator its limit on new groups or member
-    /// metadata.
-    #[error("the group is full")]
+    /// The group has reached its member limit, or the user its share of the coordinator's memory.
+    #[error(
+        "the group is full, or the user has reached its share of the coordinator's memory; the \
+         broker's log names the setting to raise"
+    )]
     GroupFull,
+    /// The offset is new, and the user has reached its share: delete unused groups.
+    #[error("the user has reached its share of group.coordinator.offsets.max.bytes")]
+    OffsetsFull,
     /// The first JoinGroup had no member id: rejoin with the id in the response (KIP-394).
     #[error("join again with the given member id")]
     MemberIdRequired,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_types::{EndTransaction, ProducerIdAndEpoch, TopicId};
+use highwater_types::{EndTransaction, Principal, ProducerIdAndEpoch, TopicId};
 
 use crate::groups::{ConsumerHeartbeat, MetadataHandle, Signal, Token};
 
@@ -47,6 +47,8 @@ impl From<Signal> for Event {
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct Join {
+    /// The sender, to whom the member is charged.
+    pub owner: Principal,
     /// The group id.
     pub group: Arc<str>,
     /// The member id; empty in a first JoinGroup.
@@ -149,6 +151,8 @@ pub struct Leave {
 /// An OffsetCommit request, with nonexistent partitions filtered out.
 #[derive(Clone, Debug)]
 pub struct Commit {
+    /// The sender, to whom the offsets are charged.
+    pub owner: Principal,
     /// The group id.
     pub group: Arc<str>,
     /// The committing member; its id is empty if the client does not use group management.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_types::Principal;
 
 use crate::groups::consumer::{ConsumerGroup, GroupWriter};
 use crate::groups::delayed_join::DelayedJoin;
@@ -94,6 +95,8 @@ impl GroupType {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
+    /// To whom the group itself is charged. Members and offsets have their own owners.
+    pub(crate) creator: Principal,
     pub(crate) state: GroupState,
     /// When the group entered its current state, in ms of coordinator time.
     pub(crate) since_ms: i64,
@@ -105,7 +108,7 @@ pub(crate) struct Group {
     /// Static members: instance id to member id.
     pub(crate) instances: BTreeMap<Arc<str>, Arc<str>>,
     /// Member ids that were issued with MEMBER_ID_REQUIRED and have not joined yet.
-    pub(crate) pending_members: BTreeSet<Arc<str>>,
+    pub(crate) pending_members: BTreeMap<Arc<str>, Principal>,
     pub(crate) delayed_join: DelayedJoin,
     /// The leader's assignment, until it is durable.
     pub(crate) assignment_pending: Option<BTreeMap<Arc<str>, Bytes>>,
@@ -126,9 +129,10 @@ pub(crate) struct Group {
 
 impl Group {
     /// Creates an empty group.
-    pub(crate) fn new(id: Arc<str>, now_ms: i64) -> Self {
+    pub(crate) fn new(id: Arc<str>, creator: Principal, now_ms: i64) -> Self {
         Self {
             id,
+            creator,
             state: GroupState::Empty,
             since_ms: now_ms,
             generation: 0,
@@ -137,7 +141,7 @@ impl Group {
             leader: None,
             members: BTreeMap::new(),
             instances: BTreeMap::new(),
-            pending_members: BTreeSet::new(),
+            pending_members: BTreeMap::new(),
             delayed_join: DelayedJoin::default(),
             assignment_pending: None,
             offsets: BTreeMap::new(),
@@ -166,12 +170,14 @@ impl Group {
         (self.consumer.as_ref()).map_or(self.members.len(), |it| it.member_count())
     }
 
-    /// Returns the size in bytes of the members' metadata and, in a consumer group, assignments.
-    pub(crate) fn member_bytes(&self) -> usize {
-        match &self.consumer {
-            Some(consumer) => consumer.bytes() + consumer.topics_bytes(),
-            None => self.members.values().map(Member::metadata_bytes).sum(),
-        }
+    /// Whether `id` is a member or a pending member.
+    pub(crate) fn has_member(&self, id: &str) -> bool {
+        self.members.contains_key(id)
+            || self.pending_members.contains_key(id)
+            || self
+                .consumer
+                .as_ref()
+                .is_some_and(|it| it.owner_of(id).is_some())
     }
 
     /// Whether the group, of either type, is in the state Empty.
@@ -343,6 +349,7 @@ impl Group {
     pub(crate) fn value(&self, assignment: impl Fn(&Member) -> Bytes) -> GroupValue {
         GroupValue {
             since_ms: self.since_ms,
+            creator: self.creator.clone(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
@@ -427,7 +434,7 @@ impl Group {
                 "{id}: {name} has an unexpected SyncGroup waiting"
             );
             assert!(
-                !self.pending_members.contains(name),
+                !self.pending_members.contains_key(name),
                 "{id}: {name} is both pending and a member"
             );
             if let Some(instance) = &member.instance_id {

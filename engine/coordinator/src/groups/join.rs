@@ -59,16 +59,11 @@ impl Group {
                 Some(old) => self.replace_static(step, token, join, instance, &old, id),
                 None => self.add_member(step, token, join, id),
             },
-            None if join.requires_member_id
-                && self.pending_members.len() >= step.config.pending_members_max =>
-            {
-                step.reject_join(token, GroupError::GroupFull, "");
-            }
             None if join.requires_member_id => {
                 let timer = Timer::PendingMember(Arc::clone(&self.id), Arc::clone(&id));
                 step.timers.arm(step.now.mono_ms + session_ms(join), timer);
                 step.reject_join(token, GroupError::MemberIdRequired, &id);
-                self.pending_members.insert(id);
+                self.pending_members.insert(id, join.owner.clone());
             }
             None => self.add_member(step, token, join, id),
         }
@@ -76,7 +71,7 @@ impl Group {
 
     /// Handles a JoinGroup with a member id.
     fn join_known(&mut self, step: &mut Step<'_>, token: Token, join: &Join) {
-        if self.pending_members.contains(&join.member_id) && join.instance_id.is_none() {
+        if self.pending_members.contains_key(&join.member_id) && join.instance_id.is_none() {
             self.add_member(step, token, join, Arc::clone(&join.member_id));
             return;
         }

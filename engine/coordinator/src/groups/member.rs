@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_types::Principal;
 
+use crate::groups::usage::member_bytes;
 use crate::groups::{Join, MemberValue, Protocol, Token};
 
 /// A member of a group. Kafka: ClassicGroupMember.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) id: Arc<str>,
+    pub(crate) owner: Principal,
     pub(crate) instance_id: Option<Arc<str>>,
     pub(crate) client_id: Arc<str>,
     pub(crate) client_host: Arc<str>,
@@ -37,6 +40,7 @@ impl Member {
     pub(crate) fn joining(id: Arc<str>, join: &Join) -> Self {
         let mut member = Self {
             id,
+            owner: join.owner.clone(),
             instance_id: join.instance_id.clone(),
             client_id: Arc::clone(&join.client_id),
             client_host: Arc::clone(&join.client_host),
@@ -59,6 +63,7 @@ impl Member {
     pub(crate) fn recovered(value: MemberValue, now_ms: u64) -> Self {
         Self {
             id: value.id,
+            owner: value.owner,
             instance_id: value.instance_id,
             client_id: value.client_id,
             client_host: value.client_host,
@@ -82,6 +87,7 @@ impl Member {
         self.rebalance_timeout_ms =
             u32::try_from(join.rebalance_timeout_ms).unwrap_or(self.session_timeout_ms);
         self.protocols.clone_from(&join.protocols);
+        self.owner = join.owner.clone();
         self.client_id = Arc::clone(&join.client_id);
         self.client_host = Arc::clone(&join.client_host);
     }
@@ -92,9 +98,13 @@ impl Member {
         found.map(|own| own.metadata.clone()).unwrap_or_default()
     }
 
-    /// Returns the size in bytes of the member's metadata, summed over its protocols.
-    pub(crate) fn metadata_bytes(&self) -> usize {
-        self.protocols.iter().map(Protocol::bytes).sum()
+    /// The memory that is charged for the member, without its assignment.
+    pub(crate) fn bytes(&self) -> usize {
+        member_bytes(
+            [&self.id, &self.client_id],
+            self.instance_id.as_deref(),
+            &self.protocols,
+        )
     }
 
     /// Whether the member supports `protocol`.
@@ -117,6 +127,7 @@ impl Member {
     pub(crate) fn value(&self, assignment: Bytes) -> MemberValue {
         MemberValue {
             id: Arc::clone(&self.id),
+            owner: self.owner.clone(),
             instance_id: self.instance_id.clone(),
             client_id: Arc::clone(&self.client_id),
             client_host: Arc::clone(&self.client_host),

@@ -45,7 +45,7 @@ impl Group {
         }
     }
 
-    fn may_sync(&self, sync: &Sync) -> Result<Arc<str>, GroupError> {
+    pub(crate) fn may_sync(&self, sync: &Sync) -> Result<Arc<str>, GroupError> {
         let id = self.validate_member(&sync.member)?;
         if sync.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
@@ -192,7 +192,7 @@ impl Group {
         let (mut member_left, mut promise_returned) = (false, false);
         let mut results = Vec::with_capacity(leave.members.len());
         for identity in &leave.members {
-            if self.pending_members.remove(&identity.member_id) {
+            if self.pending_members.remove(&identity.member_id).is_some() {
                 promise_returned = true;
                 results.push(Ok(()));
                 continue;
@@ -235,7 +235,7 @@ impl Group {
 
     /// Removes a pending member that did not join in time.
     pub(crate) fn expire_pending_member(&mut self, step: &mut Step<'_>, id: &str) {
-        if self.pending_members.remove(id) {
+        if self.pending_members.remove(id).is_some() {
             self.maybe_complete_join(step);
         }
     }

@@ -4,6 +4,7 @@
 //! completed appends and time go in as [`Event`]s; responses and records come out as [`Effect`]s.
 //! Recovery is a [`Replay`] of the partition's records.
 
+mod admission;
 mod config;
 mod consumer;
 mod coordinator;
@@ -27,6 +28,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod usage;
 
 pub use config::{Config, ConsumerConfig, MigrationPolicy};
 pub use consumer::{

@@ -33,8 +33,15 @@ impl Group {
             .ok_or(GroupError::TooManyOffsets)
     }
 
-    /// Handles an OffsetCommit or TxnOffsetCommit request.
-    pub(crate) fn commit(&mut self, step: &mut Step<'_>, token: Token, commit: &Commit) {
+    /// Handles an OffsetCommit or TxnOffsetCommit request. `over_share` has the sorted indexes of
+    /// the offsets that exceed their owner's share.
+    pub(crate) fn commit(
+        &mut self,
+        step: &mut Step<'_>,
+        token: Token,
+        commit: &Commit,
+        over_share: &[usize],
+    ) {
         let fits = self.check_key_bytes(commit.offsets.iter().map(|it| &it.topic));
         if let Err(error) = fits.and_then(|()| self.may_commit(step, commit)) {
             let results = vec![Err(error); commit.offsets.len()];
@@ -43,12 +50,16 @@ impl Group {
         let mut results = Vec::with_capacity(commit.offsets.len());
         let mut offsets = Vec::with_capacity(commit.offsets.len());
         let mut records = Vec::with_capacity(commit.offsets.len());
-        for requested in &commit.offsets {
+        for (at, requested) in commit.offsets.iter().enumerate() {
             if requested.metadata.len() > step.config.metadata_bytes_max {
                 results.push(Err(GroupError::MetadataTooLarge));
                 continue;
             }
-            let committed = committed(requested, commit.retention_ms, step);
+            if over_share.binary_search(&at).is_ok() {
+                results.push(Err(GroupError::OffsetsFull));
+                continue;
+            }
+            let committed = committed(requested, commit, step);
             records.push(committed.record(&self.id, &requested.topic, requested.partition));
             offsets.push((Arc::clone(&requested.topic), requested.partition, committed));
             results.push(Ok(()));
@@ -366,8 +377,8 @@ fn pending_keys(
     keys
 }
 
-fn committed(requested: &CommitOffset, retention_ms: Option<u64>, step: &Step<'_>) -> Committed {
-    let expires_ms = retention_ms.map(|retention_ms| {
+fn committed(requested: &CommitOffset, commit: &Commit, step: &Step<'_>) -> Committed {
+    let expires_ms = commit.retention_ms.map(|retention_ms| {
         step.time_ms
             .saturating_add(i64::try_from(retention_ms).unwrap_or(i64::MAX))
             .max(0)
@@ -380,5 +391,6 @@ fn committed(requested: &CommitOffset, retention_ms: Option<u64>, step: &Step<'_
         since_ms: step.time_ms,
         expires_ms,
         metadata: Arc::clone(&requested.metadata),
+        owner: commit.owner.clone(),
     }
 }

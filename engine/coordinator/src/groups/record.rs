@@ -5,14 +5,14 @@
 //!   key:    type u16 = 1 | group str | topic str | partition u32
 //!   value:  version u16 = 4 | offset i64 | leader_epoch i32 | metadata compact string
 //!           | committed_ms i64 | tagged fields: 0 topic_id 16 bytes, 18519 expires_ms i64,
-//!             18520 since_ms i64
+//!             18520 since_ms i64, 18521 owner bytes
 //! a group, under a type that Kafka's readers skip as unknown:
 //!   key:    type u16 = 0x4857 | group str
 //!   value:  version u16 = 1 | since_ms i64 | generation i32 | protocol_type opt
-//!           | protocol_name opt | leader opt | member_count u32 | members
+//!           | protocol_name opt | leader opt | member_count u32 | members | creator bytes
 //!   member: id str | instance_id opt | client_id str | client_host str | session_timeout_ms u32
 //!           | rebalance_timeout_ms u32 | protocol_count u16 | protocol_count x (name str | bytes)
-//!           | assignment bytes
+//!           | assignment bytes | owner bytes
 //! a member of a consumer group, and its target assignment:
 //!   key:    type u16 = 0x4858 or 0x4859 | group str | member str
 //! ```
@@ -23,9 +23,9 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::TopicId;
+use highwater_types::{Principal, TopicId};
 
-use crate::coding::{put_bytes, put_opt, put_str, put_varint};
+use crate::coding::{put_bytes, put_opt, put_owner, put_str, put_varint};
 use crate::groups::{Protocol, Record};
 
 mod decode;
@@ -37,6 +37,8 @@ const TAG_TOPIC_ID: u32 = 0;
 const TAG_EXPIRES: u32 = 0x4857;
 /// Not one of Kafka's tags either. Omitted if it equals the commit time.
 const TAG_SINCE: u32 = 0x4858;
+/// Not one of Kafka's tags either. Omitted for the anonymous user.
+const TAG_OWNER: u32 = 0x4859;
 const TYPE_GROUP: u16 = 0x4857;
 const TYPE_MEMBER: u16 = 0x4858;
 const TYPE_TARGET: u16 = 0x4859;
@@ -88,6 +90,8 @@ pub struct GroupValue {
     pub leader: Option<Arc<str>>,
     /// The members and their assignments.
     pub members: Vec<MemberValue>,
+    /// The user who created the group.
+    pub creator: Principal,
 }
 
 /// A member's state as of the last completed rebalance.
@@ -109,6 +113,8 @@ pub struct MemberValue {
     pub protocols: Vec<Protocol>,
     /// The member's assignment.
     pub assignment: Bytes,
+    /// The user who last joined as this member.
+    pub owner: Principal,
 }
 
 /// A committed offset. Kafka: OffsetCommitValue.
@@ -128,6 +134,8 @@ pub struct Committed {
     pub expires_ms: Option<i64>,
     /// Arbitrary metadata that the consumer stored with the offset.
     pub metadata: Arc<str>,
+    /// The user who committed the offset.
+    pub owner: Principal,
 }
 
 impl Key {
@@ -185,6 +193,7 @@ impl GroupValue {
         for member in &self.members {
             member.put(&mut out);
         }
+        put_owner(&mut out, &self.creator);
         let key = Key::Group(Arc::clone(group)).encode();
         Record {
             key,
@@ -207,6 +216,7 @@ impl MemberValue {
             put_bytes(out, &protocol.metadata);
         }
         put_bytes(out, &self.assignment);
+        put_owner(out, &self.owner);
     }
 }
 
@@ -222,7 +232,9 @@ impl Committed {
         out.put_slice(self.metadata.as_bytes());
         out.put_i64(self.committed_ms);
         let has_since = self.since_ms != self.committed_ms;
-        let tag_count = 1 + u32::from(self.expires_ms.is_some()) + u32::from(has_since);
+        let has_owner = !self.owner.is_anonymous();
+        let tag_count =
+            1 + u32::from(self.expires_ms.is_some()) + u32::from(has_since) + u32::from(has_owner);
         put_varint(&mut out, tag_count);
         let mut put_tagged = |tag, field: &[u8]| {
             put_varint(&mut out, tag);
@@ -235,6 +247,11 @@ impl Committed {
         }
         if has_since {
             put_tagged(TAG_SINCE, &self.since_ms.to_be_bytes());
+        }
+        if has_owner {
+            let mut field = BytesMut::new();
+            put_owner(&mut field, &self.owner);
+            put_tagged(TAG_OWNER, &field);
         }
         let (group, topic) = (Arc::clone(group), Arc::clone(topic));
         let key = Key::Offset {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_types::ProducerId;
+use highwater_types::{Principal, ProducerId};
 
 use crate::groups::consumer::ReplayedGroup;
 use crate::groups::group::{Group, GroupState};
@@ -51,7 +51,13 @@ impl Loader<Coordinator> for Replay {
                 }
                 let (group, key) = (self.group(group), (topic, partition));
                 match value.map(Committed::decode).transpose()? {
-                    Some(committed) => group.store_offset(key, committed, transaction),
+                    Some(committed) => {
+                        if group.is_unwritten() {
+                            // The group's own record takes precedence, if there is one.
+                            group.creator = committed.owner.clone();
+                        }
+                        group.store_offset(key, committed, transaction);
+                    }
                     None => group.remove_offsets(&[key]),
                 }
             }
@@ -82,7 +88,7 @@ impl Replay {
 
     fn group(&mut self, id: Arc<str>) -> &mut Group {
         let group = self.groups.entry(id);
-        group.or_insert_with_key(|id| Group::new(Arc::clone(id), 0))
+        group.or_insert_with_key(|id| Group::new(Arc::clone(id), Principal::anonymous(), 0))
     }
 }
 
@@ -91,6 +97,7 @@ impl Group {
     /// sessions.
     pub(crate) fn restore(&mut self, step: &mut Step<'_>, value: &GroupValue) {
         self.since_ms = value.since_ms;
+        self.creator = value.creator.clone();
         self.generation = value.generation;
         self.protocol_type.clone_from(&value.protocol_type);
         for member in &value.members {

@@ -37,10 +37,16 @@ impl StagedOffsets {
         self.commits.contains_key(key)
     }
 
+    /// The commits for `key`, in log order.
+    pub(crate) fn get(&self, key: &OffsetKey) -> &[(ProducerId, Committed)] {
+        self.commits.get(key).map_or(&[], Vec::as_slice)
+    }
+
     /// Adds a commit in the transaction of `producer`.
     pub(crate) fn stage(&mut self, key: OffsetKey, producer: ProducerId, committed: Committed) {
         let commits = self.commits.entry(key).or_default();
         commits.retain(|(other, _)| *other != producer);
+        commits.reserve_exact(1);
         commits.push((producer, committed));
     }
 

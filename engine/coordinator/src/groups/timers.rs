@@ -37,6 +37,13 @@ impl Timer {
 
 type Subject = (u8, Option<Arc<str>>, Option<Arc<str>>);
 
+/// Timers are not pruned before this many bytes of them were armed.
+const PRUNE_AFTER_BYTES: usize = 1 << 20;
+
+fn timer_bytes((_, group, member): &Subject) -> usize {
+    256 + group.iter().chain(member).map(|it| it.len()).sum::<usize>()
+}
+
 /// The set of armed timers.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
@@ -44,16 +51,36 @@ pub(crate) struct Timers {
     /// The armed timer of each subject. Clients control some deadlines, which can be weeks away, so
     /// a new wait must replace the old timer to keep timers from accumulating.
     armed: BTreeMap<Subject, (u64, Timer)>,
+    /// The size of the timers that the last [`Timers::prune`] kept, and of those armed since.
+    kept_bytes: usize,
+    added_bytes: usize,
 }
 
 impl Timers {
     /// Arms `timer` for monotonic time `at_ms`, replacing any timer for the same subject.
     pub(crate) fn arm(&mut self, at_ms: u64, timer: Timer) {
-        let before = self.armed.insert(timer.subject(), (at_ms, timer.clone()));
+        let subject = timer.subject();
+        self.added_bytes += timer_bytes(&subject);
+        let before = self.armed.insert(subject, (at_ms, timer.clone()));
         if let Some(before) = before {
             self.set.remove(&before);
         }
         self.set.insert((at_ms, timer));
+    }
+
+    /// Drops the timers whose group or member no longer `exists`, which are charged to nobody. Does
+    /// nothing until the timers may have doubled, so the cost per timer is constant.
+    pub(crate) fn prune(&mut self, exists: impl Fn(&str, Option<&str>) -> bool) {
+        if self.added_bytes <= self.kept_bytes.max(PRUNE_AFTER_BYTES) {
+            return;
+        }
+        self.armed.retain(|(_, group, member), _| {
+            group
+                .as_ref()
+                .is_none_or(|group| exists(group, member.as_deref()))
+        });
+        self.set = self.armed.values().cloned().collect();
+        (self.kept_bytes, self.added_bytes) = (self.armed.keys().map(timer_bytes).sum(), 0);
     }
 
     /// Returns the earliest deadline.
@@ -75,6 +102,20 @@ impl Timers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_timers_of_former_members_do_not_accumulate() {
+        let mut timers = Timers::default();
+        for number in 0..20_000 {
+            timers.arm(
+                number,
+                Timer::Session("g".into(), number.to_string().into()),
+            );
+            timers.prune(|_, member| member == Some("7"));
+        }
+        assert!(timers.set.len() < 5_000, "{}", timers.set.len());
+        assert_eq!(timers.next(), Some(7));
+    }
 
     #[test]
     fn arming_a_timer_replaces_the_previous_one_for_its_subject() {

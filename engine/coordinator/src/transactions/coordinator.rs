@@ -10,6 +10,7 @@ use std::sync::Arc;
 use highwater_types::{ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::decision::{Decision, decide};
+use super::usage::{Charge, Usage};
 use super::{Granted, Request, TransactionError, TransactionMetadata, TransactionState, metadata};
 use crate::clock::CoordinatorClock;
 use crate::machine::{Append, AppendId, Loader, Machine, Now, Record, RecordError, Signal, Token};
@@ -28,6 +29,9 @@ pub struct Config {
     pub timeout_ms_max: u32,
     /// How long an idle transactional id is kept (`transactional.id.expiration.ms`).
     pub id_expiration_ms: u64,
+    /// The memory in bytes for ids, and again for the partitions of their transactions, without the
+    /// headroom (`transaction.coordinator.max.bytes`).
+    pub bytes_max: usize,
 }
 
 /// An input to the transaction coordinator.
@@ -76,6 +80,7 @@ pub struct TransactionCoordinator {
     /// The changes in flight, in log order.
     writes: BTreeMap<AppendId, Write>,
     next_append: u64,
+    usage: Usage,
     outcomes: Outcomes,
 }
 
@@ -97,6 +102,8 @@ struct Entry {
     /// [`TransactionCoordinator::marker_written`].
     state: Option<TransactionMetadata>,
     is_writing: bool,
+    /// For the change in flight if there is one, and otherwise for `state`.
+    charge: Option<Charge>,
     /// The undecided requests in arrival order, each with its deadline.
     waiting: VecDeque<(Token, Request, u64)>,
     /// When the state needs action: a timeout, an expiry, or sending the markers.
@@ -190,6 +197,10 @@ impl TransactionCoordinator {
     /// and rejects those that have waited too long. Then sets its timer to a later time.
     fn advance(&mut self, now: Now, id: &Arc<str>, effects: &mut Vec<Effect>) {
         let mut entry = self.entries.remove(id).expect("the id has an entry");
+        if !entry.is_writing {
+            self.usage
+                .update(&mut entry.charge, id, entry.state.as_ref());
+        }
         if !entry.is_writing
             && entry
                 .due_ms
@@ -209,7 +220,15 @@ impl TransactionCoordinator {
                     break;
                 }
                 Ok(Decision::Write(next)) => {
-                    self.write(now, id, &mut entry, (Some(next), Some(token)), effects);
+                    let limit = self.config.bytes_max;
+                    if let Err(exceeded) =
+                        self.usage.admit(entry.charge.as_ref(), (id, &next), limit)
+                    {
+                        effects.push(Effect::Limited(exceeded));
+                        effects.push(Effect::Respond(token, Err(TransactionError::ShareExceeded)));
+                    } else {
+                        self.write(now, id, &mut entry, (Some(next), Some(token)), effects);
+                    }
                 }
                 Ok(Decision::Grant(granted)) => effects.push(Effect::Respond(token, Ok(granted))),
                 Err(error) => effects.push(Effect::Respond(token, Err(error))),
@@ -218,6 +237,9 @@ impl TransactionCoordinator {
         }
         while let Some((token, ..)) = entry.waiting.pop_front_if(|it| it.2 <= now.mono_ms) {
             effects.push(Effect::Respond(token, Err(TransactionError::Concurrent)));
+        }
+        if entry.waiting.is_empty() {
+            entry.waiting.shrink_to(4);
         }
         let due_ms = entry.due_ms.filter(|_| !entry.is_writing);
         let timer_ms = due_ms
@@ -273,6 +295,7 @@ impl TransactionCoordinator {
     ) {
         next.iter_mut()
             .for_each(|next| next.updated_ms = self.clock.timestamp(now));
+        self.usage.update(&mut entry.charge, id, next.as_ref());
         let append = self.append(metadata::record(id, next.as_ref()), effects);
         let id = Arc::clone(id);
         self.writes.insert(
@@ -410,6 +433,7 @@ impl Loader<TransactionCoordinator> for Replay {
     fn finish(self, config: Config, now: Now) -> TransactionCoordinator {
         let (mut entries, mut timers) = (BTreeMap::new(), BTreeSet::new());
         let clock = CoordinatorClock::resume_after(self.0.values().map(|it| it.updated_ms), now);
+        let mut usage = Usage::new();
         for (id, state) in self.0 {
             let elapsed_ms = match state.state {
                 // An early abort is safe, whereas a late one blocks `read_committed` consumers.
@@ -419,7 +443,10 @@ impl Loader<TransactionCoordinator> for Replay {
             let elapsed_ms = u64::try_from(elapsed_ms).unwrap_or(0);
             let at_ms = due_ms(&state, &config, now, elapsed_ms);
             timers.insert((at_ms, Arc::clone(&id)));
+            let mut charge = None;
+            usage.update(&mut charge, &id, Some(&state));
             let entry = Entry {
+                charge,
                 state: Some(state),
                 due_ms: Some(at_ms),
                 timer_ms: Some(at_ms),
@@ -434,6 +461,7 @@ impl Loader<TransactionCoordinator> for Replay {
             timers,
             writes: BTreeMap::new(),
             next_append: 0,
+            usage,
             outcomes: Outcomes::default(),
         }
     }

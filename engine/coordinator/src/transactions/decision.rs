@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
+use highwater_types::{Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::TransactionState as State;
 use super::{Granted, Request, TransactionError, TransactionMetadata};
@@ -34,6 +34,7 @@ pub(super) fn decide(
     let known = || state.ok_or(TransactionError::UnknownProducer);
     match *request {
         Request::Init {
+            ref owner,
             timeout_ms,
             current,
             new_id,
@@ -43,7 +44,7 @@ pub(super) fn decide(
                 return Err(TransactionError::InvalidTimeout);
             }
             match state {
-                Some(state) => state.init(timeout_ms, current, new_id),
+                Some(state) => state.init(owner, timeout_ms, current, new_id),
                 None => Ok(Decision::Write(TransactionMetadata {
                     producer: first_epoch(new_id)?,
                     previous: current,
@@ -52,6 +53,7 @@ pub(super) fn decide(
                     number: 0,
                     started_ms: -1,
                     updated_ms: now_ms,
+                    owner: owner.clone(),
                     partitions: BTreeSet::new(),
                 })),
             }
@@ -96,6 +98,7 @@ impl TransactionMetadata {
 
     fn init(
         &self,
+        owner: &Principal,
         timeout_ms: u32,
         current: Option<ProducerIdAndEpoch>,
         new_id: Option<ProducerId>,
@@ -107,12 +110,14 @@ impl TransactionMetadata {
         match self.state {
             State::Ongoing => Ok(Decision::WriteFirst(self.fenced(current))),
             State::PrepareCommit | State::PrepareAbort => Ok(Decision::Wait),
-            _ if is_retry => self.grant_usable_epoch(new_id),
+            _ if is_retry && *owner == self.owner => self.grant_usable_epoch(new_id),
             _ => Ok(Decision::Write(Self {
                 producer: match self.next_epoch() {
-                    next if is_usable(next) => next,
+                    // A user cannot produce with the producer id of another.
+                    next if is_usable(next) && *owner == self.owner => next,
                     _ => first_epoch(new_id)?,
                 },
+                owner: owner.clone(),
                 previous: current,
                 timeout_ms,
                 state: State::Empty,

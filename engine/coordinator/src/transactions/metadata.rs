@@ -4,7 +4,7 @@
 //! key:    type u16 = 0x4858 | transactional_id str
 //! value:  version u16 = 1 | producer_id i64 | epoch i16 | previous_id i64 | previous_epoch i16
 //!         | timeout_ms u32 | state u8 | number u64 | started_ms i64 | updated_ms i64
-//!         | partition_count u32 | (topic_id 16 bytes | partition u32)*
+//!         | owner bytes | partition_count u32 | (topic_id 16 bytes | partition u32)*
 //! ```
 //! Specified in `docs/format/transactions.md`; a change here must update that page and the version.
 
@@ -12,9 +12,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition};
+use highwater_types::{
+    Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition,
+};
 
-use crate::coding::{Input, put_str};
+use crate::coding::{Input, put_owner, put_str};
 use crate::machine::{Record, RecordError};
 
 /// A record type that Kafka's readers skip as unknown.
@@ -110,6 +112,8 @@ pub struct TransactionMetadata {
     pub started_ms: i64,
     /// When the state last changed, in milliseconds of coordinator time.
     pub updated_ms: i64,
+    /// The user of the last InitProducerId, to whom the id is charged.
+    pub owner: Principal,
     /// The partitions of the transaction that have no marker yet.
     pub partitions: BTreeSet<TopicIdPartition>,
 }
@@ -146,7 +150,7 @@ impl TransactionMetadata {
     }
 
     fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(64 + 20 * self.partitions.len());
+        let mut out = BytesMut::with_capacity(96 + 20 * self.partitions.len());
         out.put_u16(VERSION);
         for producer in [self.producer, self.previous.unwrap_or(NO_PRODUCER)] {
             out.put_i64(producer.id.0);
@@ -157,6 +161,7 @@ impl TransactionMetadata {
         out.put_u64(self.number);
         out.put_i64(self.started_ms);
         out.put_i64(self.updated_ms);
+        put_owner(&mut out, &self.owner);
         out.put_u32(u32::try_from(self.partitions.len()).expect("the partitions exist"));
         for TopicIdPartition { topic, partition } in &self.partitions {
             out.put_slice(&topic.0);
@@ -185,6 +190,7 @@ impl TransactionMetadata {
             number: input.i64()?.try_into().map_err(|_| RecordError::Corrupt)?,
             started_ms: input.i64()?,
             updated_ms: input.i64()?,
+            owner: input.owner()?,
             partitions: BTreeSet::new(),
         };
         for _ in 0..input.u32()? {

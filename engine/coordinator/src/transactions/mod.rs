@@ -12,6 +12,7 @@ mod metadata;
 mod request;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 pub use coordinator::{
     Config, Effect, Event, Outcomes, Replay, TransactionCoordinator, WriteMarker,

@@ -1,12 +1,14 @@
 //! The requests that the transaction coordinator serves, and their results.
 
-use highwater_types::{ProducerId, ProducerIdAndEpoch, TopicIdPartition};
+use highwater_types::{Principal, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 /// A request for one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// InitProducerId: fences all earlier epochs and aborts their open transaction.
     Init {
+        /// The sender, who becomes the owner of the transactional id.
+        owner: Principal,
         /// The producer's `transaction.timeout.ms`.
         timeout_ms: i32,
         /// The producer's current id and epoch, if it is recovering from an error (KIP-360).
@@ -64,6 +66,9 @@ pub enum TransactionError {
     /// The record for this change could not be written: retry.
     #[error("the change could not be written")]
     NotWritten,
+    /// The user must use fewer transactional ids, or the operator must raise the limit.
+    #[error("the user has reached its share of transaction.coordinator.max.bytes")]
+    ShareExceeded,
     /// The transactional id is new or its epochs are used up: repeat the request with `new_id`.
     #[error("the request needs a new producer id")]
     NeedsProducerId,

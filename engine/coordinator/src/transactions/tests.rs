@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition};
+use highwater_types::{
+    Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TopicIdPartition,
+};
 
 use super::TransactionError::{Concurrent, Fenced, InvalidState, NeedsProducerId, NotWritten};
 use super::TransactionState::*;
@@ -14,6 +16,7 @@ use crate::machine::{
 const CONFIG: Config = Config {
     timeout_ms_max: 60_000,
     id_expiration_ms: 100_000,
+    bytes_max: 20_000,
 };
 const A: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
 const B: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 1);
@@ -36,6 +39,7 @@ fn epoch(epoch: i16) -> ProducerIdAndEpoch {
 
 fn init(current: Option<ProducerIdAndEpoch>) -> Request {
     Request::Init {
+        owner: Principal::anonymous(),
         timeout_ms: 10_000,
         current,
         new_id: Some(ProducerId(7)),
@@ -307,7 +311,8 @@ fn a_record_has_these_bytes_and_every_prefix_is_corrupt() {
     let topic = "01".repeat(16);
     let expected = format!(
         "0001 00000000000000070000 ffffffffffffffffffff 00002710 01 0000000000000001 \
-         00000000000f4240 00000000000f4240 00000002 {topic}00000000 {topic}00000001"
+         00000000000f4240 00000000000f4240 00000009 414e4f4e594d4f5553 \
+         00000002 {topic}00000000 {topic}00000001"
     );
     assert_eq!(
         (&record.key[..], hex),
@@ -325,4 +330,55 @@ fn a_record_has_these_bytes_and_every_prefix_is_corrupt() {
             "{len}"
         );
     }
+}
+
+/// InitProducerId of `user` for the transactional id `id`, with the new producer id 8.
+fn init_as(world: &mut World, user: &str, id: &str) -> Result<ProducerId, TransactionError> {
+    let request = Request::Init {
+        owner: Principal::user(user),
+        timeout_ms: 10_000,
+        current: None,
+        new_id: Some(ProducerId(8)),
+    };
+    world.handle(Event::Request(Token(0), id.into(), request));
+    world.write_markers();
+    world
+        .responses
+        .remove(&Token(0))
+        .unwrap()
+        .map(|it| it.producer.id)
+}
+
+#[test]
+fn only_new_ids_of_the_largest_holder_are_rejected_until_its_ids_expire() {
+    let mut world = World::ongoing();
+    let rejected = (0..100).find(|it| init_as(&mut world, "greedy", &it.to_string()).is_err());
+    assert_eq!(rejected, Some(18));
+    world.restart();
+    assert_eq!(
+        init_as(&mut world, "greedy", "new"),
+        Err(TransactionError::ShareExceeded)
+    );
+    assert!(init_as(&mut world, "greedy", "0").is_ok());
+    assert!(init_as(&mut world, "other", "own").is_ok());
+    world.pass(100_000);
+    assert!(init_as(&mut world, "greedy", "new").is_ok());
+}
+
+#[test]
+fn the_partitions_of_open_transactions_are_limited() {
+    let mut world = World::ongoing();
+    let partitions = (0..400).map(|index| TopicIdPartition::new(A.topic, index));
+    assert_eq!(
+        world.call(Request::Add(epoch(0), partitions.collect())),
+        Err(TransactionError::ShareExceeded)
+    );
+    assert_eq!(world.call(end(epoch(0), true, false)), Ok(epoch(0)));
+}
+
+#[test]
+fn another_user_takes_over_a_transactional_id_with_a_new_producer_id() {
+    let mut world = World::ongoing();
+    assert_eq!(init_as(&mut world, "other", "t"), Ok(ProducerId(8)));
+    assert_eq!(world.call(init(Some(epoch(0)))), Err(Fenced));
 }

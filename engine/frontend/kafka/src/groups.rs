@@ -45,6 +45,7 @@ impl Service for Groups {
             session_timeout_ms_max: settings.group_session_timeout_ms_max,
             group_size_max: count(u64::from(settings.group_size_max)),
             all_members_bytes_max: count(settings.group_coordinator_bytes_max),
+            all_offsets_bytes_max: count(settings.group_offsets_bytes_max),
             write_timeout_ms: settings.offsets_commit_timeout_ms,
             metadata_bytes_max: count(settings.offset_metadata_bytes_max),
             offsets_retention_ms: settings.offsets_retention_ms,

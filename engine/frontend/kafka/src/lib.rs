@@ -28,6 +28,7 @@ mod handlers;
 mod leader_hints;
 mod metrics;
 pub mod peer;
+mod producer_ids;
 mod response_stream;
 mod sasl;
 mod scratch;

@@ -63,10 +63,15 @@ impl Log {
         self.producers.set_next_producer_id(next);
     }
 
-    /// The largest producer id below `end` in the producer state.
+    /// The largest [`ProducerId::serial`] below `end` in the producer state.
     #[must_use]
     pub fn newest_producer(&self, end: ProducerId) -> Option<ProducerId> {
         self.producers.newest(end)
+    }
+
+    /// The producers that take memory: those with state, and those with a tracked rejection.
+    pub fn producer_ids(&self) -> impl Iterator<Item = ProducerId> {
+        self.producers.ids()
     }
 
     /// The log's settings.

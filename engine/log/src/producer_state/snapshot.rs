@@ -15,7 +15,7 @@
 //!
 //! `offset` is the log end offset that the snapshot covers. `print` is the fingerprint of the batch
 //! that ends there, because after a truncation another batch may end at the same offset.
-//! `forgotten` is the largest id of a producer whose state may be missing, or -1 for none.
+//! `forgotten` is the largest serial number of a producer whose state may be missing, or -1.
 //! Specified in `docs/format/log.md`.
 
 use bytes::{BufMut, Bytes, BytesMut};

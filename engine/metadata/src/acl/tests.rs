@@ -46,6 +46,7 @@ fn authorizer(acls: &[&str], allows_unprotected: bool) -> Authorizer {
             default_durability: Default::default(),
             configs: Default::default(),
             partitions: Vec::new(),
+            creators: Default::default(),
         });
         state
             .apply(&MetadataRecord::TopicCreated { topic })

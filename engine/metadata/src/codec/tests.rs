@@ -45,6 +45,7 @@ fn every_record() -> Vec<MetadataRecord> {
         last_known: Some(BrokerId(3)),
     };
     let topic = Topic {
+        creators: [(0, Principal::user("u"))].into(),
         name: Arc::from("t"),
         id,
         internal: false,
@@ -98,6 +99,7 @@ fn every_record() -> Vec<MetadataRecord> {
             topic: Arc::new(topic),
         },
         MetadataRecord::PartitionsAdded {
+            creator: Principal::user("u"),
             id,
             first: 1,
             partitions: vec![state.clone()],
@@ -259,10 +261,13 @@ fn bytes_of_group_settings_are_golden() {
         value: Some("v".to_owned()),
     };
     let record = MetadataRecord::GroupConfigured {
+        creator: Principal::user("u"),
         group: Arc::from("g"),
         changes: vec![change],
     };
-    let bytes = [19, 0, 1, b'g', 0, 1, 0, 1, b'k', 1, 0, 1, b'v'];
+    let bytes = [
+        19, 0, 1, b'g', 0, 1, 0, 1, b'k', 1, 0, 1, b'v', 0, 0, 0, 1, b'u',
+    ];
     let mut encoded = Vec::new();
     encode(&record, &mut encoded);
     assert_eq!(encoded, bytes);

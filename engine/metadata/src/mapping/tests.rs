@@ -1,6 +1,6 @@
 //! The text of rules, and changes of the rules over the life of topics.
 
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Principal};
 
 use super::*;
 use crate::settings::Configs;
@@ -23,6 +23,7 @@ fn create(state: &mut MetadataState, name: &str) {
         default_durability: Default::default(),
         configs: Configs::new(),
         partitions: vec![PartitionState::new(vec![BrokerId(1)], &[]); 2],
+        creators: Default::default(),
     });
     let created = state.apply(&MetadataRecord::TopicCreated { topic });
     created.expect("the name is free");
@@ -263,6 +264,7 @@ fn added_partitions_get_publishes_once_all_partitions_are_available() {
     let mut state = changed("x/# -> a", &[]);
     let partitions = vec![PartitionState::new(vec![BrokerId(1)], &[])];
     let added = MetadataRecord::PartitionsAdded {
+        creator: Principal::anonymous(),
         id: id("a"),
         first: 2,
         partitions,

@@ -9,7 +9,7 @@ use crate::state::MetadataRecord;
 use crate::state_machine::Draft;
 
 /// How far producer ids in the logs may be ahead of metadata.
-const SKIPPED_MAX: i64 = 1 << 40;
+const SKIPPED_MAX: i64 = 1 << 32;
 
 impl Metadata {
     /// A producer id that was never used, from this broker's block. `None` when the block is used

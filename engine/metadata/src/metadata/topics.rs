@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, Principal, TopicId};
 
 use super::{Applied, CommitError, Metadata};
 use crate::mapping::Mapping;
@@ -112,6 +112,7 @@ impl Metadata {
         name: &str,
         count: i32,
         assignments: Option<&[Vec<i32>]>,
+        by: &Principal,
         validate_only: bool,
     ) -> Result<Applied, CommitError<CreatePartitionsError>> {
         let limits = self.shared.runtime.limits();
@@ -125,9 +126,13 @@ impl Metadata {
             let new = draft
                 .state()
                 .create_partitions(name, count, assignments, &rules)?;
-            new.check_capacity(Capacity::new(draft.state(), self.broker(), limits))?;
+            new.check_capacity(
+                Capacity::new(draft.state(), self.broker(), limits),
+                by,
+                &rules,
+            )?;
             if !validate_only {
-                draft.add(self.with_initial_elr(draft.state(), new.record(&rules)));
+                draft.add(self.with_initial_elr(draft.state(), new.record(by, &rules)));
             }
             Ok(())
         };
@@ -237,13 +242,14 @@ impl Metadata {
         &self,
         group: &str,
         change: ConfigsChange<'_>,
+        by: &Principal,
         validate_only: bool,
     ) -> Result<Applied, CommitError<AlterConfigError>> {
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
             let layers = state.layers(self.broker(), self.statics());
             let settings = layers.consumer_group_settings();
-            let record = state.alter_group_configs(group, change, &settings)?;
+            let record = state.alter_group_configs(group, change, by, &settings)?;
             draft.add(record);
             Ok(())
         };

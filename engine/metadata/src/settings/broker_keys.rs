@@ -115,7 +115,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("false"),
         "Whether a broker that does not lead a partition forwards Produce requests to the leader instead of returning NOT_LEADER_OR_FOLLOWER. Use it when clients reach all brokers through one address. Specific to Highwater.",
     ),
-    key("group.coordinator.max.bytes", long(1024), Some("67108864"), "The memory for the members and assignments of all groups in one partition of `__consumer_offsets`. Beyond it, joins and changed subscriptions get GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
+    key("group.coordinator.max.bytes", long(1024), Some("67108864"), "The memory for the members and assignments of all groups in one partition of `__consumer_offsets`. Beyond it, the joins and larger subscriptions of the user who holds the most get GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
+    key("group.coordinator.offsets.max.bytes", long(1024), Some("134217728"), "The memory for the groups and committed offsets in one partition of `__consumer_offsets`. Beyond it, the new offsets of the user who holds the most get INVALID_COMMIT_OFFSET_SIZE, and its new groups GROUP_MAX_SIZE_REACHED. Specific to Highwater."),
     key(
         "group.initial.rebalance.delay.ms",
         int(0),
@@ -370,6 +371,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("86400000"),
         "How long the broker keeps the state of an idempotent producer that has stopped writing.",
     ),
+    key("producer.state.max.entries", long(1), Some("1000000"), "The number of idempotent producers whose state a broker keeps, counted once for each partition. Beyond it, the new producers of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
     key(
         "replica.lag.time.max.ms",
         int(10),
@@ -382,6 +384,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("104857600"),
         "The maximum request size. The broker closes a connection that announces a larger request.",
     ),
+    key("transaction.coordinator.max.bytes", long(1024), Some("67108864"), "The memory for the transactional ids in one partition of `__transaction_state`, and again for the partitions of their open transactions. Beyond it, the new ids of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
     key("transaction.max.timeout.ms", int(1), Some("900000"), "The largest `transaction.timeout.ms` that a producer may request. An open transaction holds back `read_committed` consumers and MQTT subscribers until it ends or times out."),
     key("transaction.state.log.min.isr", int(1), Some("2"), "The `min.insync.replicas` with which `__transaction_state` is created.").at_start(),
     key("transaction.state.log.num.partitions", int(1), Some("4"), "The number of partitions with which `__transaction_state` is created; later changes have no effect. Kafka's default is 50.").at_start(),

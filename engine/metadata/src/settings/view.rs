@@ -159,6 +159,8 @@ pub struct BrokerSettings {
     pub fetch_bytes_max: u64,
     /// `group.coordinator.max.bytes`.
     pub group_coordinator_bytes_max: u64,
+    /// `group.coordinator.offsets.max.bytes`.
+    pub group_offsets_bytes_max: u64,
     /// The settings of `/metrics`.
     pub metrics: MetricsSettings,
     /// `group.initial.rebalance.delay.ms`.
@@ -235,6 +237,8 @@ pub struct BrokerSettings {
     pub replica_lag_ms_max: u64,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: u64,
+    /// `producer.state.max.entries`.
+    pub producer_entries_max: u64,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: u64,
     /// The settings of authentication and authorization.
@@ -398,6 +402,7 @@ impl Layers<'_> {
             },
             fetch_bytes_max: count("fetch.max.bytes"),
             group_coordinator_bytes_max: count("group.coordinator.max.bytes"),
+            group_offsets_bytes_max: count("group.coordinator.offsets.max.bytes"),
             group_initial_rebalance_delay_ms: count("group.initial.rebalance.delay.ms"),
             group_session_timeout_ms_max: count("group.max.session.timeout.ms"),
             group_session_timeout_ms_min: count("group.min.session.timeout.ms"),
@@ -477,6 +482,7 @@ impl Layers<'_> {
             transactions: TransactionSettings {
                 timeout_ms_max: narrow(self.number("transaction.max.timeout.ms")),
                 id_expiration_ms: count("transactional.id.expiration.ms"),
+                bytes_max: count("transaction.coordinator.max.bytes"),
                 topic: InternalTopicSettings {
                     partitions: narrow(self.number("transaction.state.log.num.partitions")),
                     replication: narrow(self.number("transaction.state.log.replication.factor")),
@@ -492,6 +498,7 @@ impl Layers<'_> {
             peer_compression: block_compression(&text("peer.compression")),
             replica_lag_ms_max: count("replica.lag.time.max.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
+            producer_entries_max: count("producer.state.max.entries"),
             request_bytes_max: count("socket.request.max.bytes"),
             security: self.security_settings(),
         }

@@ -80,6 +80,7 @@ impl MetadataState {
                 id,
                 first,
                 partitions,
+                creator,
             } => {
                 let topic = self.topic_mut(*id)?;
                 let count = topic.partitions.len();
@@ -91,6 +92,9 @@ impl MetadataState {
                     });
                 }
                 topic.partitions.extend(partitions.iter().cloned());
+                if topic.creators.values().next_back() != Some(creator) {
+                    topic.creators.insert(*first, creator.clone());
+                }
                 let name = Arc::clone(&topic.name);
                 if self.topic_history(*id).is_some() {
                     let routing = &mut Arc::make_mut(&mut self.mapping).routing;
@@ -127,8 +131,12 @@ impl MetadataState {
                 configure(&mut topic.configs, changes);
                 topic.default_durability = *default_durability;
             }
-            MetadataRecord::GroupConfigured { group, changes } => {
-                self.configure_group(group, changes);
+            MetadataRecord::GroupConfigured {
+                group,
+                changes,
+                creator,
+            } => {
+                Arc::make_mut(&mut self.group_configs).configure(group, changes, creator);
             }
             MetadataRecord::QuotasChanged { entity, values } => {
                 Arc::make_mut(&mut self.quotas).set(entity, values);
@@ -225,10 +233,7 @@ impl MetadataState {
                     topic: topic.clone(),
                 }),
         );
-        records.extend(self.configured_groups().map(|(group, configs)| {
-            let (group, changes) = (Arc::clone(group), as_changes(configs));
-            MetadataRecord::GroupConfigured { group, changes }
-        }));
+        records.extend(self.group_configs.records());
         records.extend(self.quotas.records());
         records.extend(self.sealed.records());
         records.extend(self.acls.iter().map(|acl| MetadataRecord::AclChanged {
@@ -301,7 +306,7 @@ impl MetadataState {
 }
 
 /// The changes that build `configs` from nothing.
-fn as_changes(configs: &Configs) -> Vec<ConfigChange> {
+pub(super) fn as_changes(configs: &Configs) -> Vec<ConfigChange> {
     let change = |(key, value): (&String, &String)| ConfigChange {
         key: key.clone(),
         value: Some(value.clone()),

@@ -1,11 +1,12 @@
 //! Decides whether new replicas fit within a broker's file descriptors, memory maps and disk.
 
 use highwater_runtime::{ProcessLimit, ResourceLimits};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, Principal, ShareExceeded};
 use thiserror::Error;
 
+use super::partition_shares::PartitionShares;
 use super::placement::Placement;
-use super::{MetadataState, PartitionState};
+use super::{MetadataState, PartitionState, PlacementRules};
 
 /// The inodes of a new replica: its directory and first segment.
 const INODES_AT_CREATION: u64 = 2;
@@ -36,6 +37,9 @@ pub enum CapacityError {
         /// The limit to raise.
         limit: ProcessLimit,
     },
+    /// The rest of the capacity is kept for other users.
+    #[error("{0}. Delete topics, or use fewer partitions")]
+    Share(#[from] ShareExceeded),
     /// Too little disk space.
     #[error(
         "the new partitions need {needed_mib} MiB of free disk space, including the broker's \
@@ -61,7 +65,7 @@ pub enum CapacityError {
 }
 
 /// Admits the new replicas of one request on one broker.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Capacity {
     broker: BrokerId,
     /// `None` admits everything.
@@ -70,6 +74,7 @@ pub(crate) struct Capacity {
     hosted: u64,
     /// The replicas admitted so far.
     added: u64,
+    shares: PartitionShares,
 }
 
 impl Capacity {
@@ -85,16 +90,25 @@ impl Capacity {
             limits,
             hosted: hosted.sum(),
             added: 0,
+            shares: PartitionShares::new(state),
         }
     }
 
-    /// Admits the replicas that `placement` has on the broker.
+    /// Admits the replicas that `placement` has on the broker, within the share of `creator`.
     pub(super) fn admit(
         &mut self,
         placement: &Placement,
         is_internal: bool,
+        creator: Option<&Principal>,
+        rules: &PlacementRules<'_>,
     ) -> Result<(), CapacityError> {
-        self.admit_count(placement.replicas_on(self.broker), is_internal)
+        if let Some(creator) = creator {
+            let replicas_max = self.limits.map(|it| replicas_max(it.open_files_max));
+            self.shares.admit(creator, placement, rules, replicas_max)?;
+        }
+        self.admit_count(placement.replicas_on(self.broker), is_internal)?;
+        self.shares.add(creator, placement, rules);
+        Ok(())
     }
 
     fn admit_count(&mut self, count: u64, is_internal: bool) -> Result<(), CapacityError> {
@@ -103,11 +117,10 @@ impl Capacity {
         };
         let (added, files) = (self.added + count, limits.open_files_max);
         let total = self.hosted + added;
-        // An eighth of the open files is left for sealed segments and internal topics.
         let (max, reserve, growing) = if is_internal {
             (files.max(self.hosted + files / 8), RESERVE_INTERNAL, added)
         } else {
-            (files - files / 8, RESERVE, total)
+            (replicas_max(files), RESERVE, total)
         };
         if total > max {
             let limit = limits.open_files_limit;
@@ -129,6 +142,11 @@ impl Capacity {
         self.added = added;
         Ok(())
     }
+}
+
+/// An eighth of the open files is left for sealed segments and internal topics.
+fn replicas_max(open_files: u64) -> u64 {
+    open_files - open_files / 8
 }
 
 fn replicas_on(broker: BrokerId, partitions: &[PartitionState]) -> u64 {

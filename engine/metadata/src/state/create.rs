@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, Principal, TopicId};
 
 use super::configs::{ConfigOp, checked_changes, overrides_after};
 use super::error::{AssignmentError, CreateTopicError, DeleteTopicError, UnknownTopic};
@@ -112,6 +112,8 @@ pub struct NewTopic {
     pub assignments: Vec<Assignment>,
     /// The topic's setting overrides. Null values are rejected.
     pub configs: Vec<(String, Option<String>)>,
+    /// The user to whom the partitions are charged; `None` if the broker needs the topic.
+    pub creator: Option<Principal>,
 }
 
 impl NewTopic {
@@ -124,6 +126,7 @@ impl NewTopic {
             replication: -1,
             assignments: Vec::new(),
             configs: Vec::new(),
+            creator: None,
         }
     }
 }
@@ -187,8 +190,15 @@ impl MetadataState {
         for &(key, value) in defaults {
             configs.entry(key.to_owned()).or_insert(value.to_owned());
         }
-        capacity.admit(&placement, internal)?;
+        // Any client can cause the creation of an internal topic with the default size.
+        let is_default_size = new.partitions == -1 && new.assignments.is_empty();
+        let creator = new
+            .creator
+            .as_ref()
+            .filter(|_| !(internal && is_default_size));
+        capacity.admit(&placement, internal, creator, rules)?;
         let topic = Topic {
+            creators: creator.map(|it| (0, it.clone())).into_iter().collect(),
             name: Arc::from(new.name.as_str()),
             id,
             internal,

@@ -1,6 +1,6 @@
 //! The errors with which metadata commands are rejected. The broker maps them to wire error codes.
 
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, ShareExceeded};
 use thiserror::Error;
 
 use super::CapacityError;
@@ -261,11 +261,8 @@ pub enum AlterConfigError {
         max: usize,
     },
     /// Too many groups have settings.
-    #[error("{max} groups have settings, which is the maximum; delete those of unused groups")]
-    TooManyGroups {
-        /// The maximum number.
-        max: usize,
-    },
+    #[error("{0}. Delete the settings of unused groups")]
+    TooManyGroups(ShareExceeded),
     /// The key or the value is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),

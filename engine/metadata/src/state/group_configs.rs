@@ -1,33 +1,90 @@
 //! The setting overrides of groups. As in Kafka, they are independent of the group's existence:
 //! they can be set before its first member joins, and they outlive its deletion.
 
+use highwater_types::{Principal, Resource, Shares};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::MetadataState;
-use super::apply::configure;
+use super::apply::{as_changes, configure};
 use super::configs::{ConfigOp, changed, each_once, with_the_rest_deleted};
 use super::error::AlterConfigError;
 use super::record::{ConfigChange, MetadataRecord};
 use crate::ConfigsChange;
 use crate::settings::{Configs, ConsumerGroupSettings, SettingsLimits, group_key};
 
-/// The maximum number of groups with overrides. Every broker keeps them all in memory.
+/// The limit on groups with overrides, without the headroom. Every broker keeps them in memory.
 const GROUPS_MAX: usize = 100_000;
 
 /// The maximum length of the id of such a group, in bytes.
 const GROUP_ID_BYTES_MAX: usize = 1_024;
+
+const GROUPS: Resource = Resource {
+    name: "configured_groups",
+    limit: "fixed",
+};
+
+/// The overrides of all groups, each with the user who first set any.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct GroupConfigs {
+    /// No group has empty overrides.
+    groups: BTreeMap<Arc<str>, (Configs, Principal)>,
+    shares: Shares,
+}
+
+impl Default for GroupConfigs {
+    fn default() -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            shares: Shares::new(GROUPS),
+        }
+    }
+}
+
+impl GroupConfigs {
+    pub(super) fn configure(
+        &mut self,
+        group: &Arc<str>,
+        changes: &[ConfigChange],
+        creator: &Principal,
+    ) {
+        let (configs, creator) = self.groups.entry(Arc::clone(group)).or_insert_with(|| {
+            self.shares.add(creator, 1);
+            (Configs::new(), self.shares.intern(creator))
+        });
+        configure(configs, changes);
+        if configs.is_empty() {
+            self.shares.sub(creator, 1);
+            self.groups.remove(group);
+        }
+    }
+
+    /// The records for a snapshot.
+    pub(super) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.groups.iter().map(
+            |(group, (configs, creator))| MetadataRecord::GroupConfigured {
+                group: Arc::clone(group),
+                changes: as_changes(configs),
+                creator: creator.clone(),
+            },
+        )
+    }
+}
 
 impl MetadataState {
     /// The setting overrides of `group`.
     #[must_use]
     pub fn group_configs(&self, group: &str) -> &Configs {
         static NONE: Configs = Configs::new();
-        self.group_configs.get(group).unwrap_or(&NONE)
+        self.group_configs
+            .groups
+            .get(group)
+            .map_or(&NONE, |it| &it.0)
     }
 
     /// Every group that has overrides, sorted by id.
     pub fn configured_groups(&self) -> impl Iterator<Item = (&Arc<str>, &Configs)> {
-        self.group_configs.iter()
+        self.group_configs.groups.iter().map(|(id, it)| (id, &it.0))
     }
 
     /// The record that changes the overrides of `group`, which must be within the bounds of
@@ -39,6 +96,7 @@ impl MetadataState {
         &self,
         group: &str,
         change: ConfigsChange<'_>,
+        by: &Principal,
         settings: &ConsumerGroupSettings,
     ) -> Result<MetadataRecord, AlterConfigError> {
         if group.is_empty() || group.len() > GROUP_ID_BYTES_MAX {
@@ -65,20 +123,16 @@ impl MetadataState {
         let mut after = present.clone();
         configure(&mut after, &changes);
         settings.check(&after)?;
-        if present.is_empty() && !after.is_empty() && self.group_configs.len() >= GROUPS_MAX {
-            return Err(AlterConfigError::TooManyGroups { max: GROUPS_MAX });
+        if present.is_empty() && !after.is_empty() {
+            let admitted = self.group_configs.shares.admit(by, 1, GROUPS_MAX);
+            admitted.map_err(AlterConfigError::TooManyGroups)?;
         }
         let group = Arc::from(group);
-        Ok(MetadataRecord::GroupConfigured { group, changes })
-    }
-
-    pub(super) fn configure_group(&mut self, group: &Arc<str>, changes: &[ConfigChange]) {
-        let groups = Arc::make_mut(&mut self.group_configs);
-        let configs = groups.entry(Arc::clone(group)).or_default();
-        configure(configs, changes);
-        if configs.is_empty() {
-            groups.remove(group);
-        }
+        Ok(MetadataRecord::GroupConfigured {
+            group,
+            changes,
+            creator: by.clone(),
+        })
     }
 }
 
@@ -101,7 +155,12 @@ mod tests {
         (key, value): (&str, &str),
     ) -> Result<(), String> {
         let ops = [ConfigOp::set(key, Some(value))];
-        let record = state.alter_group_configs("g", ConfigsChange::Ops(&ops), settings);
+        let record = state.alter_group_configs(
+            "g",
+            ConfigsChange::Ops(&ops),
+            &Principal::anonymous(),
+            settings,
+        );
         state
             .apply(&record.map_err(|it| it.to_string())?)
             .expect("consistent");
@@ -144,6 +203,26 @@ mod tests {
     }
 
     #[test]
+    fn only_new_groups_of_the_largest_holder_are_rejected() {
+        let (mut state, settings) = (MetadataState::default(), settings(&[]));
+        set(&mut state, &settings, (SESSION, "50000")).expect("valid");
+        let greedy = Principal::anonymous();
+        Arc::make_mut(&mut state.group_configs)
+            .shares
+            .add(&greedy, GROUPS_MAX - 1);
+        let ops = [ConfigOp::set(SESSION, Some("55000"))];
+        let alter = |group, by: &Principal| {
+            state.alter_group_configs(group, ConfigsChange::Ops(&ops), by, &settings)
+        };
+        assert!(matches!(
+            alter("h", &greedy),
+            Err(AlterConfigError::TooManyGroups(_))
+        ));
+        assert!(alter("g", &greedy).is_ok());
+        assert!(alter("h", &Principal::user("other")).is_ok());
+    }
+
+    #[test]
     fn a_group_without_overrides_has_no_entry() {
         let (mut state, settings) = (MetadataState::default(), settings(&[]));
         set(&mut state, &settings, (SESSION, "50000")).expect("valid");
@@ -153,7 +232,12 @@ mod tests {
         }
         assert_eq!(restored.group_configs("g")[SESSION], "50000");
 
-        let record = state.alter_group_configs("g", ConfigsChange::Replace(&[]), &settings);
+        let record = state.alter_group_configs(
+            "g",
+            ConfigsChange::Replace(&[]),
+            &Principal::anonymous(),
+            &settings,
+        );
         state.apply(&record.expect("valid")).expect("consistent");
         assert_eq!(state, MetadataState::default());
     }

@@ -11,6 +11,7 @@ mod error;
 mod group_configs;
 mod leaderless;
 mod names;
+mod partition_shares;
 mod partitions;
 mod placement;
 mod reassign;
@@ -69,8 +70,7 @@ pub struct MetadataState {
     partition_count: u64,
     cluster_configs: Configs,
     broker_configs: BTreeMap<BrokerId, Configs>,
-    /// No group has an empty entry.
-    group_configs: Arc<BTreeMap<Arc<str>, Configs>>,
+    group_configs: Arc<group_configs::GroupConfigs>,
     quotas: Arc<Quotas>,
     next_producer_id: i64,
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,

@@ -1,6 +1,6 @@
 //! Adds partitions to a topic.
 
-use highwater_types::{BrokerId, TopicId};
+use highwater_types::{BrokerId, Principal, TopicId};
 
 use super::create::{PlacementRules, check_replica_list};
 use super::error::{AssignmentError, CreatePartitionsError, UnknownTopic};
@@ -18,15 +18,21 @@ pub(crate) struct NewPartitions {
 
 impl NewPartitions {
     /// Checks that the partitions fit within `capacity`.
-    pub(crate) fn check_capacity(&self, mut capacity: Capacity) -> Result<(), CapacityError> {
-        capacity.admit(&self.placement, false)
+    pub(crate) fn check_capacity(
+        &self,
+        mut capacity: Capacity,
+        creator: &Principal,
+        rules: &PlacementRules<'_>,
+    ) -> Result<(), CapacityError> {
+        capacity.admit(&self.placement, false, Some(creator), rules)
     }
 
     /// Builds the record that adds the partitions.
-    pub(crate) fn record(&self, rules: &PlacementRules<'_>) -> MetadataRecord {
+    pub(crate) fn record(&self, creator: &Principal, rules: &PlacementRules<'_>) -> MetadataRecord {
         MetadataRecord::PartitionsAdded {
             id: self.id,
             first: self.first,
+            creator: creator.clone(),
             partitions: self.placement.partitions(rules).collect(),
         }
     }

@@ -12,7 +12,7 @@ use super::{MetadataState, PartitionState};
 pub(super) struct Placement {
     /// The replicas of the first partitions; the others repeat them. Never empty.
     cycle: Vec<Vec<BrokerId>>,
-    partition_count: usize,
+    pub(super) partition_count: usize,
 }
 
 impl Placement {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_sasl::MockKey;
-use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, SealedSegment, TopicId};
+use highwater_types::{BrokerId, Endpoint, LeaderEpoch, Offset, Principal, SealedSegment, TopicId};
 
 use crate::CredentialChange;
 use crate::acl::Acl;
@@ -43,6 +43,8 @@ pub enum MetadataRecord {
         first: u32,
         /// The new partitions.
         partitions: Vec<PartitionState>,
+        /// The user who added them.
+        creator: Principal,
     },
     /// A partition's leader, ISR or replicas changed.
     PartitionChanged {
@@ -75,6 +77,8 @@ pub enum MetadataRecord {
         group: Arc<str>,
         /// What changed.
         changes: Vec<ConfigChange>,
+        /// The user to whom the overrides are charged, if the group had none.
+        creator: Principal,
     },
     /// The client quotas of an entity changed.
     QuotasChanged {
@@ -194,6 +198,9 @@ pub struct Topic {
     pub default_durability: Durability,
     /// The partitions, by number from 0.
     pub partitions: Vec<PartitionState>,
+    /// Who created the partitions from each number on. The broker or an import created those before
+    /// the first entry.
+    pub creators: BTreeMap<u32, Principal>,
 }
 
 impl Topic {
@@ -207,6 +214,7 @@ impl Topic {
             configs,
             default_durability: Durability::Fsync,
             partitions: Vec::new(),
+            creators: BTreeMap::new(),
         }
     }
 

@@ -1,14 +1,14 @@
 //! Commands and records of the state machine.
 
 use highwater_runtime::{ProcessLimit, ResourceLimits};
-use highwater_types::{BrokerId, LeaderEpoch, TopicId};
+use highwater_types::{BrokerId, LeaderEpoch, Principal, TopicId};
 
 use super::*;
 use crate::settings::{Durability, SettingsLimits};
 
 const BROKERS: &[BrokerId] = &[BrokerId(1), BrokerId(2), BrokerId(3)];
 
-fn rules() -> PlacementRules<'static> {
+pub(super) fn rules() -> PlacementRules<'static> {
     PlacementRules {
         limits: Limits {
             topic_partitions_max: 100,
@@ -309,7 +309,9 @@ fn partitions_beyond_the_capacity_are_rejected_without_being_built() {
     assert_eq!(created.err(), Some(rejected.clone().into()));
     let added = state.create_partitions("t", partitions, None, &rules);
     assert_eq!(
-        added.expect("valid").check_capacity(capacity),
+        added
+            .expect("valid")
+            .check_capacity(capacity, &Principal::anonymous(), &rules),
         Err(rejected)
     );
 }
@@ -320,7 +322,7 @@ fn partitions_can_be_added_but_not_removed() {
     let requested = |state: &MetadataState, count, assignments: Option<&[Vec<i32>]>| {
         state
             .create_partitions("t", count, assignments, &rules())
-            .map(|new| new.record(&rules()))
+            .map(|new| new.record(&Principal::anonymous(), &rules()))
             .map_err(|error| error.to_string())
     };
     for (count, assignments, part) in [

@@ -129,6 +129,8 @@ encoded! {
         pub replication: Option<u16>,
         /// The setting overrides.
         pub configs: Vec<(String, Option<String>)>,
+        /// The user whose request creates the topic; `None` if the broker needs it.
+        pub creator: Option<String>,
     }
 }
 

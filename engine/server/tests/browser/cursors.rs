@@ -301,7 +301,10 @@ fn a_cursor_counts_deleted_records_and_includes_added_partitions() {
         let records = ["a", "b", "c"].map(|it| record(1, "k", it));
         world.produce("t", 0, records.into()).await;
         delete_records(world, ("t", 0), 2).await;
-        let added = world.controller().create_partitions("t", 2, None, false);
+        let by = highwater_types::Principal::anonymous();
+        let added = world
+            .controller()
+            .create_partitions("t", 2, None, &by, false);
         added.await.expect("the count is valid");
         world.pass(1_000).await;
         world.produce("t", 1, vec![record(2, "k", "d")]).await;

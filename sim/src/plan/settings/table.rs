@@ -107,6 +107,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          group.consumer.max.session.timeout.ms group.consumer.max.size
          group.consumer.migration.policy group.consumer.min.heartbeat.interval.ms
          group.consumer.min.session.timeout.ms group.coordinator.max.bytes
+         group.coordinator.offsets.max.bytes producer.state.max.entries
+         transaction.coordinator.max.bytes
          group.coordinator.rebalance.protocols group.max.session.timeout.ms group.max.size
          group.min.session.timeout.ms inflated.batch.bytes.max log.message.timestamp.before.max.ms
          max.connections max.connections.per.ip max.connections.per.ip.overrides message.max.bytes

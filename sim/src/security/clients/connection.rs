@@ -108,8 +108,18 @@ impl Connection {
 
     /// Writes one record to partition 0 of `name`. Returns the error code and the throttle time.
     pub async fn produce(&mut self, name: &str, value: Bytes) -> Result<(i16, i32), ClientError> {
+        self.produce_as(ProducerSequence::NONE, name, value).await
+    }
+
+    /// Like [`Self::produce`], with the given producer fields.
+    pub(crate) async fn produce_as(
+        &mut self,
+        producer: ProducerSequence,
+        name: &str,
+        value: Bytes,
+    ) -> Result<(i16, i32), ClientError> {
         let record = SentRecord::single(0, 0, value, exec::now());
-        let batch = encode(&[record], ProducerSequence::NONE, Compression::None);
+        let batch = encode(&[record], producer, Compression::None);
         self.produce_batch(name, batch).await
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use highwater_metadata::acl::Operation;
 use highwater_sim_runtime::{chance, stream};
 use highwater_testkit::ClientError;
+use highwater_types::{Principal, ProducerId};
 use kafka_protocol::messages::MetadataRequest;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -23,6 +24,7 @@ use super::{KAFKA_TOPIC, MQTT_TOPIC, any_broker, leader_of, pause};
 use crate::exec;
 use crate::security::check::Checker;
 use crate::security::model::Window;
+use crate::workload::records::ProducerSequence;
 use crate::workload::{Phase, is_retriable};
 
 /// TOPIC_, GROUP_ and CLUSTER_AUTHORIZATION_FAILED.
@@ -139,6 +141,7 @@ impl KafkaTenant {
                 4 | 5 => self.send_to_controller(connection).await?,
                 6 if self.can_forge() => self.forge_publisher(connection).await?,
                 6..10 => self.produce(connection).await?,
+                10 => self.produce_with_foreign_id(connection).await?,
                 _ => self.fetch(connection, session).await?,
             };
         }
@@ -303,6 +306,40 @@ impl KafkaTenant {
         let what = format!("Produce of message {index} on broker {node}");
         if let Some(allowed) = self.decision(&what, code) {
             checker.check_write(&what, index, allowed);
+        }
+        Ok(code == 0)
+    }
+
+    /// Sends a batch with a producer id of the other tenant or of the broker.
+    async fn produce_with_foreign_id(
+        &mut self,
+        connection: &mut Connection,
+    ) -> Result<bool, ClientError> {
+        let (checker, began) = (&self.checker, exec::now());
+        let serial = ProducerId(self.rng.next_u32().into());
+        let id = if chance(&mut self.rng, 500) {
+            serial.reserved()
+        } else {
+            serial.owned_by(&Principal::user(&self.user.other().to_string()))
+        };
+        let producer = ProducerSequence {
+            producer_id: id.0,
+            producer_epoch: 0,
+            sequence: 0,
+        };
+        let value = checker
+            .add_message(self.user, KAFKA_TOPIC, None)
+            .to_string();
+        let (code, _) = connection
+            .produce_as(producer, KAFKA_TOPIC, value.into())
+            .await?;
+        if code == 0 {
+            let property = "producer ownership: no user writes with a foreign producer id";
+            checker.fail(
+                property,
+                format!("{} used the id {}", self.name, id.0),
+                began,
+            );
         }
         Ok(code == 0)
     }

@@ -55,6 +55,7 @@ impl ConsumerGroup {
         }
         let session_timeout_ms = u32::try_from(join.session_timeout_ms).unwrap_or(0);
         let profile = Profile {
+            owner: join.owner.clone(),
             instance_id: match &existing {
                 Some(id) => self.members[id].profile.instance_id.clone(),
                 None => join.instance_id.clone(),
@@ -200,7 +201,11 @@ impl ConsumerGroup {
         Ok((id, member))
     }
 
-    fn in_generation(&self, identity: &Identity, generation: i32) -> Result<Arc<str>, GroupError> {
+    pub(super) fn in_generation(
+        &self,
+        identity: &Identity,
+        generation: i32,
+    ) -> Result<Arc<str>, GroupError> {
         let instance_id = identity.instance_id.as_ref();
         let (id, member) = self.classic_member(&identity.member_id, instance_id)?;
         if member.epoch != generation {

@@ -16,6 +16,10 @@ use crate::groups::{
     ConsumerConfig, GroupError, GroupState, GroupValue, MemberValue, MigrationPolicy,
 };
 
+/// The maximum size of the subscriptions and assignments of a group that is upgraded. Decoded, they
+/// take up to 40 times as much.
+const UPGRADE_BYTES_MAX: usize = 4 << 20;
+
 impl Group {
     /// Returns the consumer group that this classic group would become.
     pub(super) fn upgraded(
@@ -25,6 +29,8 @@ impl Group {
     ) -> Result<ConsumerGroup, GroupError> {
         if !self.members.is_empty() {
             use MigrationPolicy::{Bidirectional, Upgrade};
+            let encoded_len =
+                |it: &Member| it.assignment.len() + it.protocols.first().map_or(0, |it| it.bytes());
             let reject = |why| Err(GroupError::NotUpgradable(why));
             if !matches!(config.migration_policy, Bidirectional | Upgrade) {
                 return reject("group.consumer.migration.policy does not allow it");
@@ -32,6 +38,8 @@ impl Group {
                 return reject("its members are not consumers");
             } else if self.members.len() > config.group_size_max {
                 return reject("it has more members than group.consumer.max.size");
+            } else if self.members.values().map(encoded_len).sum::<usize>() > UPGRADE_BYTES_MAX {
+                return reject("its subscriptions and assignments exceed 4 MiB; stop all members");
             }
         }
         let epoch = self.generation.max(1);
@@ -40,6 +48,8 @@ impl Group {
             epoch,
             assignment_epoch: epoch,
             topics_hash: 0,
+            topics_bytes: 0,
+            creator: self.creator.clone(),
         };
         let mut group = ConsumerGroup::new(Arc::clone(&self.id), header);
         let ownership = |(topic, _): &PartitionKey| Ownership {
@@ -108,6 +118,7 @@ impl Group {
         let consumer = self.consumer.take().expect("this is a consumer group");
         let members = consumer.members.iter();
         let value = GroupValue {
+            creator: self.creator.clone(),
             since_ms: consumer.header.since_ms,
             // The epoch of the reconciled members, which can thus commit before they rejoin.
             generation: consumer.header.assignment_epoch,
@@ -145,6 +156,7 @@ fn upgraded_member(
     }
     let mut consumer = Consumer {
         profile: Profile {
+            owner: member.owner.clone(),
             instance_id: member.instance_id.clone(),
             rack_id: subscription.rack_id,
             client_id: Arc::clone(&member.client_id),
@@ -173,6 +185,7 @@ fn downgraded_member((id, member): (&Arc<str>, &Consumer)) -> MemberValue {
     let assigned = member.assigned.keys().collect();
     MemberValue {
         id: Arc::clone(id),
+        owner: profile.owner.clone(),
         instance_id: profile.instance_id.clone(),
         client_id: Arc::clone(&profile.client_id),
         client_host: Arc::clone(&profile.client_host),

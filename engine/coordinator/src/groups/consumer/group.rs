@@ -1,10 +1,12 @@
 //! The members, epochs and partition owners of one consumer group. Kafka: ConsumerGroup.
 
+use highwater_types::Principal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::member::{Consumer, PartitionKey, Profile};
-use super::topics::Topics;
+use super::metadata::Metadata;
+use super::topics::{PARTITION_BYTES, Topics};
 use super::writer::Dirty;
 use super::{ConsumerDescription, DescribedConsumer};
 use crate::groups::step::Step;
@@ -15,7 +17,7 @@ use crate::groups::{Config, ConsumerConfig, GroupError, GroupState, RebalanceRea
 const UNWRITTEN_TOMBSTONES_MAX: usize = 64;
 
 /// The content of a consumer group's own record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     /// When the last member left, in ms of coordinator time. Meaningful while the group is empty.
     pub(super) since_ms: i64,
@@ -24,6 +26,10 @@ pub(super) struct Header {
     pub(super) assignment_epoch: i32,
     /// The hash of the assignor and the subscribed topics that the group epoch stands for.
     pub(super) topics_hash: u64,
+    /// The memory that was admitted for [`Topics`] and the assignments. It is stored, because a new
+    /// coordinator builds the cache only at the next heartbeat.
+    pub(super) topics_bytes: usize,
+    pub(super) creator: Principal,
 }
 
 /// A consumer group, without its offsets.
@@ -101,13 +107,53 @@ impl ConsumerGroup {
         members.map(|(id, it)| it.profile.bytes(&self.id, id)).sum()
     }
 
-    /// Returns an estimate of the memory that the subscribed topics and partitions take, in bytes.
-    pub(crate) fn topics_bytes(&self) -> usize {
-        self.topics.bytes
+    /// Returns the memory that is charged for the subscribed topics and partitions, in bytes.
+    pub(super) fn topics_bytes(&self) -> usize {
+        self.header
+            .topics_bytes
+            .max(self.owned.len() * PARTITION_BYTES)
+    }
+
+    /// Returns what the subscribed topics will take after `admission`, by `metadata`; see
+    /// [`Topics::bytes`]. Takes constant time if nothing has changed.
+    pub(super) fn next_topics_bytes(
+        &self,
+        config: &Config,
+        admission: Option<&Admission>,
+        metadata: &dyn Metadata,
+    ) -> usize {
+        if self.topics.is_current(metadata) && !admission.is_some_and(|it| self.subscribes(it)) {
+            return self.header.topics_bytes;
+        }
+        let replaced = admission.and_then(|it| it.existing.as_ref());
+        let others = self.members.iter().filter(|(id, _)| Some(*id) != replaced);
+        let profiles = others
+            .map(|(_, it)| &it.profile)
+            .chain(admission.map(|it| &it.profile));
+        let bytes_max = config
+            .all_members_bytes_max
+            .saturating_add(self.topics_bytes());
+        self.topics.bytes(metadata, profiles, bytes_max)
+    }
+
+    pub(super) fn set_topics_bytes(&mut self, bytes: usize) {
+        self.dirty.header |= std::mem::replace(&mut self.header.topics_bytes, bytes) != bytes;
+    }
+
+    /// Returns the owner and the memory of each member, with an equal part of that of the topics.
+    pub(crate) fn charges(&self) -> impl Iterator<Item = (&Principal, usize)> {
+        self.members.iter().map(|(id, Consumer { profile, .. })| {
+            let topics = self.topics_bytes() / self.members.len();
+            (&profile.owner, profile.bytes(&self.id, id) + topics)
+        })
+    }
+
+    pub(crate) fn owner_of(&self, id: &str) -> Option<&Principal> {
+        Some(&self.members.get(id)?.profile.owner)
     }
 
     /// Whether `admission` adds a member or changes a subscription, and so may add partitions.
-    pub(super) fn subscribes(&self, admission: &Admission) -> bool {
+    fn subscribes(&self, admission: &Admission) -> bool {
         let (existing, after) = (admission.existing.as_ref(), &admission.profile);
         let before = existing.map(|id| &self.members[id].profile);
         before.is_none_or(|before| before.topics != after.topics || before.regex != after.regex)
@@ -191,6 +237,7 @@ impl ConsumerGroup {
         if self.members.is_empty() {
             // No heartbeat will refresh the cache.
             self.topics = Topics::default();
+            self.header.topics_bytes = 0;
         }
         self.header.since_ms = step.time_ms;
         self.bump_epoch(reason);

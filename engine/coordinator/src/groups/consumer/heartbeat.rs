@@ -71,6 +71,7 @@ impl ConsumerHeartbeat {
         let settings = self.metadata.group_settings(&self.group);
         profile.session_timeout_ms =
             (settings.session_timeout_ms).unwrap_or(config.session_timeout_ms);
+        profile.owner = self.owner.clone();
         profile.client_id = Arc::clone(&self.client_id);
         profile.client_host = Arc::clone(&self.client_host);
         profile.instance_id = self.instance_id.clone().or(profile.instance_id);

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_types::TopicId;
+use highwater_types::{Principal, TopicId};
 
 use super::message::insert;
 use super::{Assignment, Assignor, ConsumerHeartbeat};
 use crate::groups::step::Step;
 use crate::groups::timers::Timer;
+use crate::groups::usage::{MEMBER_FIELD_BYTES_MIN, protocols_bytes};
 use crate::groups::{GroupType, Protocol};
 
 /// A topic name and a partition index.
@@ -32,6 +33,7 @@ pub(super) struct Ownership {
 /// compare.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Profile {
+    pub(super) owner: Principal,
     pub(super) instance_id: Option<Arc<str>>,
     pub(super) rack_id: Option<Arc<str>>,
     pub(super) client_id: Arc<str>,
@@ -73,13 +75,17 @@ impl Profile {
         let optional = [&self.instance_id, &self.rack_id, &self.regex];
         let optional: usize = optional.into_iter().flatten().map(|it| it.len()).sum();
         let topics = self.topics.iter().map(|it| it.len() + TOPIC_OVERHEAD_BYTES);
+        // As in a classic group, so that a downgrade needs no more memory.
+        let classic = self
+            .is_classic()
+            .then(|| protocols_bytes(&self.protocols) + MEMBER_FIELD_BYTES_MIN);
         MEMBER_OVERHEAD_BYTES
             + 2 * (group.len() + id.len())
             + self.client_id.len()
             + self.client_host.len()
             + optional
             + topics.sum::<usize>()
-            + self.protocols.iter().map(Protocol::bytes).sum::<usize>()
+            + classic.unwrap_or(0)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_types::TopicId;
+use highwater_types::{Principal, TopicId};
 
 use super::{Assignment, Assignor, MetadataHandle};
 use crate::groups::{GroupState, GroupType};
@@ -11,6 +11,8 @@ use crate::groups::{GroupState, GroupType};
 /// field is `None` if it has not changed since the member's previous heartbeat.
 #[derive(Clone, Debug)]
 pub struct ConsumerHeartbeat {
+    /// The sender, to whom the member is charged.
+    pub owner: Principal,
     /// The group id.
     pub group: Arc<str>,
     /// The member id.

@@ -2,7 +2,9 @@
 //!
 //! ```text
 //! group:  version u16 = 0x8001 | since_ms i64 | epoch i32 | assignment_epoch i32 | topics_hash u64
-//! member: version u16 = 1 | instance_id opt | rack_id opt | client_id str | client_host str
+//!         | topics_bytes u64 | creator bytes
+//! member: version u16 = 1 | owner bytes
+//!         | instance_id opt | rack_id opt | client_id str | client_host str
 //!         | session_timeout_ms u32 | rebalance_timeout_ms u32 | topic_count u32 x str | regex opt
 //!         | assignor opt | protocol_count u16 x (name str | bytes) | epoch i32
 //!         | previous_epoch i32 | awaits_release u8 | denied_hash u64 | assigned | revoking
@@ -21,7 +23,7 @@ use super::group::Header;
 use super::member::{Consumer, Ownership, Partitions, Profile};
 use super::message::insert;
 use super::{Assignment, Assignor};
-use crate::coding::{Input, put_bytes, put_opt, put_str};
+use crate::coding::{Input, put_bytes, put_opt, put_owner, put_str};
 use crate::groups::{Key, Protocol, Record, RecordError};
 
 /// Both types of group have the same key, so that one record decides a group's type. The high bit
@@ -59,6 +61,8 @@ impl Header {
         out.put_i32(self.epoch);
         out.put_i32(self.assignment_epoch);
         out.put_u64(self.topics_hash);
+        out.put_u64(self.topics_bytes as u64);
+        put_owner(&mut out, &self.creator);
         record(&Key::Group(Arc::clone(group)), out)
     }
 
@@ -72,6 +76,9 @@ impl Header {
             epoch: input.i32()?,
             assignment_epoch: input.i32()?,
             topics_hash: input.u64()?,
+            // Bounded, so that sums of corrupt values cannot overflow.
+            topics_bytes: input.u64()?.min(u32::MAX.into()) as usize,
+            creator: input.owner()?,
         };
         input.end()?;
         Ok(Some(header))
@@ -111,6 +118,7 @@ impl Consumer {
 
 impl Profile {
     fn put(&self, out: &mut BytesMut) {
+        put_owner(out, &self.owner);
         put_opt(out, self.instance_id.as_deref());
         put_opt(out, self.rack_id.as_deref());
         put_str(out, &self.client_id);
@@ -132,6 +140,7 @@ impl Profile {
 
     fn decode(input: &mut Input) -> Result<Self, RecordError> {
         let mut profile = Self {
+            owner: input.owner()?,
             instance_id: input.opt()?,
             rack_id: input.opt()?,
             client_id: input.str()?,

@@ -57,6 +57,7 @@ impl ReplayedGroup {
     pub(crate) fn restore(mut self, group: &mut Group) {
         let mut orphans = Dirty::default();
         if let Some(header) = self.header {
+            group.creator = header.creator.clone();
             let mut consumer = ConsumerGroup::new(Arc::clone(&group.id), header);
             for (id, mut member) in std::mem::take(&mut self.members) {
                 // No valid log has an instance id twice; if one does, the first member keeps it.

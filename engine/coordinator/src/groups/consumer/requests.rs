@@ -6,6 +6,7 @@ use super::classic::subscription;
 use super::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::groups::group::Group;
 use crate::groups::step::Step;
+use crate::groups::usage::{Size, assignment_bytes};
 use crate::groups::{
     Coordinator, Effect, GroupError, Heartbeat, Join, JoinResponse, Leave, Now, Response, Sync,
     Token,
@@ -37,9 +38,8 @@ impl Coordinator {
         request.validate(&config)?;
         let joins = request.member_epoch == ConsumerHeartbeat::JOIN;
         let time_ms = self.clock.timestamp(now);
-        let new_group = || Group::new(Arc::clone(&request.group), time_ms);
+        let new_group = || Group::new(Arc::clone(&request.group), request.owner.clone(), time_ms);
         let group = self.groups.get(&request.group);
-        let exists = group.is_some();
         let upgraded = match group {
             Some(group) if group.consumer.is_some() => None,
             Some(_) if !joins => return Err(GroupError::NotConsumerGroup),
@@ -58,12 +58,22 @@ impl Coordinator {
         let consumer = consumer.expect("a classic group was upgraded");
         let admission = consumer.admission(&config, request)?;
         let growth = consumer.growth(&self.config, &admission)?;
-        let is_exempt = growth == 0 && !consumer.subscribes(&admission);
-        if !self.reserve_bytes(growth, is_exempt) || !(exists || self.may_create_group()) {
-            return Err(GroupError::GroupFull);
+        let topics_bytes =
+            consumer.next_topics_bytes(&self.config, Some(&admission), &*request.metadata);
+        let mut members = growth + topics_bytes.saturating_sub(consumer.topics_bytes());
+        if let Some((upgraded, classic)) = upgraded.as_ref().zip(group) {
+            let before = classic
+                .members
+                .values()
+                .map(|it| it.bytes() + assignment_bytes(&it.assignment));
+            members += (upgraded.bytes() + upgraded.topics_bytes()).saturating_sub(before.sum());
         }
-        if let Some(upgraded) = &upgraded {
-            self.reserve_bytes(upgraded.bytes(), true);
+        let growth = Size {
+            members,
+            offsets: 0,
+        };
+        if !self.admit(now, (&request.group, &request.owner), growth, effects) {
+            return Err(GroupError::GroupFull);
         }
         let (groups, mut step) = self.split(now, effects);
         let group = groups.entry(Arc::clone(&request.group));
@@ -72,12 +82,40 @@ impl Coordinator {
             group.upgrade(&mut step, upgraded);
         }
         let consumer = group.as_consumer();
-        let before = consumer.topics_bytes();
-        let response = consumer.heartbeat(&mut step, admission, request);
-        // The partitions are only known now, so the limit can be exceeded by one subscription.
-        let growth = consumer.topics_bytes().saturating_sub(before);
-        self.reserve_bytes(growth, true);
-        Ok(response)
+        consumer.set_topics_bytes(topics_bytes);
+        Ok(consumer.heartbeat(&mut step, admission, request))
+    }
+
+    /// Admits the new topics and partitions that a classic member's `heartbeat` would add to a
+    /// consumer group.
+    pub(crate) fn admit_new_topics(
+        &mut self,
+        now: Now,
+        heartbeat: &Heartbeat,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let group = self.groups.get(&heartbeat.group);
+        let Some(consumer) = group.and_then(|it| it.consumer.as_ref()) else {
+            return true;
+        };
+        let Ok(id) = consumer.in_generation(&heartbeat.member, heartbeat.generation) else {
+            return true;
+        };
+        let owner = consumer.members[&id].profile.owner.clone();
+        let topics_bytes = consumer.next_topics_bytes(&self.config, None, &*heartbeat.metadata);
+        let growth = Size {
+            members: topics_bytes.saturating_sub(consumer.topics_bytes()),
+            offsets: 0,
+        };
+        let is_admitted = self.admit(now, (&heartbeat.group, &owner), growth, effects);
+        if is_admitted {
+            let group = self
+                .groups
+                .get_mut(&heartbeat.group)
+                .expect("the group exists");
+            group.as_consumer().set_topics_bytes(topics_bytes);
+        }
+        is_admitted
     }
 
     /// Handles a ConsumerGroupDescribe request for the group `id`.
@@ -134,19 +172,22 @@ impl Coordinator {
             let error = GroupError::MemberIdRequired;
             return Ok(JoinResponse::rejected(error, admission.id));
         }
-        // The metadata lists the owned partitions, so it grows without the member's doing.
-        if !self.reserve_bytes(growth, admission.existing.is_some()) {
+        let topics_bytes =
+            consumer.next_topics_bytes(&self.config, Some(&admission), &*join.metadata);
+        let growth = Size {
+            members: growth + topics_bytes.saturating_sub(consumer.topics_bytes()),
+            offsets: 0,
+        };
+        if !self.admit(now, (&join.group, &join.owner), growth, effects) {
             return Err(GroupError::GroupFull);
         }
         let (groups, mut step) = self.split(now, effects);
         let group = groups.get_mut(&join.group).expect("the group exists");
         let consumer = group.as_consumer();
-        let before = consumer.topics_bytes();
+        consumer.set_topics_bytes(topics_bytes);
         let response = consumer.classic_join(&mut step, admission, join, &subscription);
-        let growth = consumer.topics_bytes().saturating_sub(before);
         // A static member may have replaced the last member that used the consumer protocol.
         group.maybe_downgrade(&mut step);
-        self.reserve_bytes(growth, true);
         Ok(response)
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use highwater_types::TopicId;
 
 use super::Metadata;
-use super::member::Consumer;
+use super::member::{Consumer, Profile};
 use super::pattern::Pattern;
 
 /// The memory that a group needs for each subscribed partition (its owner and its place in the
 /// target assignment), and for each subscribed topic and each match besides the name.
-const PARTITION_BYTES: usize = 160;
+pub(super) const PARTITION_BYTES: usize = 160;
 const TOPIC_BYTES: usize = 512;
 const MATCH_BYTES: usize = 48;
 
@@ -54,8 +54,6 @@ pub(super) struct Topics {
     regexes: BTreeMap<Arc<str>, Matches>,
     /// The hash of the names of all topics against which `regexes` were matched.
     all_names_hash: u64,
-    /// An estimate of the memory of this cache and of the assignments of its partitions.
-    pub(super) bytes: usize,
 }
 
 impl Topics {
@@ -66,6 +64,51 @@ impl Topics {
     /// Whether the cache reflects `metadata`, or a later version that another request brought.
     pub(super) fn is_current(&self, metadata: &dyn Metadata) -> bool {
         self.version.is_some_and(|own| own >= metadata.version())
+    }
+
+    /// Estimates the memory of this cache and of the assignments after a refresh for `profiles`,
+    /// without allocating that memory. May stop early with a result above `bytes_max`.
+    pub(super) fn bytes<'a>(
+        &self,
+        metadata: &dyn Metadata,
+        profiles: impl Iterator<Item = &'a Profile>,
+        bytes_max: usize,
+    ) -> usize {
+        let (mut names, mut texts) = (BTreeSet::new(), BTreeSet::new());
+        for profile in profiles {
+            names.extend(profile.topics.iter());
+            texts.extend(&profile.regex);
+        }
+        let mut counted = BTreeSet::new();
+        let mut topic_bytes = |name: &str| {
+            let topic = metadata.topic(name).filter(|(id, _)| counted.insert(*id));
+            topic.map_or(0, |(_, count)| {
+                TOPIC_BYTES + name.len() + count as usize * PARTITION_BYTES
+            })
+        };
+        let mut bytes: usize = names.into_iter().map(|name| topic_bytes(name)).sum();
+        let has_same_names = !texts.is_empty() && self.all_names_hash == names_hash(metadata);
+        for text in texts {
+            if bytes > bytes_max {
+                break;
+            }
+            let known = self.regexes.get(text);
+            let compiled = known.is_none().then(|| Pattern::compile(text)).flatten();
+            let Some(pattern) = self.pattern(text).or(compiled.as_ref()) else {
+                continue;
+            };
+            bytes += pattern.bytes();
+            let mut add = |name: &str| bytes += MATCH_BYTES + name.len() + topic_bytes(name);
+            match known.filter(|_| has_same_names) {
+                Some(matches) => matches.names.iter().for_each(|name| add(name)),
+                None => metadata.for_each_topic(&mut |name| {
+                    if pattern.is_match(name) {
+                        add(name);
+                    }
+                }),
+            }
+        }
+        bytes
     }
 
     /// Resolves the subscriptions of `members`, and adds the result to `hash`.
@@ -88,16 +131,11 @@ impl Topics {
         self.ids.clear();
         self.names.clear();
         self.partition_counts.clear();
-        let compiled = self.regexes.values().filter_map(|it| it.pattern.as_ref());
-        self.bytes = compiled.map(Pattern::bytes).sum();
-        let matched = self.regexes.values().flat_map(|it| &it.names);
-        self.bytes += matched.map(|name| MATCH_BYTES + name.len()).sum::<usize>();
         for name in subscribed {
             if let Some((id, partition_count)) = metadata.topic(name) {
                 self.ids.insert(Arc::clone(name), id);
                 self.names.insert(id, Arc::clone(name));
                 self.partition_counts.insert(id, partition_count);
-                self.bytes += TOPIC_BYTES + name.len() + partition_count as usize * PARTITION_BYTES;
                 hash.add(&id.0);
                 hash.add(&partition_count.to_be_bytes());
             }
@@ -111,9 +149,8 @@ impl Topics {
         if patterns.is_empty() {
             return;
         }
-        let mut hash = Fnv::new();
-        metadata.for_each_topic(&mut |name| hash.add(name.as_bytes()));
-        let names_changed = std::mem::replace(&mut self.all_names_hash, hash.0) != hash.0;
+        let hash = names_hash(metadata);
+        let names_changed = std::mem::replace(&mut self.all_names_hash, hash) != hash;
         for text in patterns {
             let is_stale = names_changed || !known.contains_key(text);
             let mut matches = known.remove(text).unwrap_or_else(|| Matches {
@@ -173,4 +210,10 @@ impl Topics {
 pub(super) fn patterns(members: &BTreeMap<Arc<str>, Consumer>) -> BTreeSet<&Arc<str>> {
     let members = members.values();
     members.filter_map(|it| it.profile.regex.as_ref()).collect()
+}
+
+fn names_hash(metadata: &dyn Metadata) -> u64 {
+    let mut hash = Fnv::new();
+    metadata.for_each_topic(&mut |name| hash.add(name.as_bytes()));
+    hash.0
 }

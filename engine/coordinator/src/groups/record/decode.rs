@@ -1,11 +1,11 @@
 //! Decodes `__consumer_offsets` records, treating all input as untrusted.
 
 use bytes::Bytes;
-use highwater_types::TopicId;
+use highwater_types::{Principal, TopicId};
 
 use super::{
-    Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, TAG_EXPIRES, TAG_SINCE,
-    TAG_TOPIC_ID, TYPE_GROUP, TYPE_MEMBER, TYPE_OFFSET, TYPE_TARGET,
+    Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, TAG_EXPIRES, TAG_OWNER,
+    TAG_SINCE, TAG_TOPIC_ID, TYPE_GROUP, TYPE_MEMBER, TYPE_OFFSET, TYPE_TARGET,
 };
 use crate::coding::Input;
 use crate::groups::{Protocol, RecordError};
@@ -53,6 +53,7 @@ impl GroupValue {
         for _ in 0..input.u32()? {
             members.push(MemberValue::decode(&mut input)?);
         }
+        let creator = input.owner()?;
         input.end()?;
         Ok(Self {
             since_ms,
@@ -61,6 +62,7 @@ impl GroupValue {
             protocol_name,
             leader,
             members,
+            creator,
         })
     }
 }
@@ -88,6 +90,7 @@ impl MemberValue {
             rebalance_timeout_ms,
             protocols,
             assignment,
+            owner: input.owner()?,
         })
     }
 }
@@ -107,6 +110,7 @@ impl Committed {
             topic_id: TopicId::NONE,
             since_ms: 0,
             expires_ms: None,
+            owner: Principal::anonymous(),
         };
         committed.since_ms = committed.committed_ms;
         for _ in 0..input.varint()? {
@@ -116,6 +120,7 @@ impl Committed {
                 TAG_TOPIC_ID => committed.topic_id = TopicId(field.id()?),
                 TAG_EXPIRES => committed.expires_ms = Some(field.i64()?),
                 TAG_SINCE => committed.since_ms = field.i64()?,
+                TAG_OWNER => committed.owner = field.owner()?,
                 _ => continue,
             }
             field.end()?;

@@ -14,11 +14,13 @@ fn group_value() -> GroupValue {
     GroupValue {
         since_ms: 0x0102,
         generation: 3,
+        creator: Principal::user("u"),
         protocol_type: Some(text("consumer")),
         protocol_name: None,
         leader: Some(text("m")),
         members: vec![MemberValue {
             id: text("m"),
+            owner: Principal::user("v"),
             instance_id: None,
             client_id: text("c"),
             client_host: text("/h"),
@@ -36,6 +38,7 @@ fn group_value() -> GroupValue {
 fn committed() -> Committed {
     Committed {
         offset: 258,
+        owner: Principal::anonymous(),
         leader_epoch: -1,
         topic_id: TopicId([0xaa; 16]),
         committed_ms: 5,
@@ -71,7 +74,8 @@ fn a_group_has_these_bytes() {
         \x00\x00\x00\x00\x00\x00\x01\x02\x00\x00\x00\x03\
         \x00\x08consumer\xff\xff\x00\x01m\x00\x00\x00\x01\
         \x00\x01m\xff\xff\x00\x01c\x00\x02/h\x00\x00\x27\x10\x00\x00\xea\x60\
-        \x00\x01\x00\x05range\x00\x00\x00\x01\x09\x00\x00\x00\x02\x07\x08";
+        \x00\x01\x00\x05range\x00\x00\x00\x01\x09\x00\x00\x00\x02\x07\x08\
+        \x00\x00\x00\x01v\x00\x00\x00\x01u";
     assert_eq!(&value[..], expected);
     assert_eq!(GroupValue::decode(&value), Ok(group_value()));
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_types::TopicId;
+use highwater_types::{Principal, TopicId};
 
 use super::world::{Harness, join, text, topic_id};
 use crate::groups::*;
@@ -84,6 +84,7 @@ pub(crate) fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
         group: text("g"),
         member_id: text(member),
         draw: None,
+        owner: Principal::anonymous(),
         member_epoch: epoch,
         instance_id: None,
         rack_id: None,

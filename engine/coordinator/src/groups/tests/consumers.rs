@@ -222,7 +222,7 @@ fn the_assignor_that_most_members_prefer_is_used() {
 fn the_limits_reject_new_members_but_not_existing_ones() {
     let limits: [fn(&mut Config); 3] = [
         |it| it.consumer.group_size_max = 2,
-        |it| it.all_members_bytes_max = 3_000,
+        |it| it.all_members_bytes_max = 3_500,
         |it| it.group_bytes_max = 9_000,
     ];
     for limit in limits {
@@ -251,10 +251,10 @@ fn subscribed_partitions_count_towards_the_memory_limit() {
     for large in [first("a"), by_regex("a", "t")] {
         let mut world = Harness::with_topic(1_000);
         world.cluster.set("u", 1);
-        world.coordinator.config.all_members_bytes_max = 100_000;
+        world.coordinator.config.all_members_bytes_max = 200_000;
         world.assigned(in_group("small", "u"));
         let (epoch, _) = world.assigned(large);
-        assert_eq!(world.beat(in_group("h", "u")), Err(GroupError::GroupFull));
+        assert_eq!(world.beat(in_group("h", "t")), Err(GroupError::GroupFull));
         let resubscribes = in_group("small", "t");
         assert_eq!(world.beat(resubscribes), Err(GroupError::GroupFull));
         world.assigned(in_group("small", "u"));

@@ -3,6 +3,7 @@
 use super::cluster::*;
 use super::world::*;
 use crate::groups::*;
+use highwater_types::Principal;
 
 impl Harness {
     /// Whether compaction would leave no record.
@@ -72,7 +73,7 @@ fn the_expiry_check_retries_a_failed_append() {
 #[test]
 fn memory_is_bounded_while_nothing_can_be_written() {
     let mut world = Harness::with_topic(1);
-    world.coordinator.config.unwritten_groups_max = 3;
+    world.coordinator.config.all_offsets_bytes_max = 10_000;
     world.fails_appends = true;
     for number in 0..200 {
         let id = format!("m{number}");
@@ -139,6 +140,7 @@ fn a_heartbeat_in_a_large_group_writes_only_what_it_changes() {
         member::Member::joining(id, &classic("", &["t"], &Named::new())).value(Default::default())
     };
     let value = GroupValue {
+        creator: Principal::anonymous(),
         since_ms: 0,
         generation: 1,
         protocol_type: Some(text("consumer")),

@@ -433,7 +433,7 @@ fn member_metadata_and_group_record_sizes_are_bounded() {
         initial_rebalance_delay_ms: 0,
         member_bytes_max: 100,
         group_bytes_max: 300,
-        pending_members_max: 1,
+        all_members_bytes_max: 3_000,
         ..Config::default()
     };
     let mut world = Harness::with(config);

@@ -10,5 +10,6 @@ mod mixed;
 mod model;
 mod persistence;
 mod random;
+mod shares;
 mod transactions;
 mod world;

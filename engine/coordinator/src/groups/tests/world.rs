@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    EndTransaction, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId, TransactionSequence,
+    EndTransaction, Principal, ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId,
+    TransactionSequence,
 };
 
 use super::cluster::Cluster;
@@ -48,6 +49,7 @@ pub(crate) fn subscription(topics: &[&str]) -> Bytes {
 
 pub(crate) fn join(member: &str) -> Join {
     Join {
+        owner: Principal::anonymous(),
         group: text("g"),
         member_id: text(member),
         instance_id: None,
@@ -85,6 +87,7 @@ pub(crate) fn topic_id(topic: &str) -> TopicId {
 
 pub(crate) fn commit(member: &str, generation: i32, topic: &str, offset: i64) -> Commit {
     Commit {
+        owner: Principal::anonymous(),
         group: text("g"),
         member: identity(member),
         generation,

@@ -160,7 +160,7 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
         AlterConfigError::Setting(_)
         | AlterConfigError::Internal { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidConfig,
-        AlterConfigError::TooManyGroups { .. } | AlterConfigError::AuditTopic => {
+        AlterConfigError::TooManyGroups(_) | AlterConfigError::AuditTopic => {
             ResponseError::PolicyViolation
         }
         AlterConfigError::UnknownBroker { .. }

@@ -27,7 +27,7 @@ impl WireCode for GroupError {
             Self::InvalidRegex => ResponseError::InvalidRegularExpression,
             Self::UnsupportedVersion => ResponseError::UnsupportedVersion,
             Self::MetadataTooLarge => ResponseError::OffsetMetadataTooLarge,
-            Self::TooManyOffsets => ResponseError::InvalidCommitOffsetSize,
+            Self::TooManyOffsets | Self::OffsetsFull => ResponseError::InvalidCommitOffsetSize,
             Self::GroupNotFound | Self::NotConsumerGroup | Self::NotUpgradable(_) => {
                 ResponseError::GroupIdNotFound
             }
@@ -58,6 +58,7 @@ impl WireCode for TransactionError {
             Self::UnknownProducer => ResponseError::InvalidProducerIdMapping,
             Self::Fenced => ResponseError::ProducerFenced,
             Self::InvalidState => ResponseError::InvalidTxnState,
+            Self::ShareExceeded => ResponseError::PolicyViolation,
             Self::Concurrent => ResponseError::ConcurrentTransactions,
             Self::NotWritten | Self::NeedsProducerId => ResponseError::CoordinatorNotAvailable,
         }

@@ -208,7 +208,10 @@ impl KafkaFrontend {
     /// Appends part of a request locally. These batches are ordered together with forwarded ones:
     /// if the leadership moves, later batches must not reach the new leader before them.
     async fn write_part(self: &Arc<Self>, context: &Context<'_>, part: ProduceRequest) -> Part {
-        let (places, lines) = (sequences_of(&part), Arc::clone(&self.forwarding.lines));
+        let (places, lines) = (
+            sequences_of(context, &part),
+            Arc::clone(&self.forwarding.lines),
+        );
         {
             let mut order = lines.lock();
             if !order.try_send(&places, (self.broker.metadata().broker(), LOCAL_CONNECTION)) {
@@ -287,7 +290,10 @@ impl KafkaFrontend {
             Ok(ms) => Duration::from_millis(ms) + GRACE,
         };
         let frame = frame_of(ApiKey::Produce, version, part);
-        let (places, lines) = (sequences_of(part), Arc::clone(&self.forwarding.lines));
+        let (places, lines) = (
+            sequences_of(context, part),
+            Arc::clone(&self.forwarding.lines),
+        );
         let is_answered = part.acks != 0;
         let rejection = not_sent(part);
         self.broker.runtime().mark("produce.forwarded");
@@ -380,12 +386,15 @@ fn failed(index: i32, error: ResponseError) -> PartitionProduceResponse {
         .with_base_offset(-1)
 }
 
-/// The producer and sequence number of each idempotent batch in `part`.
-fn sequences_of(part: &ProduceRequest) -> Vec<(StreamKey, Producer)> {
+/// The producer and sequence number of each idempotent batch in `part`, except those with a foreign
+/// producer id, whose rejection must not hold back the real producer.
+fn sequences_of(context: &Context<'_>, part: &ProduceRequest) -> Vec<(StreamKey, Producer)> {
     let mut places = Vec::new();
     for topic in &part.topic_data {
         for data in &topic.partition_data {
-            if let Some(place) = data.records.as_deref().and_then(batch::producer_sequence) {
+            if let Some(place) = data.records.as_deref().and_then(batch::producer_sequence)
+                && context.access.producer_id(place.id).is_ok()
+            {
                 let key = (topic.name.to_string(), topic.topic_id, data.index, place.id);
                 places.push((key, place));
             }

@@ -336,7 +336,7 @@ async fn alter_one(
         ),
         Resource::Group(id) => (
             metadata
-                .alter_group_configs(&id, change, validate_only)
+                .alter_group_configs(&id, change, context.access.identity.owner(), validate_only)
                 .await,
             topic_config,
         ),
@@ -357,6 +357,9 @@ async fn alter_one(
         };
         let why = format_args!("{resource} {name:?}: {error}");
         context.log_unsupported(broker.runtime(), Feature::Setting, why);
+    }
+    if let Err(CommitError::Rejected(AlterConfigError::TooManyGroups(exceeded))) = &done {
+        broker.share_monitor().report(exceeded);
     }
     done.map(drop).map_err(|error| match &error {
         CommitError::Rejected(rejected) => (wire(rejected), error.to_string()),

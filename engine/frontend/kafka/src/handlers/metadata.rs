@@ -226,7 +226,10 @@ async fn auto_create_missing(
         match state.topic(name) {
             Some(_) => coming = true,
             None if name.as_str() == AUDIT_TOPIC => {}
-            None if check_topic_name(name).is_ok() => missing.push(NewTopic::named(name)),
+            None if check_topic_name(name).is_ok() => missing.push(NewTopic {
+                creator: Some(access.identity.owner().clone()),
+                ..NewTopic::named(name)
+            }),
             None => {}
         }
     }

@@ -44,11 +44,12 @@ pub(crate) async fn init(
         Some(id) => {
             let current = producer(request.producer_id, request.producer_epoch);
             let init = Request::Init {
+                owner: context.access.identity.owner().clone(),
                 timeout_ms: request.transaction_timeout_ms,
                 current: Some(current).filter(|current| current.id.0 != NO_ID),
                 new_id: None,
             };
-            let submitted = submit(frontend, id, init);
+            let submitted = submit(frontend, context, id, init);
             return match audit::record_abort(frontend, context.access, id, submitted).await {
                 Ok(granted) => InitProducerIdResponse::default()
                     .with_producer_id(ProducerId(granted.producer.id.0))
@@ -58,7 +59,7 @@ pub(crate) async fn init(
         }
         None => {}
     }
-    match access::next_producer_id(&frontend.broker).await {
+    match access::next_producer_id_of(&frontend.broker, context.access.identity.owner()).await {
         Ok(id) => InitProducerIdResponse::default()
             .with_producer_id(ProducerId(id.0))
             .with_producer_epoch(0),

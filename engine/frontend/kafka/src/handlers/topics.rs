@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_broker::Broker;
+use highwater_metadata::CommitError;
 use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::state::AUDIT_TOPIC;
 use highwater_metadata::state::{
-    Assignment, CreateTopicError, DeleteTopicError, NewTopic, Topic, UnknownTopic,
+    Assignment, CapacityError, CreatePartitionsError, CreateTopicError, DeleteTopicError, NewTopic,
+    Topic, UnknownTopic,
 };
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::create_partitions_request::CreatePartitionsTopic;
@@ -25,7 +27,7 @@ use highwater_protocol_kafka::message::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
 use highwater_runtime::task::yield_now;
-use highwater_types::{TopicId, plant};
+use highwater_types::{Principal, TopicId, plant};
 
 use crate::KafkaFrontend;
 use crate::authorization::{Access, explained};
@@ -82,7 +84,7 @@ pub(crate) async fn create(
         .topics
         .iter()
         .filter(|topic| !rejected.contains_key(&topic.name.0))
-        .map(new_topic)
+        .map(|topic| new_topic(topic, access.identity.owner()))
         .collect();
     let made = broker
         .metadata()
@@ -122,7 +124,7 @@ pub(crate) async fn create(
     CreateTopicsResponse::default().with_topics(results)
 }
 
-fn new_topic(requested: &CreatableTopic) -> NewTopic {
+fn new_topic(requested: &CreatableTopic, creator: &Principal) -> NewTopic {
     let assignments = requested.assignments.iter().map(|one| Assignment {
         partition: one.partition_index,
         brokers: one.broker_ids.iter().map(|id| id.0).collect(),
@@ -140,6 +142,7 @@ fn new_topic(requested: &CreatableTopic) -> NewTopic {
         .collect();
     NewTopic {
         name: requested.name.to_string(),
+        creator: Some(creator.clone()),
         partitions: requested.num_partitions,
         replication: requested.replication_factor,
         assignments: assignments.collect(),
@@ -394,7 +397,15 @@ pub(crate) async fn create_partitions(
         let validate_only = request.validate_only;
         plant!(ValidateOnlyIgnored => let validate_only = false);
         let response = match context.access.topic(Operation::Alter, &topic.name) {
-            Ok(()) => add_partitions(broker, topic, validate_only).await,
+            Ok(()) => {
+                add_partitions(
+                    broker,
+                    topic,
+                    context.access.identity.owner(),
+                    validate_only,
+                )
+                .await
+            }
             Err(error) => Err(explained(error)),
         };
         results.push(partitions_result(&topic.name, response));
@@ -406,6 +417,7 @@ pub(crate) async fn create_partitions(
 async fn add_partitions(
     broker: &Broker,
     asked: &CreatePartitionsTopic,
+    by: &Principal,
     validate_only: bool,
 ) -> Result<(), ApiError> {
     let assignments: Option<Vec<Vec<i32>>> = asked.assignments.as_ref().map(|assignments| {
@@ -420,9 +432,15 @@ async fn add_partitions(
             &asked.name,
             asked.count,
             assignments.as_deref(),
+            by,
             validate_only,
         )
         .await;
+    if let Err(CommitError::Rejected(CreatePartitionsError::Capacity(error))) = &done
+        && let CapacityError::Share(exceeded) = error
+    {
+        broker.share_monitor().report(exceeded);
+    }
     done.map(drop)
         .map_err(|error| (error.wire(), error.to_string()))
 }

@@ -70,6 +70,7 @@ impl Service for Transactions {
         plant!(TransactionalIdsStay => let id_expiration_ms = u64::MAX);
         Config {
             timeout_ms_max: settings.transactions.timeout_ms_max,
+            bytes_max: usize::try_from(settings.transactions.bytes_max).unwrap_or(usize::MAX),
             id_expiration_ms,
         }
     }

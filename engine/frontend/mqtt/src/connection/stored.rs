@@ -8,7 +8,7 @@ use bytes::Bytes;
 use highwater_broker::access::Router;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
-use highwater_types::{ConnectionEnd, plant};
+use highwater_types::{ConnectionEnd, Principal, plant};
 
 use super::Connection;
 use crate::context::MqttContext;
@@ -40,6 +40,10 @@ const METADATA_DELAY_MAX: Duration = Duration::from_secs(60);
 impl RoundOwner for Connection {
     fn ctx(&self) -> &MqttContext {
         &self.hub.ctx
+    }
+
+    fn principal(&self) -> &Principal {
+        self.subscriber.identity.owner()
     }
 
     fn router(&self) -> &Router {

@@ -213,6 +213,7 @@ mod tests {
             default_durability: Default::default(),
             configs: Default::default(),
             partitions: vec![PartitionState::new(vec![BrokerId(1)], &[])],
+            creators: Default::default(),
         });
         let mut state = MetadataState::default();
         assert!(state.apply(&MetadataRecord::TopicCreated { topic }).is_ok());

@@ -10,7 +10,7 @@ use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
-use highwater_types::{RoutingEpoch, TopicIdPartition};
+use highwater_types::{Principal, RoutingEpoch, TopicIdPartition};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
@@ -29,6 +29,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The connection for which rounds are appended.
 pub(crate) trait RoundOwner {
     fn ctx(&self) -> &MqttContext;
+    fn principal(&self) -> &Principal;
     fn router(&self) -> &Router;
     fn publisher(&self) -> &Publisher;
     fn client_id(&self) -> &str;
@@ -207,8 +208,15 @@ async fn number(
             owner.ledger().restart(partition);
             continue;
         }
-        match access::next_producer_id(&owner.ctx().broker).await {
-            Ok(id) => owner.ledger().add_producer(partition, id),
+        let (broker, principal) = (&owner.ctx().broker, owner.principal());
+        match access::next_producer_id_of(broker, principal).await {
+            Ok(id) => {
+                // The producer state outlives the session.
+                access::admit_producer(broker, principal, id).map_err(|it| {
+                    Rejection::new(ReasonCode::QUOTA_EXCEEDED, format_args!("{it}"))
+                })?;
+                owner.ledger().add_producer(partition, id.reserved());
+            }
             Err(_) => back_off(owner, partition).await?,
         }
     }

@@ -38,6 +38,7 @@ fn state_of(partition: PartitionState) -> MetadataState {
         default_durability: Default::default(),
         configs: Default::default(),
         partitions: vec![partition],
+        creators: Default::default(),
     };
     let topic = Arc::new(topic);
     let created = MetadataRecord::TopicCreated { topic };

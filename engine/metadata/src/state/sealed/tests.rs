@@ -1,7 +1,6 @@
 //! The known sealed segments after reports of all kinds.
 
-use highwater_types::LeaderEpoch;
-use highwater_types::SegmentNo;
+use highwater_types::{LeaderEpoch, SegmentNo};
 
 use super::*;
 use crate::state::{PartitionState, Topic};
@@ -22,6 +21,7 @@ fn state() -> MetadataState {
         default_durability: Default::default(),
         configs: Default::default(),
         partitions: vec![partition.clone(), partition],
+        creators: Default::default(),
     };
     let mut state = MetadataState::default();
     let topic = Arc::new(topic);

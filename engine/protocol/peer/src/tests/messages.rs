@@ -178,6 +178,7 @@ pub(super) fn samples() -> Vec<Sample> {
     let topic = NewTopic {
         name: "t".to_owned(),
         partitions: Some(4),
+        creator: Some("u".to_owned()),
         replication: None,
         configs: vec![("k".to_owned(), Some("v".to_owned()))],
     };

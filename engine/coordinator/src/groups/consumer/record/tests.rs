@@ -1,6 +1,7 @@
 //! Golden bytes of a consumer group's records, and a cut at every byte.
 
 use super::*;
+use highwater_types::Principal;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -26,10 +27,13 @@ fn the_group_record_has_the_documented_format() {
         epoch: 3,
         assignment_epoch: 2,
         topics_hash: 4,
+        topics_bytes: 5,
+        creator: Principal::user("u"),
     };
-    let value = "8001 0000000000000001 00000003 00000002 0000000000000004";
+    let value =
+        "8001 0000000000000001 00000003 00000002 0000000000000004 0000000000000005 00000001 75";
     check(&header.record(&"g".into()), "4857 0001 67", value, &|it| {
-        Header::decode(it) == Ok(Some(header))
+        Header::decode(it) == Ok(Some(header.clone()))
     });
 }
 
@@ -43,6 +47,7 @@ fn the_member_record_has_the_documented_format() {
         profile: Profile {
             instance_id: Some("i".into()),
             rack_id: None,
+            owner: Principal::user("u"),
             client_id: "c".into(),
             client_host: "h".into(),
             session_timeout_ms: 1,
@@ -65,7 +70,7 @@ fn the_member_record_has_the_documented_format() {
     };
     let topic = format!("00000001 0001 74 {}", "aa".repeat(16));
     let value = format!(
-        "0001 0001 69 ffff 0001 63 0001 68 00000001 00000002 00000001 0001 74 0001 72 \
+        "0001 00000001 75 0001 69 ffff 0001 63 0001 68 00000001 00000002 00000001 0001 74 0001 72 \
          0005 72616e6765 0001 0001 70 00000001 6d 00000004 00000003 01 0000000000000005 \
          {topic} 00000002 00000000 00000003 00000001 00000004 {topic} 00000001 00000007 00000002"
     );

@@ -64,6 +64,7 @@ fn heartbeat_event(
 ) -> Box<ConsumerHeartbeat> {
     let topics = request.subscribed_topic_names.as_ref();
     Box::new(ConsumerHeartbeat {
+        owner: context.access.identity.owner().clone(),
         group: to_arc_str(&request.group_id),
         member_id: to_arc_str(&request.member_id),
         draw,

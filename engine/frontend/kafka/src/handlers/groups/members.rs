@@ -34,6 +34,7 @@ pub(crate) async fn join(
     });
     let draw = draw_member_id(broker.runtime());
     let join = |metadata| Join {
+        owner: context.access.identity.owner().clone(),
         group: to_arc_str(&request.group_id.0),
         member_id: to_arc_str(&request.member_id),
         instance_id: request.group_instance_id.as_ref().map(to_arc_str),

@@ -54,6 +54,7 @@ pub(crate) async fn commit(
         Ok(Vec::new())
     } else {
         let commit = Commit {
+            owner: context.access.identity.owner().clone(),
             group: to_arc_str(&request.group_id.0),
             member: identity(&request.member_id, request.group_instance_id.as_ref()),
             generation: request.generation_id_or_member_epoch,

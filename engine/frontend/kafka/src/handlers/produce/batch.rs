@@ -15,6 +15,7 @@ use crate::KafkaFrontend;
 use crate::compression::codec_of;
 use crate::context::Context;
 use crate::error_code::{BatchRejection, ResponseError, WireCode};
+use crate::producer_ids::FOREIGN_ID;
 use crate::transactions::Unverified;
 use crate::unsupported::Feature;
 
@@ -48,11 +49,18 @@ impl Shared<'_> {
         records: Option<Bytes>,
         work: &mut usize,
     ) -> Result<Appended, BatchRejection> {
+        let place = records
+            .as_ref()
+            .and_then(|wire| batch::producer_sequence(wire));
+        // Not recorded as a rejection, which would hold back the batches of the real producer.
+        if let Some(place) = &place
+            && let Err(error) = self.context.access.producer_id(place.id)
+        {
+            return Err(BatchRejection::new(error, FOREIGN_ID.to_owned()));
+        }
         let appended = self.append_at(topic, index, records.as_ref(), work);
         if let Err(why) = &appended
-            && let Some(place) = records
-                .as_ref()
-                .and_then(|wire| batch::producer_sequence(wire))
+            && let Some(place) = place
         {
             self.frontend
                 .sequence_gaps
@@ -90,6 +98,9 @@ impl Shared<'_> {
         let appended = self.append_to(partition, topic, wire, acks, work);
         if appended.is_err()
             && let Some(place) = batch::producer_sequence(wire)
+            && (self.context.access)
+                .producer_state(self.broker, partition, place.id)
+                .is_ok()
         {
             partition.record_rejection(&place);
         }
@@ -160,7 +171,15 @@ impl Shared<'_> {
             }
         });
         let leader = (partition, &topic.settings);
-        let appended = append_to_leader(self.broker, leader, &mut decoded.batch, original, acks);
+        let sender = Some(self.context.access.identity.owner());
+        let appended = append_to_leader(
+            self.broker,
+            leader,
+            &mut decoded.batch,
+            original,
+            acks,
+            sender,
+        );
         if appended.as_ref().is_ok_and(|it| !it.duplicate) {
             let (counters, facts) = (self.context.counters, decoded.batch.facts());
             counters.records_in.add(facts.record_count.into());

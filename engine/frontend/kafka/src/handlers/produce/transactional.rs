@@ -43,6 +43,8 @@ impl Shared<'_> {
                     entry.and_then(|it| it.partitions.get(usize::try_from(data.index).ok()?));
                 if let Some(partition) = hosted.and_then(|hosted| hosted.online())
                     && let Some(verification) = partition.begin_verification(producer)
+// Otherwise the append fails, with the same error.
+&& (self.context.access).producer_state(self.broker, partition, producer.id).is_ok()
                 {
                     pending.insert(partition.key(), verification);
                 }

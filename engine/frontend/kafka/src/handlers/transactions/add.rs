@@ -77,12 +77,23 @@ async fn add(
     let producer = producer(transaction.producer_id, transaction.producer_epoch);
     let missing = match keys.collect::<Result<BTreeSet<_>, _>>() {
         Ok(keys) if id_denied.is_none() => {
+            let admitted = {
+                let (broker, catalog) = (&frontend.broker, frontend.broker.catalog());
+                let mut local = keys
+                    .iter()
+                    .filter(|_| is_client)
+                    .filter_map(|key| catalog.with_key(*key));
+                local.try_for_each(|it| access.producer_state(broker, it, producer.id))
+            };
             let request = if transaction.verify_only {
                 Request::Verify(producer, keys.into_iter().collect())
             } else {
                 Request::Add(producer, keys.into_iter().collect())
             };
-            let granted = submit(frontend, &transaction.transactional_id, request).await;
+            let granted = match admitted {
+                Ok(()) => submit(frontend, context, &transaction.transactional_id, request).await,
+                Err(error) => Err(error),
+            };
             granted.map(|granted| BTreeSet::from_iter(granted.missing))
         }
         _ => Err(ResponseError::OperationNotAttempted),
@@ -119,6 +130,7 @@ pub(crate) async fn offsets(
         let producer = producer(request.producer_id, request.producer_epoch);
         submit(
             frontend,
+            context,
             &request.transactional_id,
             Request::Add(producer, vec![partition]),
         )

@@ -42,7 +42,7 @@ pub(crate) async fn end(
         new_id: None,
     });
     let response = EndTxnResponse::default();
-    match submit(frontend, &request.transactional_id, end).await {
+    match submit(frontend, context, &request.transactional_id, end).await {
         Ok(granted) if bumps_epoch => response
             .with_producer_id(messages::ProducerId(granted.producer.id.0))
             .with_producer_epoch(granted.producer.epoch.0),
@@ -58,6 +58,7 @@ pub(crate) async fn end(
 /// The error code for the client.
 pub(super) async fn submit(
     frontend: &KafkaFrontend,
+    context: &Context<'_>,
     id: &str,
     mut request: Request,
 ) -> Result<Granted, ResponseError> {
@@ -78,7 +79,8 @@ pub(super) async fn submit(
             ) => new_id,
             _ => return result.map_err(|error| error.wire()),
         };
-        let allocated = access::next_producer_id(&frontend.broker).await;
+        let allocated =
+            access::next_producer_id_of(&frontend.broker, context.access.identity.owner()).await;
         *new_id = Some(allocated.map_err(|_| ResponseError::CoordinatorLoadInProgress)?);
     }
 }

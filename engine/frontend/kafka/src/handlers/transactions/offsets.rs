@@ -68,7 +68,7 @@ pub(crate) async fn commit(
     let mut codes = if offsets.is_empty() {
         Ok(Vec::new())
     } else {
-        verify_and_commit(frontend, context.version(), &request, offsets).await
+        verify_and_commit(frontend, context, &request, offsets).await
     }
     .map(Vec::into_iter);
     let topics = request
@@ -99,7 +99,7 @@ pub(crate) async fn commit(
 /// Returns one error code per offset.
 async fn verify_and_commit(
     frontend: &KafkaFrontend,
-    version: i16,
+    context: &Context<'_>,
     request: &TxnOffsetCommitRequest,
     offsets: Vec<CommitOffset>,
 ) -> Result<Vec<i16>, ResponseError> {
@@ -107,6 +107,8 @@ async fn verify_and_commit(
     if producer.id.0 < 0 {
         return Err(ResponseError::InvalidProducerIdMapping);
     }
+    context.access.producer_id(producer.id)?;
+    let version = context.version();
     let shard = frontend.groups.shard_for_write(&request.group_id).await?;
     if let Some(verification) = shard.partition().begin_verification(producer) {
         let pending = [(shard.partition().key(), verification)].into();
@@ -120,6 +122,7 @@ async fn verify_and_commit(
     }
 
     let commit = Commit {
+        owner: context.access.identity.owner().clone(),
         group: to_arc_str(&request.group_id),
         member: identity(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,

@@ -119,6 +119,12 @@ async fn write_marker(
     if marker.producer_id.0 < 0 || marker.producer_epoch < 0 {
         return Err(ResponseError::InvalidRequest);
     }
+    if producer(marker.producer_id, marker.producer_epoch)
+        .id
+        .is_reserved()
+    {
+        return Err(ResponseError::InvalidProducerIdMapping);
+    }
     let end = EndTransaction {
         producer: producer(marker.producer_id, marker.producer_epoch),
         commit: marker.transaction_result,

@@ -1,0 +1,282 @@
+//! The memory that each principal holds in one group coordinator.
+//!
+//! The amounts are upper bounds: the last count, plus all growth that was admitted since. Only when
+//! they reach a limit is everything counted again, so nothing that frees memory has to report it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_types::{Principal, Resource, ShareExceeded, Shares};
+
+use crate::groups::group::Group;
+use crate::groups::pending::{Change, PendingLog};
+use crate::groups::{Committed, Config, GroupValue, Protocol};
+use crate::machine::Now;
+
+const MEMBERS: Resource = Resource {
+    name: "group_member_bytes",
+    limit: "group.coordinator.max.bytes",
+};
+const OFFSETS: Resource = Resource {
+    name: "group_offset_bytes",
+    limit: "group.coordinator.offsets.max.bytes",
+};
+
+/// The memory of each kind of entry besides its strings, including B-tree nodes and timers.
+const GROUP_BYTES: usize = 3_072;
+const MEMBER_BYTES: usize = 1_024;
+const PROTOCOL_BYTES: usize = 96;
+const TOPIC_BYTES: usize = 1_280;
+const OFFSET_BYTES: usize = 192;
+/// The least that is charged for a classic member's metadata, for its assignment, and for the
+/// metadata of an offset. Ordinary updates are therefore not growth, and are never rejected.
+pub(crate) const MEMBER_FIELD_BYTES_MIN: usize = 512;
+const OFFSET_METADATA_BYTES_MIN: usize = 64;
+/// After a count, the next one waits a millisecond for this many entries. That limits the time
+/// that a flood of rejected requests can take.
+const ENTRIES_PER_MS: u64 = 500;
+
+/// An amount of memory in each of the two pools, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Size {
+    pub(crate) members: usize,
+    /// Includes the groups themselves, which last as long as their offsets.
+    pub(crate) offsets: usize,
+}
+
+/// Upper bounds on the memory of each principal.
+#[derive(Debug)]
+pub(crate) struct Usage {
+    members: Shares,
+    offsets: Shares,
+    next_count_ms: u64,
+}
+
+impl Default for Usage {
+    fn default() -> Self {
+        Self {
+            members: Shares::new(MEMBERS),
+            offsets: Shares::new(OFFSETS),
+            next_count_ms: 0,
+        }
+    }
+}
+
+impl Usage {
+    /// Counts `groups`, and what the appends in `log` will add to them.
+    pub(crate) fn count(groups: &BTreeMap<Arc<str>, Group>, log: &PendingLog, now: Now) -> Self {
+        let mut count = Count::default();
+        groups.values().for_each(|group| count.add_group(group));
+        for pending in log.iter() {
+            match &pending.change {
+                Change::Assign { group, value, .. } => count.add_record(&groups[group], value),
+                Change::Commit {
+                    group,
+                    transaction,
+                    offsets,
+                    ..
+                } => {
+                    let mut growth = OffsetGrowth::new(group, groups.get(group));
+                    for (topic, partition, it) in offsets {
+                        let staged = groups[group].staged.get(&(Arc::clone(topic), *partition));
+                        let is_copy = transaction.is_some() && !staged.is_empty();
+                        count.of(&it.owner).offsets +=
+                            growth.of_stored(topic, *partition, it, is_copy);
+                    }
+                }
+                _ => {}
+            }
+        }
+        let mut usage = Self {
+            next_count_ms: now.mono_ms + count.entry_count / ENTRIES_PER_MS,
+            ..Self::default()
+        };
+        for (owner, size) in count.sizes {
+            usage.add(owner, size);
+        }
+        usage
+    }
+
+    /// Whether to count again before deciding on `growth`.
+    pub(crate) fn needs_count(&self, growth: Size, config: &Config, now: Now) -> bool {
+        let mut pools = self.pools(growth, config).into_iter();
+        now.mono_ms >= self.next_count_ms
+            && pools.any(|(pool, bytes, limit)| bytes > 0 && pool.used() + bytes > limit)
+    }
+
+    /// Charges `growth` to `owner` if both of its shares allow that.
+    pub(crate) fn charge(
+        &mut self,
+        owner: &Principal,
+        growth: Size,
+        config: &Config,
+    ) -> Result<(), ShareExceeded> {
+        for (pool, bytes, limit) in self.pools(growth, config) {
+            pool.admit(owner, bytes, limit)?;
+        }
+        self.add(owner, growth);
+        Ok(())
+    }
+
+    fn pools(&self, growth: Size, config: &Config) -> [(&Shares, usize, usize); 2] {
+        [
+            (&self.members, growth.members, config.all_members_bytes_max),
+            (&self.offsets, growth.offsets, config.all_offsets_bytes_max),
+        ]
+    }
+
+    fn add(&mut self, owner: &Principal, size: Size) {
+        self.members.add(owner, size.members);
+        self.offsets.add(owner, size.offsets);
+    }
+}
+
+/// A count in progress.
+#[derive(Default)]
+struct Count<'a> {
+    sizes: BTreeMap<&'a Principal, Size>,
+    entry_count: u64,
+}
+
+impl<'a> Count<'a> {
+    fn of(&mut self, owner: &'a Principal) -> &mut Size {
+        self.entry_count += 1;
+        self.sizes.entry(owner).or_default()
+    }
+
+    fn add_group(&mut self, group: &'a Group) {
+        self.of(&group.creator).offsets += group_bytes(&group.id, group.protocol_type.as_deref());
+        for (id, owner) in &group.pending_members {
+            self.of(owner).members += MEMBER_BYTES + id.len();
+        }
+        for member in group.members.values() {
+            self.of(&member.owner).members += member.bytes() + assignment_bytes(&member.assignment);
+        }
+        match (&group.consumer, &group.durable) {
+            (Some(consumer), _) => {
+                for (owner, bytes) in consumer.charges() {
+                    self.of(owner).members += bytes;
+                    // Sizing a member visits each of its topics.
+                    self.entry_count += (bytes / MEMBER_BYTES) as u64;
+                }
+            }
+            (None, Some(value)) => self.add_record(group, value),
+            (None, None) => {}
+        }
+        let mut growth = OffsetGrowth::new(&group.id, None);
+        for (topic, partitions) in &group.offsets {
+            for (partition, it) in partitions {
+                self.of(&it.owner).offsets += growth.of_stored(topic, *partition, it, false);
+            }
+        }
+        let (mut growth, mut previous) = (OffsetGrowth::new(&group.id, Some(group)), None);
+        for (key, _, it) in group.staged.iter() {
+            let is_copy = previous.replace(key) == Some(key);
+            self.of(&it.owner).offsets += growth.of_stored(&key.0, key.1, it, is_copy);
+        }
+    }
+
+    /// Adds by how much the members in a record of `group` are larger than its current members.
+    fn add_record(&mut self, group: &Group, value: &'a GroupValue) {
+        for it in &value.members {
+            let stored = member_bytes(
+                [&it.id, &it.client_id],
+                it.instance_id.as_deref(),
+                &it.protocols,
+            ) + assignment_bytes(&it.assignment);
+            // A static member that has restarted has a new member id.
+            let successor = it
+                .instance_id
+                .as_ref()
+                .and_then(|id| group.instances.get(id));
+            let member = group.members.get(successor.unwrap_or(&it.id));
+            let current = member.map_or(0, |it| it.bytes() + assignment_bytes(&it.assignment));
+            self.of(&it.owner).members += stored.saturating_sub(current);
+        }
+    }
+}
+
+/// Computes what each offset of a sequence adds to a group.
+pub(crate) struct OffsetGrowth<'a> {
+    group_id: &'a str,
+    group: Option<&'a Group>,
+    previous_topic: Option<&'a str>,
+}
+
+impl<'a> OffsetGrowth<'a> {
+    pub(crate) fn new(group_id: &'a str, group: Option<&'a Group>) -> Self {
+        Self {
+            group_id,
+            group,
+            previous_topic: None,
+        }
+    }
+
+    /// The growth by one offset. One open transaction may update an existing offset for free; the
+    /// offset of each further transaction `is_copy`, and counts as new.
+    pub(crate) fn of(
+        &mut self,
+        (topic, partition): (&'a str, u32),
+        (owner, metadata): (&Principal, &str),
+        is_copy: bool,
+    ) -> usize {
+        let metadata_bytes = |text: &str| text.len().max(OFFSET_METADATA_BYTES_MIN);
+        let partitions = self.group.and_then(|group| group.offsets.get(topic));
+        if let Some(existing) = partitions.and_then(|it| it.get(&partition))
+            && !is_copy
+        {
+            return metadata_bytes(metadata).saturating_sub(metadata_bytes(&existing.metadata));
+        }
+        let adds_topic = partitions.is_none() && self.previous_topic.replace(topic) != Some(topic);
+        let topic_bytes = if adds_topic {
+            TOPIC_BYTES + topic.len()
+        } else {
+            0
+        };
+        // Each record and tombstone of the offset repeats the group id.
+        topic_bytes
+            + OFFSET_BYTES
+            + self.group_id.len()
+            + owner.as_str().len()
+            + metadata_bytes(metadata)
+    }
+
+    fn of_stored(
+        &mut self,
+        topic: &'a str,
+        partition: u32,
+        it: &Committed,
+        is_copy: bool,
+    ) -> usize {
+        self.of((topic, partition), (&it.owner, &it.metadata), is_copy)
+    }
+}
+
+/// The memory of a group without members and offsets.
+pub(crate) fn group_bytes(id: &str, protocol_type: Option<&str>) -> usize {
+    // The usual protocol types are part of the constant.
+    GROUP_BYTES + id.len() + protocol_type.map_or(0, |it| it.len().saturating_sub(64))
+}
+
+/// The memory of a classic member, without its assignment.
+pub(crate) fn member_bytes(
+    [id, client_id]: [&str; 2],
+    instance_id: Option<&str>,
+    protocols: &[Protocol],
+) -> usize {
+    MEMBER_BYTES
+        + id.len()
+        + client_id.len()
+        + instance_id.map_or(0, str::len)
+        + protocols_bytes(protocols)
+}
+
+/// The memory of the metadata of a member that uses the classic protocol.
+pub(crate) fn protocols_bytes(protocols: &[Protocol]) -> usize {
+    let bytes: usize = protocols.iter().map(|it| PROTOCOL_BYTES + it.bytes()).sum();
+    bytes.max(MEMBER_FIELD_BYTES_MIN)
+}
+
+pub(crate) fn assignment_bytes(assignment: &[u8]) -> usize {
+    assignment.len().max(MEMBER_FIELD_BYTES_MIN)
+}
