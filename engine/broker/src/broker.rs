@@ -86,8 +86,16 @@ impl Broker {
             isr_updater: IsrUpdater::new(&ctx, &client, &leadership, &loss_reporter, &isr_changes),
             scheduler: Scheduler::new(&ctx, &logs, &key_index, &publisher, &follower_sessions),
             connections: Connections::new(&ctx),
-            request_memory: RequestMemory::default(),
-            response_memory: ResponseMemory::default(),
+            request_memory: RequestMemory::new(
+                &ctx.runtime,
+                &ctx.shares,
+                ctx.settings().queued_request_bytes_max,
+            ),
+            response_memory: ResponseMemory::new(
+                &ctx.runtime,
+                &ctx.shares,
+                ctx.settings().queued_response_bytes_max,
+            ),
             logged_corruptions: Lock::default(),
             ctx,
             logs,

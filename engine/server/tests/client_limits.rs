@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use highwater_protocol_kafka::message::messages::{ApiKey, ProduceResponse};
+use highwater_protocol_kafka::message::messages::fetch_request::{FetchPartition, FetchTopic};
+use highwater_protocol_kafka::message::messages::{ApiKey, FetchRequest, ProduceResponse};
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_sim_runtime::TestRuntime;
 use highwater_testkit::{Connector, KafkaConnection};
@@ -156,5 +157,37 @@ fn a_consumer_may_leave_a_response_unread_until_its_connection_counts_as_idle() 
             world.sleep(Duration::from_secs(pause_s)).await;
             assert_eq!(client.frame().await.is_some(), is_served, "{pause_s} s");
         }
+    });
+}
+
+#[test]
+fn delayed_fetches_beyond_twice_the_request_memory_lose_their_connections() {
+    let world = TestRuntime::new(6);
+    world.block_on(async {
+        let settings = [("queued.max.request.bytes", "65536")];
+        let (broker, _, address) = start_with(&world, &settings).await;
+        KafkaClient::connect(&world, &address)
+            .await
+            .auto_create("t")
+            .await;
+        // Counts as 56 KB.
+        let topic = FetchTopic::default()
+            .with_topic(support::name("t"))
+            .with_partitions(vec![FetchPartition::default(); 200]);
+        let request = FetchRequest::default()
+            .with_min_bytes(1)
+            .with_max_wait_ms(i32::MAX)
+            .with_topics(vec![topic]);
+        let mut clients = Vec::new();
+        for _ in 0..20 {
+            let mut client = KafkaClient::connect(&world, &address).await;
+            client.send(ApiKey::Fetch, 12, &request).await;
+            clients.push(client);
+        }
+        world.sleep(Duration::from_secs(1)).await;
+        assert_eq!(broker.connection_count(), 3);
+        drop(clients);
+        world.sleep(Duration::from_secs(1)).await;
+        assert_eq!(broker.request_memory().pending.used(), 0);
     });
 }

@@ -1,5 +1,6 @@
 //! Client quotas on virtual time, with a burst of one second.
 
+mod debt;
 mod mqtt;
 
 use std::cell::Cell;
@@ -19,6 +20,7 @@ use crate::support::{KafkaClient, TestBroker, batch_of, name, start_with, values
 
 const PRODUCE: &str = "producer_byte_rate";
 const CONSUME: &str = "consumer_byte_rate";
+const REQUEST_TIME: &str = "request_percentage";
 const ANONYMOUS: (&str, Option<&str>) = ("user", Some("ANONYMOUS"));
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -290,5 +292,21 @@ fn the_entries_of_an_alteration_succeed_and_fail_separately() {
             .iter()
             .map(|it| format!("{}: {}", it.0, it.1));
         assert_eq!(Vec::from_iter(stored), ["user \"b\": producer_byte_rate=7"]);
+    });
+}
+
+#[test]
+fn request_percentage_throttles_any_request_of_its_client_only() {
+    with_broker(async |it| {
+        // In virtual time a request costs only its overhead of 5 µs, so this allows 200 a second.
+        let quota = entry(("client-id", Some("a")), REQUEST_TIME, Some(0.1));
+        assert_eq!(alter_quotas(&mut it.admin, vec![quota]).await, [0]);
+        for (id, expected) in [("a", (2, true)), ("b", (0, false))] {
+            let (mut client, began, mut is_told) = (it.client(id).await, it.world.mono(), false);
+            for _ in 0..700 {
+                is_told |= client.metadata("t").await.throttle_time_ms > 0;
+            }
+            assert_eq!(((it.world.mono() - began).as_secs(), is_told), expected);
+        }
     });
 }

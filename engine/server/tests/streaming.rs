@@ -1,9 +1,12 @@
 //! Fetch responses whose records are encoded while they are being sent (ADR 30).
 
+use std::task::Waker;
 use std::time::Duration;
 
+use highwater_broker::MemoryHolder;
 use highwater_protocol_kafka::batch::{self, Codec};
 use highwater_sim_runtime::TestRuntime;
+use highwater_types::Principal;
 
 use crate::support::{KafkaClient, batch_of, start, start_with, values};
 
@@ -125,7 +128,8 @@ fn a_large_batch_waits_while_unread_responses_hold_twice_their_budget() {
             0
         );
         for (unread_len, expected) in [(512 << 20, 0), (256 << 20, 1)] {
-            let _unread = broker.response_memory().hold(unread_len);
+            let holder = MemoryHolder::new(&Principal::anonymous(), Waker::noop());
+            let _unread = broker.response_memory().fetch.reserve(&holder, unread_len);
             client.send_fetch("t", 0, 0).await;
             assert_eq!(values(&client.fetched().await).len(), expected);
         }

@@ -217,6 +217,7 @@ fn shown(key: &str, value: f64) -> String {
             ByteRate(value as u64).to_string()
         }
         Some(QuotaKey::ConnectionCreationRate) => format!("{value}/s"),
+        Some(QuotaKey::RequestPercentage) => format!("{value}%"),
         _ => format!("{value} (not enforced)"),
     }
 }

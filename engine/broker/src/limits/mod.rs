@@ -1,6 +1,7 @@
 //! Limits on what clients can consume: disk space and memory.
 
 pub(crate) mod disk_space;
+pub(crate) mod memory_pool;
 pub(crate) mod producer_shares;
 pub(crate) mod request_memory;
 pub(crate) mod response_memory;

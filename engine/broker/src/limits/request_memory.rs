@@ -1,28 +1,21 @@
-//! Bounds the memory and the time of partially received requests.
+//! Bounds the memory of requests, and the time to receive them.
 //!
-//! No request is rejected for lack of memory. While partial requests hold too much, connections
-//! stop reading, and TCP backpressure slows their clients. The oldest counted request always
-//! continues, which prevents deadlock; its client must then sustain a minimum rate, because others
-//! are waiting for it.
+//! No request is rejected for lack of memory. While a principal holds too much, its connections
+//! stop reading, and TCP backpressure slows its clients. The oldest partial request of the largest
+//! holder always continues, which prevents deadlock; its client must then sustain a minimum rate,
+//! because others are waiting for it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_runtime::Lock;
+use highwater_runtime::{Runtime, ShareMonitor};
+use highwater_types::Resource;
 
-/// Limit on the bytes of all partial requests in one pool, ordinary or large. Above it only the
-/// oldest request continues. Each connection may exceed the limit by one read, and the oldest by
-/// its whole request.
-const BYTES_MAX: usize = 128 << 20;
+use super::memory_pool::{MemoryHolder, MemoryPool, Reservation};
 
 /// Larger requests have their own pool, so that ordinary ones never wait for them. Kafka producers
 /// send up to 1 MiB by default.
 const ORDINARY_BYTES_MAX: usize = 2 << 20;
-
-/// A request is not counted until this many bytes have arrived: there is enough memory for that
-/// much on every connection.
-const COUNTED_BYTES_MIN: usize = 64 << 10;
 
 /// Base timeout for receiving a request after its first bytes. [`SPEED_MIN`] extends it in
 /// proportion to the length.
@@ -42,23 +35,12 @@ const BLOCKING_BYTES_MIN: usize = 3 << 20;
 /// How often a connection that reads a counted request checks whether it blocks others.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a paused connection checks whether memory is available.
-const ROOM_PAUSE: Duration = Duration::from_millis(50);
-
-/// Memory accounting for a broker's partially received requests.
-#[derive(Default)]
+/// Memory accounting for the requests of a broker.
 pub struct RequestMemory {
-    ordinary: Arc<Lock<Pool>>,
-    large: Arc<Lock<Pool>>,
-}
-
-/// Counted requests, in the order in which their counting began.
-#[derive(Default)]
-struct Pool {
-    bytes: usize,
-    /// The bytes received so far for each request.
-    requests: BTreeMap<u64, usize>,
-    next: u64,
+    ordinary: Arc<MemoryPool>,
+    large: Arc<MemoryPool>,
+    /// Complete requests, and what the broker keeps for them until it responds.
+    pub pending: Arc<MemoryPool>,
 }
 
 /// What a connection does next with a partial request. Afterwards it calls [`PartialRequest::next`]
@@ -80,13 +62,7 @@ pub struct PartialRequest {
     due: Duration,
     /// While this request blocks others: a deadline, and the bytes that must have arrived by then.
     progress_deadline: Option<(Duration, usize)>,
-    share: Option<Share>,
-}
-
-/// A counted request's entry in its pool.
-struct Share {
-    pool: Arc<Lock<Pool>>,
-    number: u64,
+    reservation: Reservation,
 }
 
 impl PartialRequest {
@@ -95,26 +71,40 @@ impl PartialRequest {
         Self {
             due: now + TIME_MIN,
             progress_deadline: None,
-            share: None,
+            reservation: Reservation::default(),
         }
     }
 
     /// Decides what to do at `now`, when `arrived` of `len` bytes have been received.
-    pub fn next(&mut self, all: &RequestMemory, now: Duration, arrived: usize, len: usize) -> Next {
+    pub fn next(
+        &mut self,
+        all: &RequestMemory,
+        holder: &Arc<MemoryHolder>,
+        now: Duration,
+        arrived: usize,
+        len: usize,
+    ) -> Next {
         let due = self.due + Duration::from_secs((len / SPEED_MIN) as u64);
         if now >= due {
             return Next::Close;
         }
-        if arrived < COUNTED_BYTES_MIN {
+        let pool = if len <= ORDINARY_BYTES_MAX {
+            &all.ordinary
+        } else {
+            &all.large
+        };
+        if arrived < pool.uncounted {
             return Next::Read(due - now);
         }
-        let share = self.share.get_or_insert_with(|| all.count(len));
-        let (has_room, is_first) = share.update(arrived);
-        if has_room {
+        pool.resize(&mut self.reservation, holder, arrived);
+        let (behind, principal) = (pool.count_behind(&self.reservation), holder.principal());
+        if !(all.pending.admit(principal) && (behind.is_some() || pool.admit(principal))) {
+            self.due += MemoryPool::RETRY_INTERVAL;
             self.progress_deadline = None;
-        } else if !is_first {
-            self.due += ROOM_PAUSE;
-            return Next::Pause(ROOM_PAUSE);
+            return Next::Pause(MemoryPool::RETRY_INTERVAL);
+        }
+        if matches!(behind, None | Some(0)) {
+            self.progress_deadline = None;
         } else {
             match self.progress_deadline {
                 Some((by, bytes)) if arrived < bytes => {
@@ -130,58 +120,45 @@ impl PartialRequest {
         }
         Next::Read(CHECK_INTERVAL.min(due - now))
     }
+
+    /// Counts the request as pending from now on, because all of its `len` bytes have arrived.
+    pub fn complete(&mut self, all: &RequestMemory, holder: &Arc<MemoryHolder>, len: usize) {
+        self.reservation = all.pending.reserve(holder, len);
+    }
 }
 
 impl RequestMemory {
-    /// Begins to count a request of `len` bytes.
-    fn count(&self, len: usize) -> Share {
-        let pool = if len <= ORDINARY_BYTES_MAX {
-            &self.ordinary
-        } else {
-            &self.large
-        };
-        let mut counted = pool.lock();
-        let number = counted.next;
-        counted.next += 1;
-        counted.requests.insert(number, 0);
-        Share {
-            pool: Arc::clone(pool),
-            number,
+    pub(crate) fn new(runtime: &Runtime, monitor: &ShareMonitor, bytes_max: usize) -> Self {
+        let limit = "queued.max.request.bytes";
+        let pool = |name| MemoryPool::new(runtime, monitor, Resource { name, limit }, bytes_max);
+        Self {
+            ordinary: pool("request_bytes"),
+            large: pool("large_request_bytes"),
+            pending: pool("pending_request_bytes"),
         }
     }
-}
 
-impl Share {
-    /// Records that `arrived` bytes have been received. Returns whether the pool has room (or holds
-    /// only this request), and whether this request is the oldest in it.
-    fn update(&self, arrived: usize) -> (bool, bool) {
-        let mut pool = self.pool.lock();
-        let before = pool.requests.insert(self.number, arrived);
-        pool.bytes = pool.bytes + arrived - before.expect("it counts until it is dropped");
-        let first = pool.requests.first_key_value();
-        let is_first = first.is_some_and(|(number, _)| *number == self.number);
-        let has_room = pool.bytes <= BYTES_MAX || pool.requests.len() == 1;
-        (has_room, is_first)
-    }
-}
-
-impl Drop for Share {
-    fn drop(&mut self) {
-        let mut pool = self.pool.lock();
-        let bytes = pool.requests.remove(&self.number);
-        pool.bytes -= bytes.expect("it counts until it is dropped");
+    /// Whether any connection may have to pause. Connections then avoid large reads ahead.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.ordinary.is_full() || self.large.is_full() || self.pending.is_full()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use highwater_sim_runtime::TestRuntime;
+
     use super::*;
+    use crate::limits::memory_pool::tests::holder;
 
     const START: Duration = Duration::from_secs(1_000);
     const LARGE: usize = 100 << 20;
+    const BYTES_MAX: usize = 128 << 20;
 
-    fn bytes_of(pool: &Lock<Pool>) -> usize {
-        pool.lock().bytes
+    fn memory() -> RequestMemory {
+        let world = TestRuntime::new(1);
+        RequestMemory::new(&world, &ShareMonitor::new(&world), BYTES_MAX)
     }
 
     /// Adds requests of `len` bytes, each missing its last byte, until reading pauses.
@@ -189,9 +166,9 @@ mod tests {
         let mut arrivals = Vec::new();
         loop {
             let mut arrival = PartialRequest::begin(START);
-            let next = arrival.next(all, START, len - 1, len);
+            let next = arrival.next(all, &holder("a"), START, len - 1, len);
             arrivals.push(arrival);
-            if next == Next::Pause(ROOM_PAUSE) {
+            if next == Next::Pause(MemoryPool::RETRY_INTERVAL) {
                 return arrivals;
             }
         }
@@ -199,12 +176,12 @@ mod tests {
 
     #[test]
     fn the_deadline_depends_on_the_length_however_often_bytes_arrive() {
-        let all = RequestMemory::default();
+        let all = memory();
         for (len, limit) in [(1_000, 60), (1 << 20, 60 + 1_024), (LARGE, 60 + 102_400)] {
             let mut arrival = PartialRequest::begin(START);
             for second in 0..limit {
                 let now = START + Duration::from_secs(second);
-                let next = arrival.next(&all, now, 5 + second as usize, len);
+                let next = arrival.next(&all, &holder("a"), now, 5 + second as usize, len);
                 assert!(
                     matches!(next, Next::Read(_)),
                     "{len} bytes, second {second}"
@@ -212,7 +189,7 @@ mod tests {
             }
             let end = START + Duration::from_secs(limit);
             assert_eq!(
-                arrival.next(&all, end, 999, len),
+                arrival.next(&all, &holder("a"), end, 999, len),
                 Next::Close,
                 "{len} bytes"
             );
@@ -222,35 +199,56 @@ mod tests {
     #[test]
     fn partial_requests_stay_within_the_limit_and_release_their_memory() {
         for len in [1 << 20, LARGE] {
-            let all = RequestMemory::default();
+            let all = memory();
             let arrivals = fill(&all, len);
-            let bytes = bytes_of(&all.ordinary) + bytes_of(&all.large);
+            let bytes = all.ordinary.used() + all.large.used();
             assert!(bytes <= BYTES_MAX + len, "{bytes} bytes");
             drop(arrivals);
-            assert_eq!(bytes_of(&all.ordinary) + bytes_of(&all.large), 0);
+            assert_eq!(all.ordinary.used() + all.large.used(), 0);
         }
     }
 
     #[test]
+    fn partial_and_pending_requests_pause_only_their_own_principal() {
+        let all = memory();
+        let reads = |user| {
+            let next =
+                PartialRequest::begin(START).next(&all, &holder(user), START, 1 << 19, 1 << 20);
+            matches!(next, Next::Read(_))
+        };
+        let mut requests = fill(&all, 1 << 20);
+        assert_eq!(["a", "b"].map(reads), [false, true]);
+        for request in &mut requests {
+            request.complete(&all, &holder("a"), 1 << 20);
+        }
+        assert_eq!(all.ordinary.used(), 0);
+        assert_eq!(["a", "b"].map(reads), [false, true]);
+    }
+
+    #[test]
     fn ordinary_requests_do_not_wait_for_large_ones() {
-        let all = RequestMemory::default();
+        let all = memory();
         let _large = fill(&all, LARGE);
-        let next = PartialRequest::begin(START).next(&all, START, 1 << 19, 1 << 20);
+        let next = PartialRequest::begin(START).next(&all, &holder("a"), START, 1 << 19, 1 << 20);
         assert_eq!(next, Next::Read(CHECK_INTERVAL));
     }
 
     #[test]
     fn a_stalled_oldest_request_is_closed_and_paused_requests_lose_no_time() {
-        let all = RequestMemory::default();
+        let all = memory();
         let mut arrivals = fill(&all, LARGE);
         let mut last = arrivals.pop().expect("it waits");
         let mut now = START;
         let mut closed = 0;
         // Its client sends as soon as it may; the others never send their last byte.
-        while last.next(&all, now, LARGE / 2, LARGE) == Next::Pause(ROOM_PAUSE) {
-            now += ROOM_PAUSE;
+        while last.next(&all, &holder("a"), now, LARGE / 2, LARGE)
+            == Next::Pause(MemoryPool::RETRY_INTERVAL)
+        {
+            now += MemoryPool::RETRY_INTERVAL;
             let before = arrivals.len();
-            arrivals.retain_mut(|one| one.next(&all, now, LARGE - 1, LARGE) != Next::Close);
+            arrivals.retain_mut(|one| {
+                one.next(&all, &holder("a"), now, LARGE - 1, LARGE) != Next::Close
+            });
             closed += before - arrivals.len();
         }
         assert_eq!(closed, 1, "one was enough");
@@ -262,16 +260,16 @@ mod tests {
     }
     #[test]
     fn the_oldest_request_continues_while_it_sustains_the_minimum_rate() {
-        let all = RequestMemory::default();
+        let all = memory();
         let mut first = PartialRequest::begin(START);
         assert!(matches!(
-            first.next(&all, START, 1 << 20, LARGE),
+            first.next(&all, &holder("a"), START, 1 << 20, LARGE),
             Next::Read(_)
         ));
         let _others = fill(&all, LARGE);
         for second in 1..100 {
             let now = START + Duration::from_secs(second);
-            let next = first.next(&all, now, (second as usize + 1) << 20, LARGE);
+            let next = first.next(&all, &holder("a"), now, (second as usize + 1) << 20, LARGE);
             assert_eq!(next, Next::Read(CHECK_INTERVAL), "second {second}");
         }
     }

@@ -1,88 +1,96 @@
 //! Bounds the memory of responses that clients have not read yet.
 //!
-//! No request is rejected. The more bytes are unsent, the less the next fetch may read. While
-//! memory is scarce, a connection that has not read a response after a minute is closed.
+//! No request is rejected. The more bytes are unsent, the less the next fetch of the largest holder
+//! may read. Other responses cannot shrink, so they have a pool of their own, and are delayed.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
 
-/// Once unsent responses total this many bytes, a fetch may read only [`BYTES_MIN`].
-const BYTES_MAX: usize = 256 << 20;
+use highwater_runtime::{Runtime, ShareMonitor};
+use highwater_types::{Principal, Resource};
 
-/// The bytes that a fetch may always read, however much is unsent.
-const BYTES_MIN: usize = 64 << 10;
-
-/// Once unsent responses total this many bytes, a fetch does not even return a first batch that
-/// exceeds its limit. One batch can have tens of megabytes.
-const OVERSIZE_BYTES_MAX: usize = 2 * BYTES_MAX;
-
-/// Smaller responses are not counted: there is enough memory for one on every connection.
-const COUNTED_BYTES_MIN: usize = 16 << 10;
+use super::memory_pool::MemoryPool;
 
 /// Memory accounting for a broker's unsent responses.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ResponseMemory {
-    bytes: AtomicUsize,
+    /// Fetch responses, also while they are read and compressed.
+    pub fetch: Arc<MemoryPool>,
+    /// All other responses. Connections are closed at twice a pool's limit, so this one has half of
+    /// the setting.
+    pub other: Arc<MemoryPool>,
 }
 
 impl ResponseMemory {
-    /// The size limit for the next response: a quarter of the remaining budget, so that several
-    /// connections get a share.
-    pub fn room(&self) -> usize {
-        let left = BYTES_MAX.saturating_sub(self.bytes.load(Ordering::Relaxed));
-        (left / 4).max(BYTES_MIN)
+    pub(crate) fn new(runtime: &Runtime, monitor: &ShareMonitor, bytes_max: usize) -> Self {
+        let pool =
+            |name, limit, bytes| MemoryPool::new(runtime, monitor, Resource { name, limit }, bytes);
+        Self {
+            fetch: pool(
+                "fetch_response_bytes",
+                "queued.max.response.bytes",
+                bytes_max,
+            ),
+            other: pool(
+                "response_bytes",
+                "half of queued.max.response.bytes",
+                bytes_max / 2,
+            ),
+        }
     }
 
-    /// Whether a response may exceed [`ResponseMemory::room`] by its first batch (KIP-74).
-    pub fn allows_oversize(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) < OVERSIZE_BYTES_MAX
-    }
-
-    /// Whether less than half of the budget is left.
-    pub fn is_scarce(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) > BYTES_MAX / 2
-    }
-
-    /// Counts a response of `bytes` bytes as unsent until the returned guard is dropped.
-    pub fn hold(&self, bytes: usize) -> Option<Reservation<'_>> {
-        (bytes >= COUNTED_BYTES_MIN).then(|| {
-            self.bytes.fetch_add(bytes, Ordering::Relaxed);
-            Reservation {
-                unsent: self,
-                bytes,
+    /// The size limit for the next Fetch response of `principal`: a quarter of what is left for it,
+    /// so that several connections get a part.
+    #[inline]
+    pub fn room(&self, principal: &Principal) -> usize {
+        let pool = &self.fetch;
+        let mut left = pool.limit.saturating_sub(pool.used());
+        if left < pool.limit / 4 {
+            left = left.max(pool.headroom_left(principal));
+            if left < pool.limit / 16 {
+                pool.report(principal);
             }
-        })
+        }
+        (left / 4).max(pool.uncounted)
     }
-}
 
-/// Guard for a response that counts as unsent.
-#[derive(Debug)]
-pub struct Reservation<'a> {
-    unsent: &'a ResponseMemory,
-    bytes: usize,
-}
+    /// Whether a response may exceed [`ResponseMemory::room`] by its first batch (KIP-74), which
+    /// can have tens of megabytes.
+    #[inline]
+    pub fn allows_oversize(&self, principal: &Principal) -> bool {
+        self.fetch.used() / 3 < self.fetch.limit / 2 || self.fetch.admit(principal)
+    }
 
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        self.unsent.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    /// Whether less than half of the memory for fetches is left, and not just because of another
+    /// principal.
+    pub fn is_scarce(&self, principal: &Principal) -> bool {
+        self.fetch.used() > self.fetch.limit / 2 && self.fetch.headroom_left(principal) == 0
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use highwater_sim_runtime::TestRuntime;
+
     use super::*;
+    use crate::limits::memory_pool::tests::holder;
 
     #[test]
-    fn responses_shrink_while_others_are_unsent_and_grow_again() {
-        let unsent = ResponseMemory::default();
-        assert_eq!(unsent.room(), 64 << 20);
-        let held: Vec<_> = (0..100).map(|_| unsent.hold(unsent.room())).collect();
-        assert_eq!(unsent.room(), BYTES_MIN);
-        let bytes = unsent.bytes.load(Ordering::Relaxed);
-        assert!(bytes <= BYTES_MAX + 100 * BYTES_MIN, "{bytes} bytes");
-        assert!(unsent.is_scarce());
+    fn unread_responses_shrink_the_fetches_of_their_principal_until_they_are_sent() {
+        let world = TestRuntime::new(1);
+        let memory = ResponseMemory::new(&world, &ShareMonitor::new(&world), 256 << 20);
+        let limits = |user| {
+            let user = Principal::user(user);
+            (
+                memory.room(&user),
+                memory.allows_oversize(&user),
+                memory.is_scarce(&user),
+            )
+        };
+        let unread = |_| memory.fetch.reserve(&holder("greedy"), 50 << 20);
+        let held: Vec<_> = (0..8).map(unread).collect();
+        assert_eq!(limits("greedy"), (64 << 10, false, true));
+        assert_eq!(limits("other"), (16 << 20, true, false));
         drop(held);
-        assert!(!unsent.is_scarce());
-        assert_eq!(unsent.room(), 64 << 20);
-        assert!(unsent.hold(100).is_none(), "small responses are uncounted");
+        assert_eq!(limits("greedy"), (64 << 20, true, false));
     }
 }

@@ -15,6 +15,17 @@ use sha2::{Digest, Sha256};
 use super::Rate;
 use super::buckets::{Buckets, SharedBucket};
 
+/// The quotas that pause connections.
+const KEYS: [QuotaKey; 3] = [
+    QuotaKey::ProducerByteRate,
+    QuotaKey::ConsumerByteRate,
+    QuotaKey::RequestPercentage,
+];
+
+/// The lowest effective `request_percentage`, in microseconds per second. An administrator must
+/// still get through to correct a mistake.
+const REQUEST_US_MIN: u64 = 1_000;
+
 /// The names by which quotas apply to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaClient<'a> {
@@ -44,8 +55,8 @@ pub struct ClientQuotas {
     /// The latest [`Metadata::quotas_version`] that is known to have no quotas.
     empty_version: AtomicU64,
     table: Lock<Table>,
-    /// The pauses for `producer_byte_rate` and for `consumer_byte_rate`, in microseconds.
-    throttled_us: [Counter; 2],
+    /// The pauses for each of [`KEYS`], in microseconds.
+    throttled_us: [Counter; KEYS.len()],
 }
 
 #[derive(Default)]
@@ -70,14 +81,26 @@ impl ClientQuotas {
         })
     }
 
-    /// The sum of the pauses that were imposed on connections for `producer_byte_rate`, and that
-    /// for `consumer_byte_rate`.
-    pub fn throttled_time(&self) -> [Duration; 2] {
-        (self.throttled_us.each_ref()).map(|it| Duration::from_micros(it.get()))
+    /// The sum of the pauses that each quota has imposed on connections.
+    pub fn throttled_time(&self) -> impl Iterator<Item = (QuotaKey, Duration)> {
+        KEYS.into_iter().zip(
+            self.throttled_us
+                .iter()
+                .map(|it| Duration::from_micros(it.get())),
+        )
+    }
+
+    /// Whether the cluster is known to have no quotas. Takes no lock.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.version().is_none()
     }
 
     pub(super) fn count_pause(&self, key: QuotaKey, pause: Duration) {
-        let at = usize::from(key == QuotaKey::ConsumerByteRate);
+        let at = KEYS
+            .iter()
+            .position(|it| *it == key)
+            .expect("a client quota");
         self.throttled_us[at].add(pause.as_micros() as u64);
     }
 
@@ -107,6 +130,10 @@ impl ClientQuotas {
         let (entity, value) = table
             .quotas
             .for_client(key, client.user, client.client_id)?;
+        let per_second = match key {
+            QuotaKey::RequestPercentage => ((value.as_f64() * 10_000.0) as u64).max(REQUEST_US_MIN),
+            _ => value.as_u64(),
+        };
         let hash_if = |entity_type, name| entity.get(entity_type).map(|_| hash(name));
         let key = BucketKey {
             key,
@@ -114,7 +141,7 @@ impl ClientQuotas {
             client_id: hash_if(EntityType::ClientId, client.client_id),
         };
         plant!(QuotaPerConnection => table.buckets = Buckets::default());
-        let rate = Rate::new(value.as_u64(), self.burst);
+        let rate = Rate::new(per_second, self.burst);
         Some(table.buckets.get(key, rate, self.runtime.mono()))
     }
 }

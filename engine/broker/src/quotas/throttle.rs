@@ -1,4 +1,4 @@
-//! Applies one byte rate quota to one connection.
+//! Applies one client quota to one connection.
 
 use std::time::Duration;
 
@@ -11,7 +11,11 @@ use super::{ClientQuotas, QuotaClient};
 /// of transfers per second and the pause after each.
 const CREDIT: Duration = Duration::from_millis(250);
 
-/// A connection's handle to its `producer_byte_rate` or `consumer_byte_rate`.
+/// While the debt of an entity takes longer than this to repay, the broker handles nothing more for
+/// it. Otherwise each of its connections, also a new one, could add a request of any size.
+const DEBT_MAX: Duration = Duration::from_secs(10);
+
+/// A connection's handle to a byte rate, or to its `request_percentage`, whose unit is microseconds.
 ///
 /// ```text
 ///  bind --> allowance --0--------------> pause --> bind ...
@@ -19,6 +23,7 @@ const CREDIT: Duration = Duration::from_millis(250);
 /// ```
 /// A pause ends when the debt that existed at its start is repaid. The connection may then transfer
 /// once, even if others have added debt meanwhile, so the connections of one entity take turns.
+/// See [`Throttle::excess_debt`] for the limit to this.
 ///
 /// Holds no memory and takes no lock while the cluster has no quotas.
 #[derive(Debug, Default)]
@@ -65,16 +70,40 @@ impl Throttle {
     /// How many bytes the connection should transfer next. One batch or message may exceed it.
     /// Returns 0 if the connection must wait for [`Throttle::pause`] first.
     pub fn allowance(&mut self, quotas: &ClientQuotas) -> usize {
+        let excess = self.excess_debt(quotas, 0);
         let Some((bucket, resume_at)) = self.limited(quotas) else {
             return usize::MAX;
         };
         let (now, bucket) = (quotas.runtime.mono(), bucket.lock());
         let delay = bucket.delay(now);
+        if !excess.is_zero() {
+            *resume_at = (*resume_at).max(Some(now + excess));
+        }
         if delay.is_zero() || *resume_at.get_or_insert(now + delay) <= now {
             bucket.allowance(CREDIT, now)
         } else {
             0
         }
+    }
+
+    /// How long the connection must wait because its entity is too far ahead of the quota. `prepaid`
+    /// was recorded for work that is still to be done. Reads store nothing, and are exempt.
+    #[inline]
+    pub fn excess_debt(&mut self, quotas: &ClientQuotas, prepaid: usize) -> Duration {
+        if self
+            .0
+            .as_ref()
+            .is_none_or(|it| it.key == QuotaKey::ConsumerByteRate)
+        {
+            return Duration::ZERO;
+        }
+        self.limited(quotas).map_or(Duration::ZERO, |(bucket, _)| {
+            let now = quotas.runtime.mono();
+            bucket
+                .lock()
+                .delay_without(prepaid as u64, now)
+                .saturating_sub(DEBT_MAX)
+        })
     }
 
     /// Records a transfer of `bytes`. Returns the pause that it causes.

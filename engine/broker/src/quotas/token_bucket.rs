@@ -67,6 +67,12 @@ impl TokenBucket {
         self.time_to_earn(self.used_at(now).saturating_sub(self.rate.capacity()))
     }
 
+    /// Like [`TokenBucket::delay`], as if `tokens` had not been taken.
+    pub(crate) fn delay_without(&self, tokens: u64, now: Duration) -> Duration {
+        self.delay(now)
+            .saturating_sub(self.time_to_earn(u128::from(tokens) * NANOS_PER_SECOND))
+    }
+
     /// The time until the bucket is full, and so equal to a new one.
     pub(crate) fn time_until_full(&self, now: Duration) -> Duration {
         self.time_to_earn(self.used_at(now))

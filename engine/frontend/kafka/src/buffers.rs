@@ -73,7 +73,8 @@ impl Buffers {
 
 impl FreeList {
     fn take(&mut self, bytes: usize) -> Option<BytesMut> {
-        let fits = |buffer: &BytesMut| buffer.capacity() >= bytes;
+        // Only the length of an unread response is counted, so it must not pin a much larger buffer.
+        let fits = |buffer: &BytesMut| (bytes..=4 * bytes).contains(&buffer.capacity());
         let buffer = self.free.remove(self.free.iter().rposition(fits)?);
         self.bytes -= buffer.capacity();
         self.unneeded = self.unneeded.min(self.free.len());

@@ -1,6 +1,7 @@
 //! Who sends the requests of a connection, and how log events identify that client.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use highwater_metadata::acl::Identity;
 use highwater_protocol_kafka::message::messages::ApiVersionsRequest;
 
 use crate::authorization::AllowedCache;
+use crate::connection_memory::ConnectionMemory;
 use crate::handlers::versions::is_valid_software_name;
 use crate::metrics::CoreCounters;
 use crate::throttles::Throttles;
@@ -27,8 +29,8 @@ pub(crate) struct Caller {
     pub(crate) login_end: Option<Duration>,
     /// Unknown for a forwarded request.
     pub(crate) software: ClientSoftware,
-    /// Unused for a forwarded request.
-    pub(crate) throttles: Throttles,
+    pub(crate) throttles: Rc<Throttles>,
+    pub(crate) memory: ConnectionMemory,
     pub(crate) counters: Arc<CoreCounters>,
 }
 

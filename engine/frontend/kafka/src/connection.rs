@@ -9,43 +9,40 @@
 //! in order, a response never waits for a later request, and a connection holds at most one large
 //! response.
 //!
-//! Memory grows with the bytes received, never with a frame's declared length; `arriving` bounds it
-//! across all connections. The broker closes a connection whose client sends a frame too slowly or
-//! does not read its responses.
+//! The broker closes a connection whose client sends a frame too slowly or does not read its
+//! responses, or whose memory is reclaimed. That cancels the request that is being handled.
 
 use std::collections::VecDeque;
-use std::future::Future;
-use std::pin::Pin;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{Accepted, Broker, Next, PartialRequest, Throttle};
+use highwater_broker::{Accepted, MemoryPool, QuotaClient, Throttle};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
-use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES, frame_len};
+use highwater_protocol_kafka::message::{ApiKey, Request, RequestHeader, decode_request};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{NetError, Reader, Writer};
+use highwater_runtime::{Reader, Writer};
 use highwater_sasl::Mechanism;
 use highwater_types::plant;
 
 use crate::KafkaFrontend;
 use crate::client::{Caller, ClientSoftware};
+use crate::connection_memory::ConnectionMemory;
+use crate::deadline::TIMEOUT_MAX;
 use crate::dispatch::{Reply, dispatch};
+use crate::input::{Closed, Input, next_frame};
 use crate::metrics::{CoreCounters, api_key};
 use crate::response_stream::{ResponseStream, write_parts, write_stream};
 use crate::sasl::{Exchange, has_key};
-use crate::throttles::Throttles;
+use crate::throttles::{await_repayment, quota_wait_max};
 
 /// Maximum number of pending Produce responses. At this limit the connection stops reading.
 const PENDING_RESPONSES_MAX: usize = 64;
-
-/// Minimum buffer space for one read: enough for many small requests, or the start of a large one.
-const READ_BYTES_MIN: usize = 16 << 10;
-
-/// Maximum buffer space reserved before a frame's first byte arrives. Below this limit, the length
-/// of the previous frame is reserved.
-const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Timeout for sending a response while memory is scarce. Otherwise `connections.max.idle.ms`
 /// applies: the link may be slow, and many consumers read nothing while they process records.
@@ -55,6 +52,24 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// responses.
 const STEPS_MAX: u32 = 16;
 
+/// How long a request waits while its principal has too many unread responses. After that it is
+/// handled, so that a few stalled clients do not block all others with the same login.
+const RESPONSE_MEMORY_WAIT: Duration = Duration::from_secs(2);
+
+/// The requests that never wait for that, because applications and group memberships depend on them.
+const URGENT_APIS: [ApiKey; 7] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::Heartbeat,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::OffsetCommit,
+    ApiKey::EndTxn,
+    ApiKey::ApiVersions,
+];
+
+/// A request of this size, other than Produce, can occupy its core for many milliseconds.
+const LARGE_REQUEST_BYTES: usize = 64 << 10;
+
 type Pending = Pin<Box<dyn Future<Output = Reply>>>;
 
 enum QueuedResponse {
@@ -63,8 +78,9 @@ enum QueuedResponse {
     Waiting(Pending),
 }
 
-/// The API key of a request, and when the connection began to handle it.
-type Received = (i16, Duration);
+/// The API key of a request, when the connection began to handle it, and the bytes that are counted
+/// for it while it is queued.
+type Received = (i16, Duration, usize);
 
 /// Serves one connection until either side closes it.
 pub(crate) async fn serve(
@@ -89,13 +105,14 @@ pub(crate) async fn serve(
             .via(listener.as_ref().into())
     };
     let caller = Caller {
+        memory: ConnectionMemory::new(&frontend.broker, identity.owner(), Waker::noop()),
         allowed: Default::default(),
         peer,
         listener: Arc::clone(&listener.name),
         identity,
         login_end: None,
         software: ClientSoftware::default(),
-        throttles: Throttles::default(),
+        throttles: Rc::default(),
         counters,
     };
     let connection = Connection {
@@ -123,32 +140,10 @@ struct Connection {
     responses: VecDeque<(QueuedResponse, Received)>,
 }
 
-/// Received bytes that have not been consumed as a frame yet.
-#[derive(Default)]
-struct Input {
-    bytes: BytesMut,
-    /// The length of the last complete frame, including its length prefix. The next frame is likely
-    /// the same size: a buffer of that size receives it in one read and holds nothing else, so
-    /// large batches are not copied.
-    last_frame_len: usize,
-    /// Tracks a partially received frame, once the connection has had to wait for the rest of it.
-    arrival: Option<PartialRequest>,
-}
-
-/// The connection must be closed, without an error response.
-struct Closed;
-
 impl Connection {
     async fn run(mut self) {
-        let mut steps = 0_u32;
-        let is_admitted = !self.listener.security.has_sasl() || self.log_in(None).await.is_ok();
-        while is_admitted && self.step().await.is_ok() {
-            // Buffered requests never block, so yield explicitly: a client that pipelines many
-            // requests must not monopolize the core.
-            steps = steps.wrapping_add(1);
-            if steps.is_multiple_of(STEPS_MAX) {
-                self.frontend.broker.runtime().yield_to_io().await;
-            }
+        if !self.listener.security.has_sasl() || self.log_in(None).await.is_ok() {
+            self.serve_requests().await;
         }
         // Read as a length prefix, the start of TLS or MQTT is over 256 MiB, so it is never
         // consumed.
@@ -158,7 +153,40 @@ impl Connection {
         }
         // Batches may have been appended although their responses were not sent. The producer sees
         // the disconnect and retries.
+        // The shutdown of a TLS connection can block, so the memory is freed first.
+        drop((self.input, self.responses, self.caller));
         let _ = self.writer.shutdown().await;
+    }
+
+    /// Serves requests until the connection must be closed.
+    async fn serve_requests(&mut self) {
+        let frontend = Arc::clone(&self.frontend);
+        let (broker, runtime) = (&frontend.broker, frontend.broker.runtime());
+        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        self.caller.memory = ConnectionMemory::new(broker, self.caller.identity.owner(), &waker);
+        let holder = Arc::clone(&self.caller.memory.holder);
+        let throttles = Rc::clone(&self.caller.throttles);
+        let mut served = pin!(async {
+            let mut steps = 0_u32;
+            while self.step().await.is_ok() && !holder.is_reclaimed() {
+                // Buffered requests never block, so yield explicitly: a client that pipelines many
+                // requests must not monopolize the core.
+                steps = steps.wrapping_add(1);
+                if steps.is_multiple_of(STEPS_MAX) {
+                    runtime.yield_to_io().await;
+                }
+            }
+        });
+        poll_fn(|context| {
+            if holder.is_reclaimed() {
+                return Poll::Ready(());
+            }
+            throttles
+                .time
+                .measure(runtime, || served.as_mut().poll(context))
+        })
+        .await;
+        throttles.time.record(&frontend);
     }
 
     /// Runs a SASL exchange: see [`Exchange::run`].
@@ -198,6 +226,7 @@ impl Connection {
         let Some(pending) = waiting else {
             let frame = next_frame(
                 &self.frontend.broker,
+                &self.caller.memory,
                 &mut self.reader,
                 &mut self.input,
                 idle,
@@ -205,7 +234,7 @@ impl Connection {
             .await?;
             return self.handle_frame(frame).await;
         };
-        if !room {
+        if !(room && self.caller.memory.may_pipeline()) {
             let reply = pending.await;
             return self.complete_front(reply);
         }
@@ -213,6 +242,7 @@ impl Connection {
         let idle = idle.max(SEND_TIMEOUT);
         let frame = next_frame(
             &self.frontend.broker,
+            &self.caller.memory,
             &mut self.reader,
             &mut self.input,
             idle,
@@ -252,7 +282,7 @@ impl Connection {
             } else if self.input.bytes.is_empty() {
                 // Only to notice a disconnect. Requests that precede one are still handled: with
                 // acks=0 the producer takes them as delivered.
-                let read = self.input.read(&mut self.reader, 1);
+                let read = self.input.read_ahead(&mut self.reader);
                 if let Some(Ok(0) | Err(_)) = timeout(runtime, pause, read).await {
                     return Err(Closed);
                 }
@@ -294,7 +324,24 @@ impl Connection {
             }
         }
         self.caller.counters.count_request(&frame);
-        let received = (api_key(&frame), self.frontend.broker.runtime().mono());
+        let (key, began) = (api_key(&frame), self.frontend.broker.runtime().mono());
+        if !self.frontend.quotas.is_empty() {
+            Box::pin(self.await_quotas(&frame)).await?;
+        }
+        if !URGENT_APIS.iter().any(|it| *it as i16 == key) {
+            self.await_response_memory(began + RESPONSE_MEMORY_WAIT)
+                .await;
+        }
+        if frame.len() >= LARGE_REQUEST_BYTES && key != ApiKey::Produce as i16 {
+            // The other connections of the core run between any two large requests.
+            let _permit = self
+                .frontend
+                .large_requests
+                .acquire_for(self.caller.identity.owner())
+                .await;
+            self.frontend.broker.runtime().yield_to_io().await;
+        }
+        let queued = self.caller.memory.queued();
         let is_fetch = has_key(&frame, ApiKey::Fetch);
         let reply = dispatch(&self.frontend, &mut self.caller, frame);
         let reply = if is_fetch {
@@ -307,17 +354,75 @@ impl Connection {
         } else {
             reply.await
         };
+        self.caller.throttles.time.record(&self.frontend);
+        let bytes = match &reply {
+            Reply::Later(_) => self.caller.memory.queued() - queued,
+            Reply::Now(parts, _) if !self.responses.is_empty() => {
+                parts.iter().map(Bytes::len).sum()
+            }
+            _ => 0,
+        };
+        self.caller
+            .memory
+            .set(self.input.bytes.len(), queued + bytes);
+        let received = (key, began, bytes);
         if let Some(response) = self.to_queued(reply, received)? {
             self.responses.push_back((response, received));
         }
         Ok(())
     }
 
+    /// Selects the quotas for `frame`, and waits while its sender is too far ahead of them.
+    async fn await_quotas(&mut self, frame: &Bytes) -> Result<(), Closed> {
+        let (frontend, throttles) = (
+            Arc::clone(&self.frontend),
+            Rc::clone(&self.caller.throttles),
+        );
+        let (runtime, is_produce) = (frontend.broker.runtime(), has_key(frame, ApiKey::Produce));
+        let id = RequestHeader::peek_client_id(frame);
+        let client = QuotaClient {
+            user: self.caller.identity.user(),
+            client_id: id.as_deref().unwrap_or_default(),
+        };
+        throttles.time.bind(&frontend, client);
+        if is_produce {
+            throttles.bind_produce(&frontend.quotas, client);
+        }
+        let excess = || {
+            let bytes = is_produce.then(|| throttles.produce_excess(&frontend.quotas, 0));
+            throttles
+                .time
+                .excess(&frontend.quotas)
+                .max(bytes.unwrap_or_default())
+        };
+        if excess().is_zero() {
+            return Ok(());
+        }
+        self.send_all().await?;
+        // A request that its client has given up must not take effect much later.
+        let limit = match is_produce.then(|| decode_request(frame)) {
+            Some(Ok((_, Request::Produce(request)))) => quota_wait_max(&frontend.broker, &request),
+            _ => TIMEOUT_MAX,
+        };
+        await_repayment(runtime, runtime.mono() + limit, excess)
+            .await
+            .then_some(())
+            .ok_or(Closed)
+    }
+
+    async fn await_response_memory(&self, deadline: Duration) {
+        let (broker, principal) = (&self.frontend.broker, self.caller.identity.owner());
+        while !broker.response_memory().other.admit(principal) && broker.runtime().mono() < deadline
+        {
+            broker.runtime().sleep(MemoryPool::RETRY_INTERVAL).await;
+        }
+    }
+
     /// Counts the error of `reply`, and returns what to queue for it.
     fn to_queued(
         &self,
         reply: Reply,
-        (key, _): Received,
+        (key, ..): Received,
     ) -> Result<Option<QueuedResponse>, Closed> {
         match reply {
             Reply::Now(parts, error) => {
@@ -339,7 +444,10 @@ impl Connection {
         let (_, received) = self.responses.front().expect("a response is pending");
         match self.to_queued(reply, *received)? {
             Some(response) => self.responses[0].0 = response,
-            None => drop(self.responses.pop_front()),
+            None => {
+                self.caller.memory.sub(received.2);
+                self.responses.pop_front();
+            }
         }
         Ok(())
     }
@@ -350,7 +458,12 @@ impl Connection {
         let runtime = broker.runtime();
         let (mut parts, mut stream, mut now) = (Vec::new(), None, None);
         let is_ready = |(it, _): &mut (_, _)| !matches!(it, QueuedResponse::Waiting(_));
-        while let Some((response, (key, began))) = self.responses.pop_front_if(is_ready) {
+        let (memory, mut pool) = (&self.caller.memory, &broker.response_memory().other);
+        while let Some((response, (key, began, bytes))) = self.responses.pop_front_if(is_ready) {
+            memory.sub(bytes);
+            if key == ApiKey::Fetch as i16 {
+                pool = &broker.response_memory().fetch;
+            }
             let now = now.get_or_insert_with(|| runtime.mono());
             counters.observe_latency(key, now.saturating_sub(began));
             assert!(stream.is_none(), "a Fetch request is not pipelined");
@@ -365,7 +478,7 @@ impl Connection {
         if len == 0 {
             return Ok(());
         }
-        let _held = broker.response_memory().hold(len);
+        let _held = pool.reserve(&memory.holder, len);
         let writer = &mut self.writer;
         let sent = async move {
             if !parts.is_empty() {
@@ -381,7 +494,11 @@ impl Connection {
             loop {
                 runtime.sleep(SEND_TIMEOUT).await;
                 let idle = Duration::from_millis(broker.settings().connections_max_idle_ms);
-                if runtime.mono() - began >= idle || broker.response_memory().is_scarce() {
+                if runtime.mono() - began >= idle
+                    || broker
+                        .response_memory()
+                        .is_scarce(memory.holder.principal())
+                {
                     break;
                 }
             }
@@ -390,87 +507,5 @@ impl Connection {
             Either::First(Ok(())) => Ok(()),
             Either::First(Err(_)) | Either::Second(()) => Err(Closed),
         }
-    }
-}
-
-/// Reads until `input` starts with a complete frame, then removes and returns that frame. Cancel
-/// safe: received bytes stay in `input`.
-async fn next_frame(
-    broker: &Broker,
-    reader: &mut Reader,
-    input: &mut Input,
-    idle: Duration,
-) -> Result<Bytes, Closed> {
-    let mut needed = FRAME_LEN_BYTES;
-    loop {
-        if let Some(prefix) = input.bytes.first_chunk::<FRAME_LEN_BYTES>() {
-            let max = usize::try_from(broker.settings().request_bytes_max).unwrap_or(usize::MAX);
-            let len = frame_len(*prefix, max).map_err(|_| Closed)?;
-            needed = FRAME_LEN_BYTES + len;
-            if input.bytes.len() >= needed {
-                return Ok(input.take_frame(needed));
-            }
-        }
-        let arrived = input.bytes.len();
-        let limit = if arrived == 0 {
-            idle
-        } else {
-            let now = broker.runtime().mono();
-            let arrival = input
-                .arrival
-                .get_or_insert_with(|| PartialRequest::begin(now));
-            match arrival.next(broker.request_memory(), now, arrived, needed) {
-                Next::Read(limit) => limit,
-                Next::Pause(pause) => {
-                    broker.runtime().sleep(pause).await;
-                    continue;
-                }
-                Next::Close => return Err(Closed),
-            }
-        };
-        match timeout(broker.runtime(), limit, input.read(reader, needed)).await {
-            Some(Ok(count)) if count > 0 => {}
-            None if arrived > 0 => {}
-            Some(_) | None => return Err(Closed),
-        }
-    }
-}
-
-impl Input {
-    /// Removes the first `len` bytes and returns them without the frame's length prefix.
-    fn take_frame(&mut self, len: usize) -> Bytes {
-        self.last_frame_len = len;
-        self.arrival = None;
-        let mut frame = self.bytes.split_to(len).freeze();
-        if self.bytes.is_empty() {
-            // An idle connection keeps no buffer.
-            self.bytes = BytesMut::new();
-        }
-        frame.split_off(FRAME_LEN_BYTES)
-    }
-
-    /// Completes when the client closes the connection. Buffers any bytes that arrive meanwhile;
-    /// after [`READ_BYTES_MIN`] bytes it stops reading and never completes.
-    async fn wait_for_disconnect(&mut self, reader: &mut Reader) {
-        while self.bytes.len() < READ_BYTES_MIN {
-            let more = self.bytes.len() + 1;
-            if !matches!(self.read(reader, more).await, Ok(count) if count > 0) {
-                return;
-            }
-        }
-        std::future::pending().await
-    }
-
-    /// Reads once. Reserves space for the missing bytes, but never more than the bytes received so
-    /// far or the size of the last frame, so that a declared length alone allocates nothing.
-    async fn read(&mut self, reader: &mut Reader, needed: usize) -> Result<usize, NetError> {
-        reader.readable().await?;
-        let missing = needed.saturating_sub(self.bytes.len());
-        let hint = self.last_frame_len.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-        let room = missing.min(self.bytes.len()).max(hint);
-        if self.bytes.capacity() - self.bytes.len() < room.min(missing.max(1)) {
-            self.bytes.reserve(room);
-        }
-        reader.read(&mut self.bytes).await
     }
 }

@@ -8,9 +8,11 @@ use std::time::Duration;
 use highwater_broker::QuotaClient;
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::Runtime;
+use highwater_types::Principal;
 
 use crate::authorization::Access;
 use crate::client::{Client, ClientSoftware};
+use crate::connection_memory::ConnectionMemory;
 use crate::metrics::CoreCounters;
 use crate::throttles::Throttles;
 use crate::unsupported::{Feature, UnsupportedLog};
@@ -31,6 +33,8 @@ pub(crate) struct Context<'a> {
     pub(crate) software: &'a ClientSoftware,
     /// The quota state of the client's connection.
     pub(crate) throttles: &'a Throttles,
+    /// The memory of the client's connection.
+    pub(crate) memory: &'a ConnectionMemory,
     /// The counters of the connection's core.
     pub(crate) counters: &'a CoreCounters,
     /// The front end's log of missing features.
@@ -46,6 +50,11 @@ impl Context<'_> {
     /// The client id; empty when the client sends none.
     pub(crate) fn client_id(&self) -> &str {
         self.header.client_id.as_deref().unwrap_or_default()
+    }
+
+    /// Who is charged for the resources of the request.
+    pub(crate) fn principal(&self) -> &Principal {
+        self.access.identity.owner()
     }
 
     /// The names by which quotas apply to the request.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::Broker;
 use highwater_protocol_kafka::message::{
-    MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
+    ApiKey, MessageError, Request, RequestHeader, decode_request, encode_api_versions_too_new,
     encode_response,
 };
 use highwater_runtime::error;
@@ -47,7 +47,7 @@ pub(crate) async fn dispatch(
     caller: &mut Caller,
     frame: Bytes,
 ) -> Reply {
-    let (header, request) = match decode_request(&frame) {
+    let (mut header, mut request) = match decode_request(&frame) {
         Ok(decoded) => decoded,
         Err(MessageError::ApiVersionsTooNew { correlation_id, .. }) => {
             let response = encode_api_versions_too_new(correlation_id);
@@ -64,6 +64,7 @@ pub(crate) async fn dispatch(
             );
         }
     };
+    caller.memory.add_request(&mut header, &mut request, &frame);
     if let Request::ApiVersions(body) = &request {
         caller.software.update(body);
     }
@@ -83,15 +84,21 @@ pub(crate) async fn dispatch(
         return Box::pin(handled).await;
     }
     let context = frontend.context(caller, &header);
-    let muted_until = produce_len.and_then(|len| {
-        let throttles = context.throttles;
-        let time = throttles.record_produce(&frontend.quotas, context.quota_client(), len);
-        (!time.is_zero()).then(|| frontend.broker.runtime().mono() + time)
-    });
+    let (throttles, quotas) = (context.throttles, &*frontend.quotas);
+    if let Some(len) = produce_len {
+        throttles.record_produce(quotas, context.quota_client(), len);
+    }
     let reply = handle_request(frontend, context, request).await;
-    match muted_until {
-        Some(until) => with_throttle_time(&frontend.broker, &header, reply, until),
-        None => reply,
+    if produce_len.is_none() || quotas.is_empty() {
+        return reply;
+    }
+    throttles.time.record(frontend);
+    match throttles.mute_time(quotas) {
+        Duration::ZERO => reply,
+        time => {
+            let until = frontend.broker.runtime().mono() + time;
+            with_throttle_time(&frontend.broker, &header, reply, until)
+        }
     }
 }
 
@@ -131,6 +138,16 @@ pub(crate) async fn handle_on_controller(
         return admin_errors::fail_all(&frontend.broker, header, request, error);
     }
     let handled = async {
+        // An operator sends the read-only requests to find out why the others do not complete.
+        let _permit = match header.key {
+            ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments => None,
+            _ => Some(
+                frontend
+                    .controller_requests
+                    .acquire_for(caller.identity.owner())
+                    .await,
+            ),
+        };
         while frontend.forwards(&request) {
             if let Some(reply) = frontend.forward(caller, header.key, frame.clone()).await {
                 return reply;

@@ -11,8 +11,9 @@ use highwater_coordinator::groups::{Coordinator, Event};
 use highwater_metadata::settings;
 use highwater_protocol_kafka::message::{MessageError, RequestHeader};
 use highwater_protocol_peer::Handlers;
+use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
-use highwater_types::{TopicId, TopicIdPartition};
+use highwater_types::{Principal, ShareExceeded, TopicId, TopicIdPartition};
 
 use crate::authorization::Access;
 use crate::buffers::Buffers;
@@ -34,6 +35,12 @@ use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handsh
 /// who can reach the port may reconnect continuously.
 const REJECTED_PAUSE: Duration = Duration::from_secs(10);
 
+/// How many requests for the controller a broker forwards or executes at once.
+const CONTROLLER_REQUESTS_MAX: usize = 32;
+
+/// How many jobs of clients the compute pool runs or queues at once.
+const COMPUTE_JOBS_MAX: usize = 16;
+
 /// Serves Kafka's protocol on top of a [`Broker`]. Shared by all cores.
 pub struct KafkaFrontend {
     pub(crate) broker: Arc<Broker>,
@@ -47,6 +54,10 @@ pub struct KafkaFrontend {
     /// Idempotent batches that were rejected with a retriable error.
     pub(crate) sequence_gaps: SequenceGaps,
     pub(crate) forwarding: Forwarding,
+    /// Orders the starts of large requests.
+    pub(crate) large_requests: Semaphore,
+    pub(crate) controller_requests: Semaphore,
+    compute_jobs: Semaphore,
     sessions: Lock<SessionCache>,
     /// Limits the log events about connections that are closed because of an invalid request.
     invalid_request_log: LogLimiter,
@@ -74,7 +85,10 @@ impl KafkaFrontend {
             buffers: Buffers::default(),
             compressed: Arc::new(CompressedBatches::new()),
             sequence_gaps: SequenceGaps::default(),
-            forwarding: Forwarding::default(),
+            forwarding: Forwarding::new(),
+            large_requests: Semaphore::new(1),
+            controller_requests: Semaphore::new(CONTROLLER_REQUESTS_MAX),
+            compute_jobs: Semaphore::new(COMPUTE_JOBS_MAX),
             sessions: Lock::new(SessionCache::new(slots, stale_after)),
             invalid_request_log: LogLimiter::default(),
             unsupported: UnsupportedLog::default(),
@@ -138,8 +152,31 @@ impl KafkaFrontend {
             header,
             software: &caller.software,
             throttles: &caller.throttles,
+            memory: &caller.memory,
             counters: &caller.counters,
             unsupported: &self.unsupported,
+        }
+    }
+
+    /// Runs `job` on the compute pool, where principals take turns.
+    pub(crate) async fn compute<T: Send + 'static>(
+        &self,
+        principal: &Principal,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let permit = self.compute_jobs.acquire_for(principal).await;
+        // The job owns the permit, because it may still run after its request was cancelled.
+        let job = move || {
+            let _permit = permit;
+            job()
+        };
+        self.broker.runtime().compute(job).await
+    }
+
+    /// Reports the principals whose entries a cache has evicted or rejected.
+    pub(crate) fn report(&self, limited: impl IntoIterator<Item = ShareExceeded>) {
+        for exceeded in limited {
+            self.broker.share_monitor().report(&exceeded);
         }
     }
 

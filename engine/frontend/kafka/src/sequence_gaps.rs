@@ -11,18 +11,24 @@ use std::collections::BTreeMap;
 use highwater_log::RejectedBatch;
 use highwater_record::Producer;
 use highwater_runtime::Lock;
-use highwater_types::{ProducerId, TopicId};
+use highwater_types::{Principal, ProducerId, Resource, ShareExceeded, TopicId};
 
 use crate::error_code::{OUTCOME_UNKNOWN, ResponseError};
+use crate::eviction::largest_holders;
 
-/// The table is cleared at this size: most entries are stale, and a hostile client can invent
-/// producer ids.
+/// At this size the largest holders lose their entries: most are stale, and a hostile client can
+/// invent producer ids.
 const ENTRIES_MAX: usize = 20_000;
+
+const ENTRIES: Resource = Resource {
+    name: "sequence_gaps",
+    limit: "fixed",
+};
 
 /// A topic id and partition index, as given in a request.
 type TopicPartition = (TopicId, i32);
 
-type Entries = BTreeMap<(TopicPartition, ProducerId), (RejectedBatch, ResponseError)>;
+type Entries = BTreeMap<(TopicPartition, ProducerId, Principal), (RejectedBatch, ResponseError)>;
 
 /// The last batch rejected with a retriable error, per producer and partition. Only rejections
 /// access the table. An entry remains after its batch is appended, since no later gap can include
@@ -31,13 +37,16 @@ type Entries = BTreeMap<(TopicPartition, ProducerId), (RejectedBatch, ResponseEr
 pub(crate) struct SequenceGaps(Lock<Entries>);
 
 impl SequenceGaps {
-    /// Records the batch identified by `place`, if `error` makes the producer retry it.
+    /// Records the batch identified by `place`, if `error` makes the producer retry it. Returns the
+    /// principals whose entries were evicted.
     pub(crate) fn record_rejection(
         &self,
+        principal: &Principal,
         partition: TopicPartition,
         place: &Producer,
         error: ResponseError,
-    ) {
+    ) -> Vec<ShareExceeded> {
+        let mut evicted = BTreeMap::new();
         let is_for_now = matches!(
             error,
             ResponseError::NotLeaderOrFollower
@@ -48,10 +57,15 @@ impl SequenceGaps {
         if is_for_now {
             let mut entries = self.0.lock();
             if entries.len() >= ENTRIES_MAX {
-                entries.clear();
+                evicted = largest_holders(ENTRIES, ENTRIES_MAX, entries.keys().map(|key| &key.2));
+                entries.retain(|key, _| !evicted.contains_key(&key.2));
             }
-            entries.insert((partition, place.id), (RejectedBatch::new(place), error));
+            entries.insert(
+                (partition, place.id, principal.clone()),
+                (RejectedBatch::new(place), error),
+            );
         }
+        evicted.into_values().collect()
     }
 
     /// Returns the error of a recorded batch that lies between sequence number `expected` and the
@@ -59,11 +73,15 @@ impl SequenceGaps {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER on its second attempt.
     pub(crate) fn error_in_gap(
         &self,
+        principal: &Principal,
         partition: TopicPartition,
         expected: i32,
         place: &Producer,
     ) -> Option<ResponseError> {
-        let (postponed, error) = *self.0.lock().get(&(partition, place.id))?;
+        let (postponed, error) = *self
+            .0
+            .lock()
+            .get(&(partition, place.id, principal.clone()))?;
         let next = Producer {
             base_sequence: expected,
             ..*place
@@ -89,21 +107,42 @@ mod tests {
         }
     }
 
+    fn ann() -> Principal {
+        Principal::user("ann")
+    }
+
+    #[test]
+    fn a_full_table_evicts_only_the_largest_holder() {
+        let (gaps, greedy) = (SequenceGaps::default(), Principal::user("greedy"));
+        gaps.record_rejection(&ann(), PARTITION, &at(10), RETRIABLE);
+        for index in 0..=ENTRIES_MAX as i32 {
+            gaps.record_rejection(&greedy, (PARTITION.0, index), &at(0), RETRIABLE);
+        }
+        assert!(gaps.0.lock().len() < ENTRIES_MAX);
+        assert_eq!(
+            gaps.error_in_gap(&ann(), PARTITION, 10, &at(12)),
+            Some(RETRIABLE)
+        );
+    }
+
     #[test]
     fn only_a_gap_containing_a_rejected_batch_gets_its_retriable_error() {
         let postponed = SequenceGaps::default();
-        postponed.record_rejection(PARTITION, &at(10), RETRIABLE);
+        postponed.record_rejection(&ann(), PARTITION, &at(10), RETRIABLE);
         let gaps = [(10, 12), (8, 12), (12, 14), (8, 10), (12, 3)];
-        let errors =
-            gaps.map(|(expected, got)| postponed.error_in_gap(PARTITION, expected, &at(got)));
+        let errors = gaps
+            .map(|(expected, got)| postponed.error_in_gap(&ann(), PARTITION, expected, &at(got)));
         assert_eq!(errors, [Some(RETRIABLE), Some(RETRIABLE), None, None, None]);
-        assert_eq!(postponed.error_in_gap((PARTITION.0, 1), 10, &at(12)), None);
+        assert_eq!(
+            postponed.error_in_gap(&ann(), (PARTITION.0, 1), 10, &at(12)),
+            None
+        );
     }
 
     #[test]
     fn a_batch_rejected_with_a_fatal_error_is_not_recorded() {
         let postponed = SequenceGaps::default();
-        postponed.record_rejection(PARTITION, &at(10), ResponseError::MessageTooLarge);
-        assert_eq!(postponed.error_in_gap(PARTITION, 10, &at(12)), None);
+        postponed.record_rejection(&ann(), PARTITION, &at(10), ResponseError::MessageTooLarge);
+        assert_eq!(postponed.error_in_gap(&ann(), PARTITION, 10, &at(12)), None);
     }
 }

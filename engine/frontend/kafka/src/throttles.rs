@@ -1,16 +1,26 @@
 //! Applies the client quotas to a connection. A throttled client gets its response at once, with
 //! `throttle_time_ms`, and its connection is then muted for that time (KIP-219).
 
-use std::cell::RefCell;
+mod request_time;
+
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::{Broker, ClientQuotas, QuotaClient, Throttle};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_kafka::message::RequestHeader;
+use highwater_protocol_kafka::message::messages::ProduceRequest;
+use highwater_runtime::Runtime;
 
+use self::request_time::RequestTime;
+use crate::deadline::time_limit;
 use crate::dispatch::{Reply, encoded};
 use crate::forward::decode_produce_response;
+
+/// The log stores batches uncompressed. A batch counts against `producer_byte_rate` with at least
+/// its stored size divided by this, which is above the compression ratios of ordinary data.
+const COMPRESSION_RATIO_MAX: usize = 32;
 
 /// The throttles of one connection. The client id, and with it the quota, may differ from one
 /// request to the next.
@@ -18,20 +28,55 @@ use crate::forward::decode_produce_response;
 pub(crate) struct Throttles {
     produce: RefCell<Throttle>,
     fetch: RefCell<Throttle>,
+    pub(crate) time: RequestTime,
+    /// The recorded bytes of the current Produce request that are not appended yet; `None` without a
+    /// quota, and for a forwarded request.
+    prepaid: Cell<Option<usize>>,
 }
 
 impl Throttles {
-    /// Records a Produce request of `len` bytes, and returns the throttle time. Only the broker
-    /// that the client is connected to calls this, so a forwarded request counts once.
+    /// Selects the quota for a Produce request of `client`. Returns whether there is one.
+    pub(crate) fn bind_produce(&self, quotas: &ClientQuotas, client: QuotaClient<'_>) -> bool {
+        self.prepaid.set(None);
+        self.produce
+            .borrow_mut()
+            .bind(quotas, QuotaKey::ProducerByteRate, client)
+    }
+
+    /// Records a Produce request of `len` bytes. Only the broker that the client is connected to calls
+    /// this, so a forwarded request counts once.
     pub(crate) fn record_produce(
         &self,
         quotas: &ClientQuotas,
         client: QuotaClient<'_>,
         len: usize,
-    ) -> Duration {
-        let mut throttle = self.produce.borrow_mut();
-        throttle.bind(quotas, QuotaKey::ProducerByteRate, client);
-        throttle.record(quotas, len)
+    ) {
+        if self.bind_produce(quotas, client) {
+            self.prepaid.set(Some(len));
+            self.produce.borrow_mut().record(quotas, len);
+        }
+    }
+
+    /// Whether the current Produce request was recorded on this broker.
+    pub(crate) fn is_prepaid(&self) -> bool {
+        self.prepaid.get().is_some()
+    }
+
+    /// Records that a batch of `wire_len` bytes takes `stored_len` bytes in the log.
+    pub(crate) fn record_append(&self, quotas: &ClientQuotas, wire_len: usize, stored_len: usize) {
+        self.prepaid
+            .update(|it| it.map(|bytes| bytes.saturating_sub(wire_len)));
+        if let Some(more) = (stored_len / COMPRESSION_RATIO_MAX).checked_sub(wire_len) {
+            self.produce.borrow_mut().record(quotas, more);
+        }
+    }
+
+    /// How long the next append must wait: see [`Throttle::excess_debt`].
+    /// A forwarded request has prepaid `forwarded_len`; the console does so on any broker.
+    pub(crate) fn produce_excess(&self, quotas: &ClientQuotas, forwarded_len: usize) -> Duration {
+        self.produce
+            .borrow_mut()
+            .excess_debt(quotas, self.prepaid.get().unwrap_or(forwarded_len))
     }
 
     /// How many bytes of records a Fetch may return. If it is 0, the connection is muted.
@@ -48,8 +93,38 @@ impl Throttles {
 
     /// For how much longer the connection is muted.
     pub(crate) fn mute_time(&self, quotas: &ClientQuotas) -> Duration {
+        if quotas.is_empty() {
+            return Duration::ZERO;
+        }
         let pause = |throttle: &RefCell<Throttle>| throttle.borrow_mut().pause(quotas);
-        pause(&self.produce).max(pause(&self.fetch))
+        pause(&self.produce)
+            .max(pause(&self.fetch))
+            .max(pause(&self.time.throttle))
+    }
+}
+
+/// How long `request` may wait for its quota. With acks=0 the producer would not retry.
+pub(crate) fn quota_wait_max(broker: &Broker, request: &ProduceRequest) -> Duration {
+    match request.acks {
+        0 => Duration::from_millis(broker.settings().connections_max_idle_ms),
+        _ => time_limit(request.timeout_ms),
+    }
+}
+
+/// Waits until `excess` is zero. Returns `false` if `deadline` passes first.
+pub(crate) async fn await_repayment(
+    runtime: &Runtime,
+    deadline: Duration,
+    excess: impl Fn() -> Duration,
+) -> bool {
+    loop {
+        let (pause, left) = (excess(), deadline.saturating_sub(runtime.mono()));
+        if pause.is_zero() || left.is_zero() {
+            return pause.is_zero();
+        }
+        runtime
+            .sleep(pause.min(left).min(Throttle::RECHECK_INTERVAL))
+            .await;
     }
 }
 

@@ -17,6 +17,10 @@ use crate::segment::SEGMENT_BYTES_MAX;
 const CHECK_OFFSETS: u64 = 10_000;
 /// The index stores offsets in 32 bits, relative to the segment's start offset.
 pub(super) const SEGMENT_OFFSETS_MAX: u64 = i32::MAX as u64;
+/// The lowest `segment.bytes` in production.
+const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
+/// Up to this many segments, [`Log::age_ms_min`] does not apply.
+const UNDELAYED_SEGMENTS_MAX: usize = 100;
 
 impl Log {
     /// Whether the active segment must be rolled before `batch` is appended.
@@ -47,7 +51,19 @@ impl Log {
                 return true;
             }
         }
-        self.is_old(batch.facts().max_timestamp, now_ms)
+        let age_ms = || now_ms.abs_diff(self.active.first_append_ms.unwrap_or(now_ms));
+        self.is_old(batch.facts().max_timestamp, now_ms) && age_ms() >= self.age_ms_min()
+    }
+
+    /// For how long, by the clock, the active segment is not rolled because of its age. Otherwise a
+    /// tiny `segment.ms`, or timestamps far apart, would cost files and fsyncs for each batch. With
+    /// one second more for each segment, a log gains about 1,100 small segments in a week.
+    fn age_ms_min(&self) -> u64 {
+        if self.last().len >= SMALL_SEGMENT_BYTES || self.config.segment_bytes < SMALL_SEGMENT_BYTES
+        {
+            return 0;
+        }
+        1_000 * self.segments.len().saturating_sub(UNDELAYED_SEGMENTS_MAX) as u64
     }
 
     /// Whether `segment.ms` has elapsed between the first batch's timestamp and `timestamp`, or by
@@ -67,7 +83,7 @@ impl Log {
     pub(super) fn idle_roll_due_ms(&self) -> Option<i64> {
         let first_ms = self.active.first_append_ms?;
         let age_ms = self.packed_roll_ms().unwrap_or(u64::MAX);
-        let age_ms = age_ms.min(self.config.segment_ms);
+        let age_ms = age_ms.min(self.config.segment_ms).max(self.age_ms_min());
         Some(first_ms.saturating_add(i64::try_from(age_ms).unwrap_or(i64::MAX)))
     }
 

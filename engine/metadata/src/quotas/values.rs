@@ -12,7 +12,7 @@ pub enum QuotaKey {
     ProducerByteRate = 1,
     /// Bytes per second that a client may read from one broker.
     ConsumerByteRate = 2,
-    /// A share of one thread's time, in percent. Stored, but not enforced.
+    /// A share of one thread's time, in percent (KIP-124).
     RequestPercentage = 3,
     /// Partitions created or deleted per second. Stored, but not enforced.
     ControllerMutationRate = 4,
@@ -45,7 +45,7 @@ impl QuotaKey {
     /// Whether brokers enforce quotas with this key.
     #[must_use]
     pub fn is_enforced(self) -> bool {
-        !matches!(self, Self::RequestPercentage | Self::ControllerMutationRate)
+        self != Self::ControllerMutationRate
     }
 
     /// Validates `value` for this key of `entity`.
@@ -86,7 +86,7 @@ impl QuotaValue {
         f64::from_bits(self.0)
     }
 
-    /// The value, rounded down. Exact and at least 1 for every enforced key.
+    /// The value, rounded down. Exact and at least 1 for byte and connection rates.
     #[must_use]
     pub fn as_u64(self) -> u64 {
         self.as_f64() as u64

@@ -70,7 +70,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("compression.gzip.level", Kind::GzipLevel, Some("-1"), "Default of the topic setting `compression.gzip.level`."),
     key("compression.type", COMPRESSION, Some("producer"), "Default of the topic setting `compression.type`."),
-    key("compression.zstd.level", ZSTD_LEVEL, Some("3"), "Default of the topic setting `compression.zstd.level`."),
+    key("compression.zstd.level", ZSTD_LEVEL, Some("3"), "Default of the topic setting `compression.zstd.level`, and its upper bound if it is above 9."),
     key(
         "connections.max.idle.ms",
         long(1),
@@ -140,7 +140,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "inflated.batch.bytes.max",
         int(1024),
         Some("67108864"),
-        "Default of the topic setting `inflated.batch.bytes.max`.",
+        "Default and upper bound of the topic setting `inflated.batch.bytes.max`.",
     ),
     key(
         "internal.listener",
@@ -372,6 +372,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "How long the broker keeps the state of an idempotent producer that has stopped writing.",
     ),
     key("producer.state.max.entries", long(1), Some("1000000"), "The number of idempotent producers whose state a broker keeps, counted once for each partition. Beyond it, the new producers of the user who holds the most get POLICY_VIOLATION. Specific to Highwater."),
+    key("queued.max.request.bytes", long(-1), Some("134217728"), "The memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. It applies separately to incomplete requests of up to 2 MiB, to larger ones, and to complete requests that wait. -1 and 0, which mean no limit in Kafka, select the default.").at_start(),
+    key("queued.max.response.bytes", long(1024), Some("268435456"), "The memory for Fetch responses that clients have not read yet, and again for all other Kafka responses. As it runs out, the user who holds most of it gets smaller or later responses, and then loses connections. Specific to Highwater.").at_start(),
     key(
         "replica.lag.time.max.ms",
         int(10),

@@ -201,7 +201,6 @@ pub(super) static BROKER: &[Key] = &[
         .at_start(),
     no_effect("producer.purgatory.purge.interval.requests", int(-1), Some("1000"), INTERNALS)
         .at_start(),
-    no_effect("queued.max.request.bytes", long(-1), Some("-1"), INTERNALS).at_start(),
     no_effect("queued.max.requests", int(1), Some("500"), INTERNALS).at_start(),
     only("remote.log.storage.system.enable", bool(), "false", NO_TIERS).at_start(),
     no_effect("replica.alter.log.dirs.io.max.bytes.per.second", long(0), None, ONE_DIRECTORY),

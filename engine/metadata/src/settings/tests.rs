@@ -274,6 +274,24 @@ fn a_description_lists_every_level_that_is_set() {
 }
 
 #[test]
+fn a_topic_cannot_raise_its_memory_beyond_the_settings_of_the_broker() {
+    let (bytes, level) = ("inflated.batch.bytes.max", "compression.zstd.level");
+    let configs = [
+        (bytes, "2147483647"),
+        (level, "22"),
+        ("compression.type", "zstd"),
+    ];
+    let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let topic = crate::Topic::with_configs(configs.into());
+    let raised = statics(&[(bytes, "100000000"), (level, "12")]);
+    for (statics, bytes, level) in [(statics(&[]), 64 << 20, 9), (raised, 100_000_000, 12)] {
+        let settings = Layers::of_statics(&statics).topic_settings(&topic);
+        assert_eq!(settings.inflated_batch_bytes_max, bytes);
+        assert_eq!(settings.compression, Compression::Zstd { level });
+    }
+}
+
+#[test]
 fn synonyms_start_at_the_described_key_as_in_kafka() {
     let statics = statics(&[("log.retention.hours", "1"), ("log.roll.ms", "5")]);
     let described =

@@ -68,7 +68,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "compression.zstd.level",
         ZSTD_LEVEL,
         Some("3"),
-        "The compression level with `compression.type=zstd`.",
+        "The compression level with `compression.type=zstd`. A level above 9 takes effect only up to the broker's level, because it needs much memory and CPU time.",
     )
     .synonyms(&[same("compression.zstd.level")]),
     key(
@@ -116,7 +116,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "inflated.batch.bytes.max",
         int(1024),
         Some("67108864"),
-        "The maximum size of a batch after decompression. In the log it may take twice as much, up to 120 MiB. A larger batch is rejected with MESSAGE_TOO_LARGE. Specific to Highwater.",
+        "The maximum size of a batch after decompression. In the log it may take twice as much, up to 120 MiB. A larger batch is rejected with MESSAGE_TOO_LARGE. A topic can only lower the broker's value. Specific to Highwater.",
     )
     .synonyms(&[same("inflated.batch.bytes.max")]),
     key(
@@ -221,7 +221,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.ms",
         long(1),
         Some("604800000"),
-        "The time after which the log rolls to a new segment even if the active one is not full or receives no writes.",
+        "The time after which the log rolls to a new segment even if the active one is not full or receives no writes. In a partition with more than 100 segments, a segment below 1 MiB stays active for at least one second per further segment.",
     )
     .synonyms(ROLL_SYNONYMS),
     key(

@@ -20,6 +20,13 @@ const FLUSH_INTERVAL_MS: u64 = 1_000;
 /// disk. Brokers need no delay: they pause the removal of tombstones while they load a partition.
 const MQTT_DELETE_RETENTION_MS: u64 = 10_000;
 
+/// The highest zstd level that a topic can choose regardless of the broker's level. Level 22 takes
+/// hundreds of megabytes for one large batch.
+const ZSTD_LEVEL_MAX: i64 = 9;
+
+/// Replaces the values of `queued.max.request.bytes` that mean no limit in Kafka.
+const QUEUED_REQUEST_BYTES: usize = 128 << 20;
+
 /// The codec in which consumers receive a topic's batches, or in which brokers store or send them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -84,7 +91,7 @@ pub struct TopicSettings {
     pub flush_ms: Option<u64>,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u64,
-    /// `inflated.batch.bytes.max`.
+    /// `inflated.batch.bytes.max`: the lower of the topic's and the broker's.
     pub inflated_batch_bytes_max: u64,
     /// `max.message.bytes`: the largest batch as the producer sent it.
     pub batch_bytes_max: u64,
@@ -241,6 +248,10 @@ pub struct BrokerSettings {
     pub producer_entries_max: u64,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: u64,
+    /// `queued.max.request.bytes`.
+    pub queued_request_bytes_max: usize,
+    /// `queued.max.response.bytes`.
+    pub queued_response_bytes_max: usize,
     /// The settings of authentication and authorization.
     pub security: SecuritySettings,
 }
@@ -317,7 +328,8 @@ impl Layers<'_> {
                 "snappy" => Compression::Snappy,
                 "lz4" => Compression::Lz4,
                 "zstd" => Compression::Zstd {
-                    level: level("compression.zstd.level"),
+                    level: level("compression.zstd.level")
+                        .min(self.number("compression.zstd.level").max(ZSTD_LEVEL_MAX) as i32),
                 },
                 _ => Compression::Producer,
             },
@@ -332,7 +344,8 @@ impl Layers<'_> {
                 .contains_key("flush.ms")
                 .then(|| count("flush.ms")),
             index_interval_bytes: count("index.interval.bytes"),
-            inflated_batch_bytes_max: count("inflated.batch.bytes.max"),
+            inflated_batch_bytes_max: count("inflated.batch.bytes.max")
+                .min(self.number("inflated.batch.bytes.max").cast_unsigned()),
             batch_bytes_max: count("max.message.bytes"),
             timestamp_after_max_ms: count("message.timestamp.after.max.ms"),
             timestamp_before_max_ms: count("message.timestamp.before.max.ms"),
@@ -500,6 +513,11 @@ impl Layers<'_> {
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
             producer_entries_max: count("producer.state.max.entries"),
             request_bytes_max: count("socket.request.max.bytes"),
+            queued_request_bytes_max: match self.number("queued.max.request.bytes") {
+                ..=0 => QUEUED_REQUEST_BYTES,
+                bytes => bytes as usize,
+            },
+            queued_response_bytes_max: count("queued.max.response.bytes") as usize,
             security: self.security_settings(),
         }
     }

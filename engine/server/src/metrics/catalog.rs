@@ -85,7 +85,7 @@ metrics! {
     ShareExceeded: Counter "share_exceeded_total" [resource principal]
         "Rejections, delays and reclaims of a principal that holds too much of a shared resource; for the last 8 principals of each resource.";
     Throttled: Counter "quota_throttled_seconds_total" [quota]
-        "The time for which connections were paused by `producer_byte_rate` or `consumer_byte_rate`.";
+        "The time for which connections were paused by `producer_byte_rate`, `consumer_byte_rate` or `request_percentage`.";
     RecordsIn: Counter "received_records_total" [protocol]
         "Kafka records that this broker appended as the leader, and PUBLISH packets that it received.";
     BytesIn: Counter "received_bytes_total" [protocol]

@@ -61,13 +61,9 @@ impl Collector {
         for (resource, principal, count) in broker.share_monitor().counts() {
             scrape.count(M::ShareExceeded, &[&resource, &principal], count);
         }
-        let [produce, fetch] = self.server.quotas.throttled_time();
-        scrape.add(
-            M::Throttled,
-            &[&"producer_byte_rate"],
-            produce.as_secs_f64(),
-        );
-        scrape.add(M::Throttled, &[&"consumer_byte_rate"], fetch.as_secs_f64());
+        for (key, time) in self.server.quotas.throttled_time() {
+            scrape.add(M::Throttled, &[&key.name()], time.as_secs_f64());
+        }
         coordinators::add_groups(scrape, kafka.group_samples(), lags, settings);
         let now_ms = broker.runtime().wall_ms();
         coordinators::add_transactions(scrape, &kafka.transaction_totals(), now_ms);

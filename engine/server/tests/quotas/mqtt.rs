@@ -116,3 +116,37 @@ fn deliveries_are_paced_in_order_and_do_not_delay_a_ping() {
         assert_eq!((it.world.mono() - began).as_secs(), 37);
     });
 }
+
+#[test]
+fn request_percentage_paces_all_packets() {
+    with_broker(async |it| {
+        // In virtual time a packet costs 1 µs, so this allows 1,000 a second.
+        let quota = entry(("client-id", Some("p")), REQUEST_TIME, Some(0.1));
+        assert_eq!(alter_quotas(&mut it.admin, vec![quota]).await, [0]);
+        let (mut client, began) = (RawClient::connect(it, b'p', 0).await, it.world.mono());
+        for _ in 0..3_500 {
+            client.send(PINGREQ, &[]).await;
+            assert_eq!(client.receive().await.0, PINGRESP);
+        }
+        assert_eq!((it.world.mono() - began).as_secs(), 2);
+    });
+}
+
+#[test]
+fn many_publishers_do_not_get_far_ahead_of_their_quota() {
+    with_broker(async |it| {
+        set_quota(&mut it.admin, ANONYMOUS, PRODUCE, Some(150)).await;
+        let count = Rc::new(Cell::new(0));
+        for id in b'a'..b'k' {
+            let (mut client, count) = (RawClient::connect(it, id, 0).await, Rc::clone(&count));
+            it.world.spawn("publisher", async move {
+                client.publish(PUBLISH_QOS_1, 1).await;
+                assert_eq!(client.receive().await.0, PUBACK);
+                count.set(count.get() + 1);
+            });
+        }
+        // The burst, 12 seconds and the debt of 10 allow 3,450 bytes, and the last may exceed them.
+        it.world.sleep(12 * SECOND).await;
+        assert_eq!(count.get(), 4);
+    });
+}

@@ -115,7 +115,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          mqtt.max.filter.levels mqtt.max.packet.bytes mqtt.max.sessions mqtt.max.shared.groups
          mqtt.max.subscriptions mqtt.max.topic.bytes mqtt.receive.maximum offset.metadata.max.bytes
          sasl.enabled.mechanisms sasl.server.max.receive.size socket.request.max.bytes
-         transaction.max.timeout.ms",
+         queued.max.request.bytes queued.max.response.bytes transaction.max.timeout.ms",
         REJECTS,
     ),
     (

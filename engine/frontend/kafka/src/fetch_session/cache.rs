@@ -5,12 +5,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_metadata::state::TOPIC_NAME_BYTES_MAX;
+use highwater_types::{Principal, Resource, ShareExceeded, Shares};
 
 use super::state::{FetchParams, Key, Session};
 
 /// Maximum number of partitions across all sessions; each takes about 300 bytes. A request that
 /// would exceed it gets no session.
 const PARTITIONS_MAX: usize = 1 << 20;
+
+const SLOTS: Resource = Resource {
+    name: "fetch_sessions",
+    limit: "max.incremental.fetch.session.cache.slots",
+};
+
+const PARTITIONS: Resource = Resource {
+    name: "fetch_session_partitions",
+    limit: "fixed",
+};
 
 /// A fetch session error. The client responds by starting a new session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +67,7 @@ impl FetchContext {
 struct CachedSession {
     session: Session,
     /// The user who created the session. For other users it does not exist.
-    user: Box<str>,
+    user: Principal,
     /// The epoch that the next request must have.
     epoch: i32,
     last_used: Duration,
@@ -69,8 +80,10 @@ pub(crate) struct SessionCache {
     sessions_max: usize,
     /// A session that has been idle this long may be evicted for a new one.
     stale_after: Duration,
-    /// Total number of partitions in all sessions.
-    partitions: usize,
+    slots: Shares,
+    partitions: Shares,
+    /// Who was last denied a session or lost one. The caller takes and reports it.
+    pub(crate) limited: Option<ShareExceeded>,
     by_use: BTreeMap<(Duration, i32), ()>,
 }
 
@@ -81,7 +94,9 @@ impl SessionCache {
             sessions: BTreeMap::new(),
             sessions_max: slots_max,
             stale_after,
-            partitions: 0,
+            slots: Shares::new(SLOTS),
+            partitions: Shares::new(PARTITIONS),
+            limited: None,
             by_use: BTreeMap::new(),
         }
     }
@@ -94,14 +109,14 @@ impl SessionCache {
     /// [`SessionError`]; start a new session.
     pub(crate) fn begin(
         &mut self,
-        user: &str,
+        user: &Principal,
         (id, epoch): (i32, i32),
         asked: &[(Key, FetchParams)],
         forgotten: &[Key],
         now: Duration,
         draw: u64,
     ) -> Result<FetchContext, SessionError> {
-        let is_own = self.sessions.get(&id).is_some_and(|it| *it.user == *user);
+        let is_own = self.sessions.get(&id).is_some_and(|it| it.user == *user);
         // Longer names belong to no topic, and would make the size of a session unbounded.
         let fits = asked
             .iter()
@@ -141,20 +156,23 @@ impl SessionCache {
         self.by_use.remove(&(slot.last_used, id));
         slot.last_used = now;
         self.by_use.insert((now, id), ());
-        self.partitions -= slot.session.len();
+        let before = slot.session.len();
         for key in forgotten {
             slot.session.forget(key);
         }
         for (key, asked) in asked {
             slot.session.upsert(key.clone(), *asked);
         }
-        self.partitions += slot.session.len();
+        self.partitions
+            .replace(&slot.user, before, slot.session.len());
         if slot.session.is_empty() {
             self.close(id);
             return Ok(FetchContext::Sessionless);
         }
-        while self.partitions > PARTITIONS_MAX && self.evict(now) {}
-        if self.partitions > PARTITIONS_MAX {
+        if self.partitions.used() > PARTITIONS_MAX
+            && let user = slot.user.clone()
+            && !self.make_room(&user, 0, 0, now)
+        {
             self.close(id);
             return Err(SessionError::NotFound);
         }
@@ -163,12 +181,12 @@ impl SessionCache {
 
     fn create(
         &mut self,
-        user: &str,
+        user: &Principal,
         asked: &[(Key, FetchParams)],
         now: Duration,
         draw: u64,
     ) -> FetchContext {
-        if asked.is_empty() || !self.make_room(asked.len(), now) {
+        if asked.is_empty() || !self.make_room(user, 1, asked.len(), now) {
             return FetchContext::Sessionless;
         }
         let mut id = (draw % (i32::MAX as u64 - 1)) as i32 + 1;
@@ -179,12 +197,13 @@ impl SessionCache {
         for (key, asked) in asked {
             session.upsert(key.clone(), *asked);
         }
-        self.partitions += session.len();
+        self.slots.add(user, 1);
+        self.partitions.add(user, session.len());
         self.sessions.insert(
             id,
             CachedSession {
                 session,
-                user: user.into(),
+                user: user.clone(),
                 epoch: 1,
                 last_used: now,
             },
@@ -193,17 +212,38 @@ impl SessionCache {
         FetchContext::Created { id }
     }
 
-    /// Evicts stale sessions to make room for a new one with `partitions` partitions. Returns
-    /// `false` if not enough can be evicted.
-    fn make_room(&mut self, partitions: usize, now: Duration) -> bool {
-        while self.sessions.len() >= self.sessions_max
-            || self.partitions + partitions > PARTITIONS_MAX
-        {
-            if !self.evict(now) {
-                return false;
+    /// Makes room for more `slots` and `partitions` of `user`. Evicts stale sessions, and then those of
+    /// the largest holder while it holds more than `user` would. Returns whether that was enough.
+    fn make_room(
+        &mut self,
+        user: &Principal,
+        slots: usize,
+        partitions: usize,
+        now: Duration,
+    ) -> bool {
+        loop {
+            let has_slot = self.slots.used() + slots <= self.sessions_max;
+            if has_slot && self.partitions.used() + partitions <= PARTITIONS_MAX {
+                return true;
             }
+            if self.evict(now) {
+                continue;
+            }
+            let (shares, amount, limit) = if has_slot {
+                (&self.partitions, partitions, PARTITIONS_MAX)
+            } else {
+                (&self.slots, slots, self.sessions_max)
+            };
+            let wanted = shares.held(user) + amount;
+            let Some((largest, _)) = shares.largest().filter(|(_, held)| *held > wanted) else {
+                self.limited = Some(shares.exceeded(user, limit)).filter(|it| it.held > 0);
+                return false;
+            };
+            self.limited = Some(shares.exceeded(largest, limit));
+            let mut ids = self.by_use.keys().map(|(_, id)| *id);
+            let id = ids.find(|id| self.sessions[id].user == *largest);
+            self.close(id.expect("a holder has a session"));
         }
-        true
     }
 
     /// Evicts the least recently used session if it is stale. Returns whether it did.
@@ -221,7 +261,8 @@ impl SessionCache {
     fn close(&mut self, id: i32) {
         if let Some(slot) = self.sessions.remove(&id) {
             self.by_use.remove(&(slot.last_used, id));
-            self.partitions -= slot.session.len();
+            self.slots.sub(&slot.user, 1);
+            self.partitions.sub(&slot.user, slot.session.len());
         }
     }
 
@@ -253,157 +294,4 @@ fn next_epoch(epoch: i32) -> i32 {
 }
 
 #[cfg(test)]
-mod tests {
-    use highwater_types::TopicId;
-
-    use super::*;
-
-    fn key(partition: i32) -> Key {
-        Key {
-            id: TopicId::NONE,
-            name: Some("t".into()),
-            partition,
-        }
-    }
-
-    fn requested(partitions: std::ops::Range<i32>) -> Vec<(Key, FetchParams)> {
-        let asked = FetchParams {
-            fetch_offset: 0,
-            max_bytes: 1,
-            current_epoch: -1,
-            last_fetched_epoch: -1,
-        };
-        partitions
-            .map(|partition| (key(partition), asked))
-            .collect()
-    }
-
-    fn begin(
-        cache: &mut SessionCache,
-        at: (i32, i32),
-        asked: &[(Key, FetchParams)],
-        now: u64,
-    ) -> Result<FetchContext, SessionError> {
-        cache.begin("ann", at, asked, &[], Duration::from_secs(now), now)
-    }
-
-    const STALE_AFTER: Duration = Duration::from_secs(120);
-
-    #[test]
-    fn a_wrong_epoch_leaves_the_session_usable_at_the_expected_one() {
-        let mut cache = SessionCache::new(2, STALE_AFTER);
-        let created = begin(&mut cache, (0, 0), &requested(0..2), 0).unwrap();
-        let id = created.id();
-        assert_eq!(
-            begin(&mut cache, (id, 5), &[], 1),
-            Err(SessionError::WrongEpoch)
-        );
-        assert_eq!(
-            begin(&mut cache, (id, 1), &[], 1),
-            Ok(FetchContext::Incremental { id, epoch: 1 })
-        );
-        assert_eq!(
-            begin(&mut cache, (id, 1), &[], 1),
-            Err(SessionError::WrongEpoch)
-        );
-    }
-
-    #[test]
-    fn a_full_cache_creates_no_session_until_one_is_stale() {
-        let mut cache = SessionCache::new(1, STALE_AFTER);
-        let first = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap();
-        assert_eq!(
-            begin(&mut cache, (0, 0), &requested(0..1), 60),
-            Ok(FetchContext::Sessionless)
-        );
-        let second = begin(&mut cache, (0, 0), &requested(0..1), 121).unwrap();
-        assert_ne!(second, FetchContext::Sessionless);
-        assert_eq!(
-            begin(&mut cache, (first.id(), 1), &[], 122),
-            Err(SessionError::NotFound)
-        );
-    }
-
-    #[test]
-    fn forgetting_the_last_partition_closes_the_session() {
-        let mut cache = SessionCache::new(1, STALE_AFTER);
-        let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
-        let gone = cache.begin("ann", (id, 1), &[], &[key(0)], Duration::ZERO, 0);
-        assert_eq!(gone, Ok(FetchContext::Sessionless));
-        assert_eq!(
-            begin(&mut cache, (id, 2), &[], 0),
-            Err(SessionError::NotFound)
-        );
-    }
-
-    #[test]
-    fn sessions_share_a_bound_on_their_partitions() {
-        let mut cache = SessionCache::new(10, STALE_AFTER);
-        let half = PARTITIONS_MAX as i32 / 2;
-        let one = begin(&mut cache, (0, 0), &requested(0..half), 0)
-            .unwrap()
-            .id();
-        let two = begin(&mut cache, (0, 0), &requested(0..half), 0)
-            .unwrap()
-            .id();
-        let more = begin(&mut cache, (0, 0), &requested(0..1), 0);
-        assert_eq!(more, Ok(FetchContext::Sessionless));
-        assert!(begin(&mut cache, (one, 1), &[], 100).is_ok());
-        // A session that grows over the bound is closed.
-        let grown = begin(&mut cache, (one, 2), &requested(half..half + 1), 110);
-        assert_eq!(grown, Err(SessionError::NotFound));
-        let one = begin(&mut cache, (0, 0), &requested(0..half), 110)
-            .unwrap()
-            .id();
-        assert!(one > 0);
-        // Evicting a dead client's session makes room.
-        let grown = begin(&mut cache, (one, 1), &requested(half..half + 1), 130);
-        assert!(grown.is_ok());
-        assert_eq!(
-            begin(&mut cache, (two, 1), &[], 130),
-            Err(SessionError::NotFound)
-        );
-    }
-
-    #[test]
-    fn partitions_that_returned_data_move_to_the_end() {
-        let mut cache = SessionCache::new(1, STALE_AFTER);
-        let created = begin(&mut cache, (0, 0), &requested(0..3), 0).unwrap();
-        let session = cache.session(created).unwrap().expect("session created");
-        session.record_sent(&key(0), None, true);
-        let order: Vec<i32> = session.partitions().map(|(key, _)| key.partition).collect();
-        assert_eq!(order, [1, 2, 0]);
-    }
-
-    #[test]
-    fn epochs_wrap_to_one() {
-        assert_eq!(next_epoch(i32::MAX), 1);
-        assert_eq!(next_epoch(1), 2);
-    }
-
-    #[test]
-    fn another_user_can_neither_use_nor_close_a_session() {
-        let mut cache = SessionCache::new(10, STALE_AFTER);
-        let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
-        let mut as_bob = |epoch| cache.begin("bob", (id, epoch), &[], &[], Duration::ZERO, 0);
-        assert_eq!(as_bob(1), Err(SessionError::NotFound));
-        assert_eq!(as_bob(-1), Ok(FetchContext::Sessionless));
-        assert!(begin(&mut cache, (id, 1), &[], 0).is_ok());
-    }
-
-    #[test]
-    fn no_session_keeps_a_name_that_is_too_long_for_a_topic() {
-        let (mut cache, mut long) = (SessionCache::new(10, STALE_AFTER), requested(1..2));
-        long[0].0.name = Some("x".repeat(TOPIC_NAME_BYTES_MAX + 1).into());
-        assert_eq!(
-            begin(&mut cache, (0, 0), &long, 0),
-            Ok(FetchContext::Sessionless)
-        );
-        let id = begin(&mut cache, (0, 0), &requested(0..1), 0).unwrap().id();
-        assert_eq!(
-            begin(&mut cache, (id, 1), &long, 0),
-            Err(SessionError::NotFound)
-        );
-        assert_eq!(cache.partitions, 0);
-    }
-}
+mod tests;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -18,13 +19,13 @@ use kafka_protocol::protocol::{Encodable, encode_request_header_into_buffer};
 use crate::KafkaFrontend;
 use crate::authorization::denial;
 use crate::client::{Caller, ClientSoftware};
+use crate::connection_memory::ConnectionMemory;
 use crate::context::Context;
 use crate::deadline::{TIMEOUT_MAX, controller_time_limit, timed_out};
 use crate::dispatch::{Reply, dispatch, encoded, handle_on_controller};
 use crate::handlers::produce::{self, Progress};
 use crate::metrics::api_key;
 use crate::peer::Forward;
-use crate::throttles::Throttles;
 
 /// Timeout for a forwarded request. The request's own time limit ends the wait earlier.
 const LIMIT: Duration = TIMEOUT_MAX.saturating_mul(2);
@@ -104,13 +105,14 @@ impl KafkaFrontend {
         identity.is_exempt &= is_exempt;
         plant!(ForwardedRequestUnchecked => identity.is_exempt = true);
         Some(Caller {
+            memory: ConnectionMemory::new(&self.broker, identity.owner(), Waker::noop()),
             allowed: Default::default(),
             peer,
             listener: listener.as_str().into(),
             identity,
             login_end: None,
             software: ClientSoftware::default(),
-            throttles: Throttles::default(),
+            throttles: Default::default(),
             counters: Arc::clone(&self.counters().forwarded),
         })
     }
@@ -182,17 +184,21 @@ impl KafkaFrontend {
         }
     }
 
-    /// Appends a forwarded Produce request, after all requests that were forwarded to this node
-    /// earlier.
+    /// Appends a forwarded Produce request, after all requests of its principal that were forwarded
+    /// to this node earlier.
     async fn append_forwarded(
         self: &Arc<Self>,
         context: &Context<'_>,
         request: ProduceRequest,
     ) -> Reply {
-        let queue = &self.forwarding.queue;
+        // Only the leader learns how many bytes the batches take in the log.
+        context
+            .throttles
+            .bind_produce(&self.quotas, context.quota_client());
+        let (queue, principal) = (&self.forwarding.queue, context.principal());
         let mut place = None;
-        if queue.is_busy() {
-            let (mine, ahead) = queue.join();
+        if queue.is_busy(principal) {
+            let (mine, ahead) = queue.join(principal);
             place = Some(mine);
             if let Some(ahead) = ahead {
                 let _ = ahead.await;
@@ -202,7 +208,7 @@ impl KafkaFrontend {
             Progress::Appended(reply) => reply,
             appending => {
                 // Acquired before the first await, after which the peer's next call starts.
-                let _place = place.unwrap_or_else(|| queue.join().0);
+                let _place = place.unwrap_or_else(|| queue.join(principal).0);
                 appending.appended().await
             }
         }
@@ -237,11 +243,16 @@ pub(super) fn joined(parts: &[Bytes]) -> Bytes {
 }
 
 /// Encodes a request that originates from this broker, without the length prefix.
-pub(super) fn frame_of(key: ApiKey, version: i16, request: &impl Encodable) -> Bytes {
+pub(super) fn frame_of(
+    key: ApiKey,
+    version: i16,
+    client_id: Option<StrBytes>,
+    request: &impl Encodable,
+) -> Bytes {
     let header = WireHeader::default()
         .with_request_api_key(key as i16)
         .with_request_api_version(version)
-        .with_client_id(Some(StrBytes::from_static_str("highwater")));
+        .with_client_id(client_id);
     let mut frame = BytesMut::new();
     encode_request_header_into_buffer(&mut frame, &header).expect("the header encodes");
     request

@@ -12,9 +12,9 @@ mod queue;
 mod single;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
-use highwater_runtime::Lock;
+use highwater_runtime::{Lock, SharedPool};
+use highwater_types::Resource;
 
 use order::ForwardOrder;
 pub(crate) use produce::decode_produce_response;
@@ -22,12 +22,24 @@ use queue::Queue;
 pub use single::SingleRecord;
 
 /// The state of forwarded Produce requests, in both directions.
-#[derive(Default)]
 pub(crate) struct Forwarding {
     /// Bytes of in-flight forwarded Produce requests.
-    forwarded: Arc<AtomicUsize>,
+    forwarded: SharedPool,
     /// Keeps forwarded batches in order.
     lines: Arc<Lock<ForwardOrder>>,
     /// Produce requests forwarded by other nodes that are being appended here.
     queue: Queue,
+}
+
+impl Forwarding {
+    pub(crate) fn new() -> Self {
+        Self {
+            forwarded: SharedPool::new(Resource {
+                name: "forwarded_bytes",
+                limit: "fixed",
+            }),
+            lines: Arc::default(),
+            queue: Queue::default(),
+        }
+    }
 }

@@ -8,21 +8,32 @@ use std::collections::BTreeMap;
 
 use highwater_log::RejectedBatch;
 use highwater_record::Producer;
-use highwater_types::{BrokerId, ProducerId};
+use highwater_types::{BrokerId, Principal, ProducerId, Resource, ShareExceeded};
+
+use crate::eviction::largest_holders;
 
 /// Approximate limit on the number of tracked (producer, partition) pairs.
 const STREAMS_MAX: usize = 10_000;
 
+const STREAMS: Resource = Resource {
+    name: "forwarded_producers",
+    limit: "fixed",
+};
+
 /// Identifies one producer's batches for one partition: topic name, topic id, partition, producer
-/// id.
-pub(super) type StreamKey = (String, uuid::Uuid, i32, ProducerId);
+/// id and principal. With the principal, a forged producer id cannot block another user.
+pub(super) type StreamKey = (String, uuid::Uuid, i32, ProducerId, Principal);
 
 /// A leader, and the id of the connection to it.
 pub(super) type Route = (BrokerId, u64);
 
 /// Tracks in-flight forwarded batches, and rejected batches that must be retried.
 #[derive(Default)]
-pub(super) struct ForwardOrder(BTreeMap<StreamKey, Stream>);
+pub(super) struct ForwardOrder {
+    streams: BTreeMap<StreamKey, Stream>,
+    /// The number of streams that the last eviction kept.
+    kept: usize,
+}
 
 struct Stream {
     route: Route,
@@ -38,7 +49,7 @@ impl ForwardOrder {
     /// must be rejected with [`ForwardOrder::reject`].
     pub(super) fn try_send(&mut self, places: &[(StreamKey, Producer)], way: Route) -> bool {
         let may_go = |(key, place): &(StreamKey, Producer)| {
-            self.0.get(key).is_none_or(|line| {
+            self.streams.get(key).is_none_or(|line| {
                 let waits = line.rejected.is_some_and(|first| first.blocks(place));
                 (line.in_flight == 0 || line.route == way) && !waits
             })
@@ -58,10 +69,10 @@ impl ForwardOrder {
     /// Records that a batch has its response, or will never get one. `is_written` is false if it
     /// was rejected or its outcome is unknown.
     pub(super) fn complete(&mut self, place: &(StreamKey, Producer), is_written: bool) {
-        if let Some(line) = self.0.get_mut(&place.0) {
+        if let Some(line) = self.streams.get_mut(&place.0) {
             line.in_flight = line.in_flight.saturating_sub(1);
             if line.in_flight == 0 && line.rejected.is_none() && is_written {
-                self.0.remove(&place.0);
+                self.streams.remove(&place.0);
             }
         }
         if !is_written {
@@ -81,17 +92,27 @@ impl ForwardOrder {
         }
     }
 
-    fn stream(&mut self, key: &StreamKey, way: Route) -> &mut Stream {
-        if self.0.len() >= STREAMS_MAX && !self.0.contains_key(key) {
-            // Evict entries without in-flight batches: their producers have not retried.
-            self.0.retain(|_, line| line.in_flight > 0);
+    /// If the table is full, evicts the largest holders' streams without in-flight batches: their
+    /// producers have not retried. Returns those principals.
+    pub(super) fn evict(&mut self) -> Vec<ShareExceeded> {
+        if self.streams.len() < STREAMS_MAX.max(2 * self.kept) {
+            return Vec::new();
         }
+        let idle = self.streams.iter().filter(|(_, it)| it.in_flight == 0);
+        let evicted = largest_holders(STREAMS, STREAMS_MAX, idle.map(|(key, _)| &key.4));
+        self.streams
+            .retain(|key, it| it.in_flight > 0 || !evicted.contains_key(&key.4));
+        self.kept = self.streams.len();
+        evicted.into_values().collect()
+    }
+
+    fn stream(&mut self, key: &StreamKey, way: Route) -> &mut Stream {
         let new = || Stream {
             route: way,
             in_flight: 0,
             rejected: None,
         };
-        self.0.entry(key.clone()).or_insert_with(new)
+        self.streams.entry(key.clone()).or_insert_with(new)
     }
 }
 
@@ -108,7 +129,13 @@ mod tests {
             base_sequence: sequence,
         };
         vec![(
-            ("t".to_owned(), uuid::Uuid::nil(), 0, producer.id),
+            (
+                "t".to_owned(),
+                uuid::Uuid::nil(),
+                0,
+                producer.id,
+                Principal::user("ann"),
+            ),
             producer,
         )]
     }
@@ -130,7 +157,7 @@ mod tests {
             assert!(lines.try_send(&place(again), two), "{again}");
         }
         (0..4).for_each(|sequence| lines.complete(&place(sequence)[0], true));
-        assert!(lines.0.is_empty());
+        assert!(lines.streams.is_empty());
     }
 
     #[test]
@@ -140,6 +167,19 @@ mod tests {
         lines.reject(&place(5));
         assert!(!lines.try_send(&place(6), way));
         assert!(lines.try_send(&place(5), way) && lines.try_send(&place(6), way));
+    }
+
+    #[test]
+    fn a_flood_of_another_user_does_not_evict_a_rejected_batch() {
+        let (mut lines, mut flood) = (ForwardOrder::default(), place(0));
+        lines.reject(&place(5));
+        flood[0].0.4 = Principal::user("greedy");
+        for partition in 0..STREAMS_MAX as i32 {
+            flood[0].0.2 = partition;
+            lines.reject(&flood);
+        }
+        assert_eq!((lines.evict().len(), lines.streams.len()), (1, 1));
+        assert!(!lines.try_send(&place(6), (BrokerId(1), 1)));
     }
 
     #[test]

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::future::{Future, ready};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use highwater_metadata::Topic;
 use highwater_metadata::acl::{Operation, ResourceType};
+use highwater_metadata::state::TOPIC_NAME_BYTES_MAX;
 use highwater_protocol_kafka::batch;
 use highwater_protocol_kafka::message::messages::produce_request::TopicProduceData;
 use highwater_protocol_kafka::message::messages::produce_response::{
@@ -23,8 +23,8 @@ use highwater_protocol_kafka::message::messages::{
 };
 use highwater_protocol_kafka::message::{ApiKey, FRAME_LEN_BYTES};
 use highwater_record::Producer;
-use highwater_runtime::Lock;
-use highwater_types::{BrokerId, TopicId};
+use highwater_runtime::{Charge, Lock};
+use highwater_types::{BrokerId, Principal, TopicId};
 use kafka_protocol::protocol::Decodable;
 
 use super::controller::{forward_call, frame_of};
@@ -54,25 +54,6 @@ const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// Connection id for batches that are appended locally instead of forwarded.
 const LOCAL_CONNECTION: u64 = 0;
 
-/// One forwarded request's share of [`FORWARDED_BYTES_MAX`], released on drop.
-struct Reservation(Arc<AtomicUsize>, usize);
-
-impl Reservation {
-    /// Reserves `bytes`. Returns `None` if that would exceed the limit.
-    fn take(all: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
-        let bytes = bytes.max(FORWARDED_BYTES_MIN);
-        let before = all.fetch_add(bytes, Ordering::Relaxed);
-        let held = Self(Arc::clone(all), bytes);
-        (before == 0 || before + bytes <= FORWARDED_BYTES_MAX).then_some(held)
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Ordering::Relaxed);
-    }
-}
-
 /// In-flight batches. The producer may disconnect before the response arrives, so their outcome is
 /// recorded on drop.
 struct InFlight {
@@ -80,13 +61,13 @@ struct InFlight {
     /// Each batch, and whether it was written.
     batches: Vec<((StreamKey, Producer), bool)>,
     /// The memory reservation, if the batches are forwarded.
-    _reservation: Option<Reservation>,
+    _reservation: Option<Charge>,
 }
 
 impl InFlight {
     fn record_response(&mut self, response: &ProduceResponse) {
         for ((key, _), is_written) in &mut self.batches {
-            let (name, id, partition, _) = key;
+            let (name, id, partition, ..) = key;
             let topics = response.responses.iter();
             let mut topics =
                 topics.filter(|topic| topic.name.as_str() == name && topic.topic_id == *id);
@@ -148,6 +129,8 @@ impl KafkaFrontend {
         context: &Context<'_>,
         request: ProduceRequest,
     ) -> Reply {
+        let evicted = self.forwarding.lines.lock().evict();
+        self.report(evicted);
         if request.acks == 0 {
             return self.write_acks_zero(context, request).await;
         }
@@ -249,7 +232,8 @@ impl KafkaFrontend {
         for (leader, part) in self.split(context, request) {
             match leader.filter(|leader| *leader != self.broker.metadata().broker()) {
                 Some(leader) => {
-                    self.await_forward_capacity().await;
+                    self.await_forward_capacity(context.principal(), &part)
+                        .await;
                     parts.push(self.forward_part(leader, context, &part));
                 }
                 None => {
@@ -272,11 +256,18 @@ impl KafkaFrontend {
         }
     }
 
-    /// Waits until at least half of [`FORWARDED_BYTES_MAX`] is free, for at most [`GRACE`].
-    async fn await_forward_capacity(&self) {
+    /// Waits until `principal` has room for `part`, for at most [`GRACE`].
+    async fn await_forward_capacity(&self, principal: &Principal, part: &ProduceRequest) {
+        let partitions = part.topic_data.iter().flat_map(|it| &it.partition_data);
+        let len: usize = partitions.flat_map(|it| &it.records).map(Bytes::len).sum();
+        // The margin covers the rest of the frame, and other cores that forward at the same time.
+        let bytes = (2 * len + 16 * FORWARDED_BYTES_MIN).min(FORWARDED_BYTES_MAX);
         let until = self.broker.runtime().mono() + GRACE;
-        let is_free =
-            || self.forwarding.forwarded.load(Ordering::Relaxed) <= FORWARDED_BYTES_MAX / 2;
+        let is_free = || {
+            self.forwarding
+                .forwarded
+                .with(|it| it.admit(principal, bytes, FORWARDED_BYTES_MAX).is_ok())
+        };
         while !is_free() && self.broker.runtime().mono() < until {
             self.broker.runtime().sleep(ROOM_PAUSE).await;
         }
@@ -289,7 +280,12 @@ impl KafkaFrontend {
             Ok(0) | Err(_) => TIMEOUT_DEFAULT,
             Ok(ms) => Duration::from_millis(ms) + GRACE,
         };
-        let frame = frame_of(ApiKey::Produce, version, part);
+        let frame = frame_of(
+            ApiKey::Produce,
+            version,
+            context.header.client_id.clone(),
+            part,
+        );
         let (places, lines) = (
             sequences_of(context, part),
             Arc::clone(&self.forwarding.lines),
@@ -299,7 +295,12 @@ impl KafkaFrontend {
         self.broker.runtime().mark("produce.forwarded");
         let way = (leader, peers.connection_id(leader));
         let mut order = lines.lock();
-        let held = Reservation::take(&self.forwarding.forwarded, frame.len());
+        let bytes = frame.len().clamp(FORWARDED_BYTES_MIN, FORWARDED_BYTES_MAX);
+        let held =
+            self.forwarding
+                .forwarded
+                .try_charge(context.principal(), bytes, FORWARDED_BYTES_MAX);
+        let held = held.map_err(|exceeded| self.report([exceeded])).ok();
         let Some(held) = held.filter(|_| order.try_send(&places, way)) else {
             // The producer gets an error and has to send the batch to the leader itself.
             self.broker.runtime().mark("produce.not-forwarded");
@@ -390,12 +391,20 @@ fn failed(index: i32, error: ResponseError) -> PartitionProduceResponse {
 /// producer id, whose rejection must not hold back the real producer.
 fn sequences_of(context: &Context<'_>, part: &ProduceRequest) -> Vec<(StreamKey, Producer)> {
     let mut places = Vec::new();
-    for topic in &part.topic_data {
+    // Longer names belong to no topic.
+    let topics = part.topic_data.iter();
+    for topic in topics.filter(|it| it.name.len() <= TOPIC_NAME_BYTES_MAX) {
         for data in &topic.partition_data {
             if let Some(place) = data.records.as_deref().and_then(batch::producer_sequence)
                 && context.access.producer_id(place.id).is_ok()
             {
-                let key = (topic.name.to_string(), topic.topic_id, data.index, place.id);
+                let key = (
+                    topic.name.to_string(),
+                    topic.topic_id,
+                    data.index,
+                    place.id,
+                    context.principal().clone(),
+                );
                 places.push((key, place));
             }
         }

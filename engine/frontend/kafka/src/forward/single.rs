@@ -85,7 +85,7 @@ fn request(
         .with_acks(-1)
         .with_timeout_ms(WRITE_TIMEOUT.as_millis() as i32)
         .with_topic_data(vec![topic]);
-    frame_of(ApiKey::Produce, VERSION, &request)
+    frame_of(ApiKey::Produce, VERSION, None, &request)
 }
 
 fn outcome(reply: Response<Forward>) -> Result<Offset, BrowseError> {

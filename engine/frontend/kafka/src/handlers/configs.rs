@@ -37,6 +37,12 @@ pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 pub(crate) const GROUP: i8 = 32;
 
+/// Limit on the memory for the settings in one DescribeConfigs response: enough for 10,000 topics.
+/// Any name is a valid group, so the resources that exist do not bound the response.
+const DESCRIBED_BYTES_MAX: usize = 96 << 20;
+
+const TOO_MANY: &str = "The response is too large; describe fewer resources.";
+
 /// A config resource: the topic, group or broker that a setting applies to.
 #[derive(Clone, Debug)]
 enum Resource {
@@ -102,10 +108,16 @@ pub(crate) async fn describe(
     let requested = request.resources.iter();
     let requested =
         requested.filter(|one| seen.insert((one.resource_type, one.resource_name.as_str())));
+    let mut bytes = 0;
     let results = requested.map(|resource| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
+        if bytes > DESCRIBED_BYTES_MAX {
+            return result
+                .with_error_code(ResponseError::PolicyViolation.code())
+                .with_error_message(Some(StrBytes::from_static_str(TOO_MANY)));
+        }
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let allowed = authorize(context.access, Operation::DescribeConfigs, kind, name);
         match allowed.and_then(|()| describe_resource(broker, resource)) {
@@ -113,6 +125,7 @@ pub(crate) async fn describe(
                 settings
                     .into_iter()
                     .map(|one| entry(one, request.include_synonyms, with_documentation))
+                    .inspect(|entry| bytes += entry_bytes(entry))
                     .collect(),
             ),
             Err((error, message)) => result
@@ -155,6 +168,17 @@ fn describe_resource(
         settings.retain(|one| keys.iter().any(|key| key.as_str() == one.name));
     }
     Ok(settings)
+}
+
+/// The memory of `entry`. Its texts count twice, because the encoded response has a copy.
+fn entry_bytes(entry: &DescribeConfigsResourceResult) -> usize {
+    let texts = entry
+        .synonyms
+        .iter()
+        .map(|it| &it.value)
+        .chain([&entry.value, &entry.documentation]);
+    let texts_len: usize = texts.flatten().map(|it| it.len()).sum();
+    size_of_val(entry) + size_of_val(&entry.synonyms[..]) + 2 * texts_len
 }
 
 fn entry(

@@ -28,6 +28,7 @@ use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
 use crate::error_code::{BatchRejection, ResponseError};
+use crate::throttles::{await_repayment, quota_wait_max};
 use crate::transactions::Unverified;
 use await_acks::{PendingAck, PendingResponses, UnconfirmedError, await_acks};
 use batch::Shared;
@@ -67,21 +68,27 @@ pub(crate) fn handle<'a>(
 ) -> Progress<'a> {
     let mut produce = Produce::new(frontend, context, request);
     let pending = produce.shared.begin_verification(&produce.request);
-    if pending.is_none() && produce.append_some() {
+    if pending.is_none() && produce.excess_debt().is_zero() && produce.append_some() {
         return Progress::Appended(produce.into_reply());
     }
     Progress::Appending(Box::pin(async move {
-        if let Some(pending) = pending {
-            produce.shared.verify(&produce.request, pending).await;
-            if produce.append_some() {
-                return produce.into_reply();
-            }
+        let runtime = frontend.broker.runtime();
+        let mut deadline = runtime.mono();
+        // A forwarded request does not wait, because it holds the memory of a peer connection.
+        if context.throttles.is_prepaid() {
+            deadline += quota_wait_max(&frontend.broker, &produce.request);
+        }
+        match pending {
+            Some(pending) => produce.shared.verify(&produce.request, pending).await,
+            None => runtime.yield_to_io().await,
         }
         loop {
-            frontend.broker.runtime().yield_to_io().await;
+            let is_repaid = await_repayment(runtime, deadline, || produce.excess_debt()).await;
+            produce.shared.is_over_quota = !is_repaid;
             if produce.append_some() {
                 return produce.into_reply();
             }
+            runtime.yield_to_io().await;
         }
     }))
 }
@@ -119,6 +126,7 @@ impl<'a> Produce<'a> {
                 _ => Err(ResponseError::InvalidRequiredAcks),
             },
             producer: None,
+            is_over_quota: false,
             unverified: Unverified::new(),
             bytes: request
                 .topic_data
@@ -140,6 +148,16 @@ impl<'a> Produce<'a> {
             at: 0,
             pending: PendingResponses::default(),
         }
+    }
+
+    /// How long the remaining batches, if there are any, must wait for `producer_byte_rate`.
+    fn excess_debt(&self) -> Duration {
+        if self.at == self.request.topic_data.len() {
+            return Duration::ZERO;
+        }
+        self.context
+            .throttles
+            .produce_excess(&self.shared.frontend.quotas, self.shared.bytes)
     }
 
     /// Appends batches until none is left or [`YIELD_AFTER_BYTES`] have been processed. In the

@@ -16,7 +16,21 @@ use super::{
 };
 use crate::context::Context;
 use crate::dispatch::{Reply, encoded};
+use crate::throttles::throttle_time_ms;
 use crate::{KafkaFrontend, sasl};
+
+/// Sets `throttle_time_ms` in the responses that have it.
+macro_rules! throttled {
+    (DescribeQuorum, $response:ident, $time:expr) => {
+        $response
+    };
+    (WriteTxnMarkers, $response:ident, $time:expr) => {
+        $response
+    };
+    ($api:ident, $response:ident, $time:expr) => {
+        $response.with_throttle_time_ms(throttle_time_ms($time))
+    };
+}
 
 macro_rules! handlers {
     ($($api:ident => $handler:path,)*) => {
@@ -34,6 +48,8 @@ macro_rules! handlers {
                 $(Request::$api(body) => {
                     return Box::pin(async move {
                         let response = $handler(frontend, context, body).await;
+                        let response =
+                            throttled!($api, response, context.throttles.time.record(frontend));
                         encoded(broker, header, &response)
                     });
                 })*

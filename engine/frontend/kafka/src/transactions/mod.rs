@@ -9,7 +9,6 @@
 mod markers;
 mod verification;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
@@ -23,7 +22,10 @@ use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
 use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_protocol_peer::{Handlers, PeerRejection, Request, Response};
 use highwater_runtime::Lock;
-use highwater_types::{EndTransaction, LeaderEpoch, TopicIdPartition, TransactionSequence, plant};
+use highwater_runtime::task::Semaphore;
+use highwater_types::{
+    EndTransaction, LeaderEpoch, Principal, TopicIdPartition, TransactionSequence, plant,
+};
 
 use crate::peer::{VerifyTransaction, WriteTxnMarker};
 
@@ -41,10 +43,18 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 const CALLS_MAX: usize = 2_048;
 
 /// The coordinator service for transactions.
-#[derive(Default)]
 pub(crate) struct Transactions {
-    calls: AtomicUsize,
+    calls: Semaphore,
     outcomes: Lock<Outcomes>,
+}
+
+impl Default for Transactions {
+    fn default() -> Self {
+        Self {
+            calls: Semaphore::new(CALLS_MAX),
+            outcomes: Lock::default(),
+        }
+    }
 }
 
 impl Transactions {
@@ -113,7 +123,11 @@ impl Service for Transactions {
             leader_epoch,
             end,
         };
-        self.call_leader(broker, partition, call).await.ok()?;
+        // A marker names no user, but the tag in its producer id stands for one.
+        let owner = Principal::user(&marker.producer.id.owner_tag().0.to_string());
+        self.call_leader(broker, &owner, partition, call)
+            .await
+            .ok()?;
         Some(written)
     }
 }
@@ -123,26 +137,13 @@ impl Transactions {
     async fn call_leader<R: Request>(
         &self,
         broker: &Arc<Broker>,
+        principal: &Principal,
         partition: TopicIdPartition,
         call: R,
     ) -> Response<R> {
-        let _slot = CallSlot(&self.calls);
-        if self.calls.fetch_add(1, Ordering::Relaxed) >= CALLS_MAX {
-            return Err(PeerRejection::unavailable(
-                "too many calls about transactions are in flight",
-            ));
-        }
+        let _permit = self.calls.acquire_for(principal).await;
         let router = Router::shared(Arc::clone(broker));
         Box::pin(router.call_leader(partition, call, CALL_TIMEOUT)).await
-    }
-}
-
-/// Counts a call as finished when dropped.
-struct CallSlot<'a>(&'a AtomicUsize);
-
-impl Drop for CallSlot<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use highwater_coordinator::transactions::{Event, Request, TransactionError};
 use highwater_partition::Verification;
-use highwater_types::{ProducerIdAndEpoch, TopicIdPartition, TransactionSequence, plant};
+use highwater_types::{
+    Principal, ProducerIdAndEpoch, TopicIdPartition, TransactionSequence, plant,
+};
 
 use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};
@@ -48,6 +50,7 @@ impl VerifyError {
 /// the verifications that it confirms. With `add` (TV2) it adds the partitions to the transaction.
 pub(crate) async fn verify(
     frontend: &KafkaFrontend,
+    principal: &Principal,
     (id, producer): (&str, ProducerIdAndEpoch),
     add: bool,
     mut pending: BTreeMap<TopicIdPartition, Verification>,
@@ -63,7 +66,7 @@ pub(crate) async fn verify(
         Some(partition) => Some(
             coordinators
                 .service()
-                .call_leader(broker, partition, call)
+                .call_leader(broker, principal, partition, call)
                 .await,
         ),
         None => None,

@@ -175,7 +175,8 @@ async fn read_connect(
         if has_sasl {
             input.fill_before_login(len_max).await.ok()?
         } else {
-            poll_fn(|context| input.poll_fill(context, hub))
+            let principal = highwater_types::Principal::address(peer.ip());
+            poll_fn(|context| input.poll_fill(context, hub, &principal))
                 .await
                 .ok()?
         }

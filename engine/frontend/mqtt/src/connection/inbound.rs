@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use highwater_broker::access::{DeliveryFailed, Receipt};
 use highwater_metadata::quotas::QuotaKey;
@@ -33,6 +34,8 @@ pub(super) struct Inbound {
     /// The QoS 2 publishes that wait for the round in progress.
     next_round: Option<Box<Round>>,
     throttle: ConnectionThrottle,
+    /// For `request_percentage`.
+    time_throttle: ConnectionThrottle,
 }
 
 /// Whether a packet was handled.
@@ -125,13 +128,20 @@ impl Inbound {
         jobs: &mut Jobs,
     ) -> Poll<Result<End, Rejection>> {
         let (hub, mut name, mut turn_bytes) = (&*connection.hub, String::new(), 0);
+        if let Err(error) = input.check_reclaimed() {
+            return Poll::Ready(input_failed(error));
+        }
+        let has_quotas = !hub.ctx.quotas.is_empty()
+            || self.throttle.is_paused()
+            || self.time_throttle.is_paused();
         while !jobs.is_running(Job::Input) {
             let mut session = connection.session();
             let len = match input.next_packet_len(hub.ctx.settings.packet_bytes_max) {
                 Ok(Some(len)) => len,
                 Ok(None) => {
                     session.liveness.awaits_input(|| hub.runtime().mono());
-                    if let Err(error) = ready!(input.poll_fill(context, hub)) {
+                    let principal = connection.subscriber.identity.owner();
+                    if let Err(error) = ready!(input.poll_fill(context, hub, principal)) {
                         return Poll::Ready(input_failed(error));
                     }
                     session.liveness.input_arrived(hub.runtime().mono());
@@ -146,16 +156,11 @@ impl Inbound {
             turn_bytes += len;
             let packet = &input.buffered()[..len];
             let is_publish = packet[0] >> 4 == PacketType::Publish as u8;
-            let paused = |pause| session.throttled(hub.runtime().mono(), pause);
-            if is_publish
-                && self.throttle.poll_allowance(
-                    context,
-                    connection,
-                    QuotaKey::ProducerByteRate,
-                    paused,
-                ) == 0
-                || session.is_full()
-            {
+            let mut began = None;
+            if has_quotas {
+                began = ready!(self.poll_quotas(context, (connection, &mut session), is_publish));
+            }
+            if session.is_full() {
                 break;
             }
             let step = match session.receive(packet, &mut name)? {
@@ -172,6 +177,7 @@ impl Inbound {
                         Job::Input,
                         handle(Rc::clone(connection), request, input.take(len)),
                     )?;
+                    self.time_throttle.record_time(connection, began);
                     // A small request can be much work, so it ends the turn.
                     break;
                 }
@@ -193,10 +199,32 @@ impl Inbound {
             if is_publish {
                 self.throttle.record(connection, len);
             }
+            self.time_throttle.record_time(connection, began);
             hub.delivery.counters.received.add(packet);
             input.consume(len);
         }
         Poll::Pending
+    }
+
+    /// Ready when the quotas allow the next packet. Returns the time if `request_percentage` applies.
+    fn poll_quotas(
+        &mut self,
+        context: &mut Context<'_>,
+        (connection, session): (&Connection, &mut Session),
+        is_publish: bool,
+    ) -> Poll<Option<Duration>> {
+        let runtime = connection.hub.runtime();
+        let mut allowance = |throttle: &mut ConnectionThrottle, key| {
+            let paused = |pause| session.throttled(runtime.mono(), pause);
+            throttle.poll_allowance(context, connection, key, paused)
+        };
+        if is_publish && allowance(&mut self.throttle, QuotaKey::ProducerByteRate) == 0 {
+            return Poll::Pending;
+        }
+        match allowance(&mut self.time_throttle, QuotaKey::RequestPercentage) {
+            0 => Poll::Pending,
+            micros => Poll::Ready((micros < usize::MAX).then(|| runtime.mono())),
+        }
     }
 
     #[inline]
@@ -290,6 +318,10 @@ fn input_failed(error: InputError) -> Result<End, Rejection> {
         InputError::TooSlow => Rejection::new(
             ReasonCode::UNSPECIFIED_ERROR,
             "the rest of a packet did not arrive in time",
+        ),
+        InputError::Reclaimed => Rejection::new(
+            ReasonCode::QUOTA_EXCEEDED,
+            "the packets of its user exceed their share of queued.max.request.bytes",
         ),
         InputError::TooLarge(len) => Rejection::new(
             ReasonCode::PACKET_TOO_LARGE,

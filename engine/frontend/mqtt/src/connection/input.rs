@@ -2,13 +2,15 @@
 //! declared length, and an idle connection has no buffer.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
-use highwater_broker::{Next, PartialRequest};
+use highwater_broker::{MemoryHolder, Next, PartialRequest};
 use highwater_protocol_mqtt::{DecodeError, FixedHeader};
 use highwater_runtime::Reader;
 use highwater_runtime::task::LocalBoxFuture;
+use highwater_types::Principal;
 
 use crate::frontend::Hub;
 
@@ -27,6 +29,7 @@ pub(crate) struct Input {
 }
 
 struct Partial {
+    holder: Arc<MemoryHolder>,
     request: PartialRequest,
     /// When to ask `request` again, and whether reading pauses until then.
     timer: Option<(LocalBoxFuture<'static, ()>, bool)>,
@@ -45,6 +48,8 @@ pub(crate) enum InputError {
     Closed,
     /// The rest of a packet did not arrive in time.
     TooSlow,
+    /// The memory of the packet was reclaimed.
+    Reclaimed,
     /// A packet declares this many bytes, more than the limit.
     TooLarge(usize),
     Malformed(DecodeError),
@@ -75,6 +80,20 @@ impl Input {
                 .map(|it| it.packet_len())
                 .filter(|len| *len <= self.bytes.len())),
         }
+    }
+
+    /// Frees the buffer and fails if its memory was reclaimed. Call it whenever the task is woken.
+    #[inline]
+    pub(super) fn check_reclaimed(&mut self) -> Result<(), InputError> {
+        if self
+            .partial
+            .as_ref()
+            .is_some_and(|it| it.holder.is_reclaimed())
+        {
+            self.clear();
+            return Err(InputError::Reclaimed);
+        }
+        Ok(())
     }
 
     /// Drops the first packet, of `len` bytes.
@@ -116,15 +135,19 @@ impl Input {
         &mut self,
         context: &mut Context<'_>,
         hub: &Hub,
+        principal: &Principal,
     ) -> Poll<Result<(), InputError>> {
         if self.bytes.is_empty() {
             return self.poll_read(context, hub, 0);
         }
+        self.check_reclaimed()?;
+        let memory = hub.ctx.broker.request_memory();
         let (runtime, arrived) = (hub.runtime(), self.bytes.len());
         let header = FixedHeader::parse(&self.bytes).ok().flatten();
         let len = header.map_or(arrived + 1, |header| header.packet_len());
         let mut partial = self.partial.take().unwrap_or_else(|| {
             Box::new(Partial {
+                holder: MemoryHolder::new(principal, context.waker()),
                 request: PartialRequest::begin(runtime.mono()),
                 timer: None,
             })
@@ -134,7 +157,8 @@ impl Input {
                 Some(timer) => timer,
                 None => partial.timer.insert(
                     match partial.request.next(
-                        hub.ctx.broker.request_memory(),
+                        memory,
+                        &partial.holder,
                         runtime.mono(),
                         arrived,
                         len,
@@ -156,6 +180,11 @@ impl Input {
             partial.timer = None;
         };
         partial.timer.take_if(|_| polled.is_ready());
+        if header.is_some() && self.bytes.len() >= len {
+            partial
+                .request
+                .complete(memory, &partial.holder, self.bytes.len());
+        }
         self.partial = Some(partial);
         polled
     }

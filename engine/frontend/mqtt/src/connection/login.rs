@@ -155,7 +155,9 @@ async fn exchange(
                 break (ReasonCode::PACKET_TOO_LARGE, why);
             }
             Err(InputError::Malformed(error)) => break (error.reason_code(), NOT_CONTINUED),
-            Err(InputError::Closed | InputError::TooSlow) => return Err(None),
+            Err(InputError::Closed | InputError::TooSlow | InputError::Reclaimed) => {
+                return Err(None);
+            }
         };
         end += packet.len();
         step = match decode_auth(packet, mechanism) {

@@ -10,8 +10,8 @@ use highwater_runtime::task::LocalBoxFuture;
 
 use super::Connection;
 
-/// Enforces a byte rate on the PUBLISH packets of one direction. The session of a paced connection
-/// lags like that of a slow client, and loses no message.
+/// Enforces one quota on the packets of one direction. The session of a paced connection lags like
+/// that of a slow client, and loses no message.
 #[derive(Default)]
 pub(super) struct ConnectionThrottle {
     throttle: Throttle,
@@ -59,6 +59,20 @@ impl ConnectionThrottle {
             self.timer = Some((hub.runtime().mono(), hub.runtime().sleep(pause)));
         }
         0
+    }
+
+    #[inline]
+    pub(super) fn is_paused(&self) -> bool {
+        self.timer.is_some()
+    }
+
+    /// Records the time since `began`, rounded up to the next microsecond.
+    #[inline]
+    pub(super) fn record_time(&mut self, connection: &Connection, began: Option<Duration>) {
+        if let Some(began) = began {
+            let time = connection.hub.runtime().mono().saturating_sub(began);
+            self.record(connection, time.as_micros() as usize + 1);
+        }
     }
 
     #[inline]

@@ -114,3 +114,20 @@ fn segment_numbers_are_never_reused() {
     append_until_rolled(&mut log, 1);
     assert_eq!(log.segments().last().expect("one").no.0, 5);
 }
+
+#[test]
+fn a_log_with_many_segments_rolls_small_ones_ever_more_slowly() {
+    let rt = TestRuntime::new(1);
+    let config = LogConfig {
+        segment_ms: 1,
+        ..<_>::default()
+    };
+    let mut log = Log::create(&rt, None, &name(), TOPIC, config, NOW_MS).expect("a new directory");
+    for now_ms in (NOW_MS..NOW_MS + 8_000).step_by(10) {
+        log.roll_if_idle(now_ms).expect("space");
+        log.append(&mut batch_at(&["a"], now_ms), LeaderEpoch(0), now_ms)
+            .expect("space");
+    }
+    // 101 in the first second, and one more after 1, 2 and 3 further seconds.
+    assert_eq!(starts(&log).len(), 104);
+}

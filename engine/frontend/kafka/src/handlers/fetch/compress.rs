@@ -50,8 +50,12 @@ impl Fetch<'_> {
         response: &mut FetchResponse,
         records: &mut [Records],
     ) {
-        let input_len = uncompressed.iter().map(|one| records[one.at].len());
-        let _reservation = self.broker.response_memory().hold(input_len.sum());
+        let len = records.iter().map(Records::len).sum();
+        let _reservation = self
+            .broker
+            .response_memory()
+            .fetch
+            .reserve(self.holder, len);
         let (mut inputs, mut outputs, mut job_len) = (Vec::new(), Vec::new(), 0);
         for one in &uncompressed {
             if job_len >= JOB_BYTES {
@@ -101,7 +105,7 @@ impl Fetch<'_> {
             });
             (outputs.collect(), compressor.hit_count)
         };
-        let (outputs, hit_count) = runtime.compute(job).await;
+        let (outputs, hit_count) = self.frontend.compute(self.holder.principal(), job).await;
         runtime.mark("fetch.compressed");
         if hit_count > 0 {
             runtime.mark("fetch.compressed-shared");

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{Broker, Catalog, PartitionLookupError};
+use highwater_broker::{Broker, Catalog, MemoryHolder, PartitionLookupError};
 use highwater_metadata::acl::Operation;
 use highwater_metadata::settings::Compression;
 use highwater_partition::{Isolation, Partition};
@@ -22,6 +22,7 @@ use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, T
 use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId, plant};
 
 use crate::KafkaFrontend;
+use crate::connection_memory::ELEMENT_BYTES;
 use crate::context::Context;
 use crate::dispatch::Reply;
 use crate::error_code::{ResponseError, WireCode};
@@ -56,14 +57,17 @@ pub(crate) async fn handle(
     };
     let begin = {
         let draw = runtime.draw("fetch-session");
-        frontend.sessions().begin(
-            context.access.identity.user(),
+        let mut sessions = frontend.sessions();
+        let begin = sessions.begin(
+            context.principal(),
             at,
             &asked,
             &forgotten,
             runtime.mono(),
             draw,
-        )
+        );
+        frontend.report(sessions.limited.take());
+        begin
     };
     let begin = match begin {
         Ok(begin) => begin,
@@ -87,6 +91,10 @@ pub(crate) async fn handle(
         }
         plan
     });
+    if matches!(begin, FetchContext::Incremental { .. }) {
+        // The partitions of the session are not in the request.
+        context.memory.add(plan.len() * ELEMENT_BYTES);
+    }
     let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
     let mut answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
     let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
@@ -113,6 +121,7 @@ pub(crate) async fn handle(
         frontend,
         broker,
         counters: context.counters,
+        holder: &context.memory.holder,
         peer: context.peer,
         listener: context.listener,
         version,
@@ -151,7 +160,8 @@ pub(crate) async fn handle(
     match fetch.build_response(begin, found).await {
         Ok((mut response, records)) => {
             let len = records.iter().map(Records::len).sum();
-            response.throttle_time_ms = throttle_time_ms(throttles.record_fetch(quotas, len));
+            let time = throttles.record_fetch(quotas, len);
+            response.throttle_time_ms = throttle_time_ms(time.max(throttles.time.record(frontend)));
             fetch.reply(context.header.correlation_id, &response, records)
         }
         Err(error) => reject(broker, context, error),
@@ -339,6 +349,7 @@ struct Fetch<'a> {
     frontend: &'a KafkaFrontend,
     broker: &'a Arc<Broker>,
     counters: &'a CoreCounters,
+    holder: &'a Arc<MemoryHolder>,
     peer: SocketAddr,
     listener: &'a str,
     version: i16,

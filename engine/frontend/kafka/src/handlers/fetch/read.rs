@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use highwater_broker::Reservation;
 use highwater_log::ReadError;
 use highwater_partition::{
     DelayedFetch, Fetching, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
@@ -131,30 +132,35 @@ impl Fetch<'_> {
     /// Reads every partition, within the request's `max_bytes` (KIP-74). At the first page cache
     /// miss, the bytes of the following partitions are loaded too, concurrently.
     async fn read(&self) -> Vec<ReadResult> {
-        let memory = self.broker.response_memory();
-        let mut left = self.bytes_max.min(memory.room());
+        let (memory, principal) = (self.broker.response_memory(), self.holder.principal());
+        let mut left = self.bytes_max.min(memory.room(principal));
         let mut results = Vec::with_capacity(self.plan.len());
         let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
         let (mut loadable, mut to_compress) = (LOADED_BYTES_MAX, 0);
-        let (mut none_yet, mut work, mut reservations) = (true, 0, Vec::new());
+        let (mut none_yet, mut work) = (true, 0);
+        // Updated before each await, so that concurrent fetches do not claim the same room.
+        let (mut reservation, mut len) = (Reservation::default(), 0);
         for (at, planned) in self.plan.iter().enumerate() {
             if work >= WINDOW_BYTES {
-                reservations.push(memory.hold(std::mem::take(&mut work)));
+                work = 0;
+                memory.fetch.resize(&mut reservation, self.holder, len);
                 self.broker.runtime().yield_to_io().await;
-                left = left.min(memory.room());
+                left = left.min(memory.room(principal));
             }
             let mut load: Option<Fetching> = loads.remove(&at).filter(|_| left > 0);
             let mut stall;
             let found = loop {
                 stall = load.is_some();
-                if let Some(load) = load
-                    && let Err(error) = load.await
-                {
-                    self.broker.log_corrupt(&planned.label(), &error);
-                    planned.request_scrub();
-                    break ReadResult::failed(ResponseError::KafkaStorageError);
+                if let Some(load) = load {
+                    memory.fetch.resize(&mut reservation, self.holder, len);
+                    if let Err(error) = load.await {
+                        self.broker.log_corrupt(&planned.label(), &error);
+                        planned.request_scrub();
+                        break ReadResult::failed(ResponseError::KafkaStorageError);
+                    }
+                    left = left.min(memory.room(principal));
                 }
-                let at_least_one = none_yet && memory.allows_oversize();
+                let at_least_one = none_yet && memory.allows_oversize(principal);
                 let mut found = self.read_one(planned, left, at_least_one, stall);
                 load = found.fetching.take();
                 if load.is_none() {
@@ -179,6 +185,7 @@ impl Fetch<'_> {
                 left.saturating_sub(spent)
             };
             none_yet &= found.len == 0;
+            len += found.len;
             // Parsing the batch headers of a remainder costs a fraction of encoding it.
             work += found.records.encoded_len() + found.records.remainder_len() / 8;
             results.push(found);
@@ -317,7 +324,8 @@ impl Fetch<'_> {
             } => {
                 if !bytes.is_empty() {
                     let mut max_bytes = usize::try_from(planned.params.max_bytes).unwrap_or(0);
-                    max_bytes = max_bytes.min(self.broker.response_memory().room());
+                    max_bytes =
+                        max_bytes.min(self.broker.response_memory().room(self.holder.principal()));
                     let read = StoredRead {
                         partition,
                         bytes: &bytes,

@@ -37,6 +37,8 @@ pub(super) struct Shared<'a> {
     pub(super) unverified: Unverified,
     /// Total size of the request's batches, in bytes.
     pub(super) bytes: usize,
+    /// The request has timed out while it waited for its quota.
+    pub(super) is_over_quota: bool,
 }
 
 impl Shared<'_> {
@@ -62,9 +64,13 @@ impl Shared<'_> {
         if let Err(why) = &appended
             && let Some(place) = place
         {
-            self.frontend
-                .sequence_gaps
-                .record_rejection((topic.id, index), &place, why.error);
+            let limited = self.frontend.sequence_gaps.record_rejection(
+                self.context.principal(),
+                (topic.id, index),
+                &place,
+                why.error,
+            );
+            self.frontend.report(limited);
         }
         appended
     }
@@ -115,6 +121,14 @@ impl Shared<'_> {
         acks: Acks,
         work: &mut usize,
     ) -> Result<Appended, BatchRejection> {
+        if self.is_over_quota {
+            let why =
+                "the batch was not appended: the client is too far ahead of its producer_byte_rate";
+            return Err(BatchRejection::new(
+                ResponseError::RequestTimedOut,
+                why.to_owned(),
+            ));
+        }
         let now_ms = self.broker.runtime().wall_ms();
         let limits = limits(self.version, &topic.settings, now_ms);
         let mut scratch = self.frontend.scratch.take();
@@ -184,6 +198,9 @@ impl Shared<'_> {
             let (counters, facts) = (self.context.counters, decoded.batch.facts());
             counters.records_in.add(facts.record_count.into());
             counters.bytes_in.add(bytes as u64);
+            self.context
+                .throttles
+                .record_append(&self.frontend.quotas, bytes, decoded.batch.len());
         }
         appended.map_err(|rejection| match rejection {
             AppendRejection::Partition(error) => self.to_rejection(partition, wire, error),
@@ -207,10 +224,12 @@ impl Shared<'_> {
             && let ProducerRejection::OutOfOrder { expected, .. } = *rejection
             && let Some(place) = batch::producer_sequence(wire)
             && let named = (topic, index.cast_signed())
-            && let Some(later) = self
-                .frontend
-                .sequence_gaps
-                .error_in_gap(named, expected, &place)
+            && let Some(later) = self.frontend.sequence_gaps.error_in_gap(
+                self.context.principal(),
+                named,
+                expected,
+                &place,
+            )
         {
             self.broker.runtime().mark("produce.retriable-gap");
             return BatchRejection::new(later, "an earlier batch must be retried first".to_owned());

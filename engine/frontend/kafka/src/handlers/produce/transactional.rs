@@ -61,7 +61,13 @@ impl Shared<'_> {
         let add = self.version >= ADDS_SINCE;
         let unavailable = pending.keys().map(|key| (*key, VerifyError::Unavailable));
         let unavailable = unavailable.collect();
-        let verified = transactions::verify(self.frontend, (id, producer), add, pending);
+        let verified = transactions::verify(
+            self.frontend,
+            self.context.principal(),
+            (id, producer),
+            add,
+            pending,
+        );
         let verified = timeout(
             self.broker.runtime(),
             time_limit(request.timeout_ms),

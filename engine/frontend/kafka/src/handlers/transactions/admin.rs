@@ -85,7 +85,7 @@ async fn matching(
                 // A long pattern takes up to a second on a long id.
                 let id = id.clone();
                 let is_match = move || pattern.is_match(&id);
-                if !frontend.broker.runtime().compute(is_match).await {
+                if !frontend.compute(access.identity.owner(), is_match).await {
                     continue;
                 }
             }

@@ -103,6 +103,7 @@ async fn verify_and_commit(
     request: &TxnOffsetCommitRequest,
     offsets: Vec<CommitOffset>,
 ) -> Result<Vec<i16>, ResponseError> {
+    let version = context.version();
     let producer = producer(request.producer_id, request.producer_epoch);
     if producer.id.0 < 0 {
         return Err(ResponseError::InvalidProducerIdMapping);
@@ -113,7 +114,8 @@ async fn verify_and_commit(
     if let Some(verification) = shard.partition().begin_verification(producer) {
         let pending = [(shard.partition().key(), verification)].into();
         let (id, add) = (&**request.transactional_id, version >= ADDS_SINCE);
-        let mut unverified = transactions::verify(frontend, (id, producer), add, pending).await;
+        let mut unverified =
+            transactions::verify(frontend, context.principal(), (id, producer), add, pending).await;
         if let Some((_, error)) = unverified.pop_first() {
             // The client retries this error without looking for another group coordinator.
             let retriable = ResponseError::CoordinatorLoadInProgress;

@@ -1,0 +1,25 @@
+//! Chooses whose entries a full table drops. For tables that fill too rarely to keep a running count.
+
+use std::collections::BTreeMap;
+
+use highwater_types::{Principal, Resource, ShareExceeded, Shares};
+
+/// The largest holders among `owners`, which has one item per entry. Without their entries, at most
+/// half of `limit` are left.
+pub(crate) fn largest_holders<'a>(
+    resource: Resource,
+    limit: usize,
+    owners: impl Iterator<Item = &'a Principal>,
+) -> BTreeMap<Principal, ShareExceeded> {
+    let mut shares = Shares::new(resource);
+    owners.for_each(|owner| shares.add(owner, 1));
+    let (mut left, mut evicted) = (shares.used(), BTreeMap::new());
+    for (principal, held) in shares.holders() {
+        if left <= limit / 2 {
+            break;
+        }
+        left -= held;
+        evicted.insert(principal.clone(), shares.exceeded(principal, limit));
+    }
+    evicted
+}

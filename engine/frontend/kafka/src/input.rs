@@ -1,0 +1,148 @@
+//! Reads request frames from a socket. Memory grows with the bytes received, never with a frame's
+//! declared length, and `RequestMemory` bounds it across all connections.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use highwater_broker::{Broker, Next, PartialRequest};
+use highwater_protocol_kafka::message::{FRAME_LEN_BYTES, frame_len};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{NetError, Reader};
+
+use crate::connection_memory::ConnectionMemory;
+
+/// Minimum buffer space for one read: enough for many small requests, or the start of a large one.
+const READ_BYTES_MIN: usize = 16 << 10;
+
+/// Maximum buffer space reserved before a frame's first byte arrives. Below this limit, the length
+/// of the previous frame is reserved.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Received bytes that have not been consumed as a frame yet.
+#[derive(Default)]
+pub(crate) struct Input {
+    pub(crate) bytes: BytesMut,
+    /// The length of the last complete frame, including its length prefix. The next frame is likely
+    /// the same size: a buffer of that size receives it in one read and holds nothing else, so
+    /// large batches are not copied.
+    pub(crate) last_frame_len: usize,
+    /// The size of the allocation that `bytes` is a part of.
+    buffer_len: usize,
+    /// Tracks a partially received frame, once the connection has had to wait for the rest of it.
+    arrival: Option<PartialRequest>,
+}
+
+/// The connection must be closed, without an error response.
+pub(crate) struct Closed;
+
+/// Reads until `input` starts with a complete frame, then removes and returns that frame. Cancel
+/// safe: received bytes stay in `input`.
+pub(crate) async fn next_frame(
+    broker: &Broker,
+    memory: &ConnectionMemory,
+    reader: &mut Reader,
+    input: &mut Input,
+    idle: Duration,
+) -> Result<Bytes, Closed> {
+    let (all, mut needed) = (broker.request_memory(), FRAME_LEN_BYTES);
+    let mut has_waited = false;
+    loop {
+        if let Some(prefix) = input.bytes.first_chunk::<FRAME_LEN_BYTES>() {
+            let max = usize::try_from(broker.settings().request_bytes_max).unwrap_or(usize::MAX);
+            let len = frame_len(*prefix, max).map_err(|_| Closed)?;
+            needed = FRAME_LEN_BYTES + len;
+            if input.bytes.len() >= needed {
+                memory.set_input(input.bytes.len());
+                return Ok(input.take_frame(needed));
+            }
+        }
+        let arrived = input.bytes.len();
+        let limit = if arrived == 0 {
+            idle
+        } else {
+            // From here on the bytes count as a partial request.
+            memory.set_input(0);
+            let now = broker.runtime().mono();
+            let arrival = input
+                .arrival
+                .get_or_insert_with(|| PartialRequest::begin(now));
+            match arrival.next(all, &memory.holder, now, arrived, needed) {
+                Next::Read(limit) => limit,
+                Next::Pause(pause) => {
+                    broker.runtime().sleep(pause).await;
+                    continue;
+                }
+                Next::Close => return Err(Closed),
+            }
+        };
+        let read = async {
+            reader.readable().await?;
+            let is_full = all.is_full();
+            // The memory may have run out during the wait, so ask once more.
+            has_waited = is_full && !has_waited;
+            if has_waited && arrived > 0 {
+                return Ok(true);
+            }
+            input.reserve(needed, if is_full { 0 } else { input.last_frame_len });
+            reader.read(&mut input.bytes).await.map(|count| count > 0)
+        };
+        match timeout(broker.runtime(), limit, read).await {
+            Some(Ok(true)) => {}
+            None if arrived > 0 => {}
+            Some(_) | None => return Err(Closed),
+        }
+    }
+}
+
+impl Input {
+    /// Removes the first `len` bytes and returns them without the frame's length prefix.
+    fn take_frame(&mut self, len: usize) -> Bytes {
+        self.last_frame_len = len;
+        self.arrival = None;
+        let mut frame = self.bytes.split_to(len).freeze();
+        // Only lengths are counted, so a small part must not pin a large buffer.
+        let is_small = |len| self.buffer_len > 4 * READ_BYTES_MIN.max(len);
+        if is_small(len) {
+            frame = Bytes::copy_from_slice(&frame);
+        }
+        if self.bytes.is_empty() {
+            // An idle connection keeps no buffer.
+            self.bytes = BytesMut::new();
+        } else if is_small(self.bytes.len()) {
+            self.bytes = BytesMut::from(&self.bytes[..]);
+            self.buffer_len = self.bytes.len();
+        }
+        frame.split_off(FRAME_LEN_BYTES)
+    }
+
+    /// Completes when the client closes the connection. Buffers any bytes that arrive meanwhile;
+    /// after [`READ_BYTES_MIN`] bytes it stops reading and never completes.
+    pub(crate) async fn wait_for_disconnect(&mut self, reader: &mut Reader) {
+        while self.bytes.len() < READ_BYTES_MIN {
+            if !matches!(self.read_ahead(reader).await, Ok(count) if count > 0) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Reads once, into a small buffer.
+    pub(crate) async fn read_ahead(&mut self, reader: &mut Reader) -> Result<usize, NetError> {
+        reader.readable().await?;
+        self.reserve(0, 0);
+        reader.read(&mut self.bytes).await
+    }
+
+    /// Reserves space for the missing bytes, but never more than the bytes received so far or `hint`,
+    /// so that a declared length alone allocates nothing.
+    fn reserve(&mut self, needed: usize, hint: usize) {
+        let missing = needed.saturating_sub(self.bytes.len());
+        let room = missing
+            .min(self.bytes.len())
+            .max(hint.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
+        if self.bytes.capacity() - self.bytes.len() < room.min(missing.max(1)) {
+            self.bytes.reserve(room);
+            self.buffer_len = self.bytes.capacity();
+        }
+    }
+}
